@@ -65,6 +65,8 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((stream, peer)) => match self.slots.clone().try_acquire_owned() {
                     Ok(slot) => {
+                        // Ignore an error: without this option, small responses are only late.
+                        let _ = stream.set_nodelay(true);
                         let slot = Slot(slot);
                         return Accepted { stream, peer, slot };
                     }

@@ -8,7 +8,7 @@ use hyper::{
     service::HttpService,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 /// The limits for the head of an HTTP request: the request line and the headers.
@@ -23,7 +23,7 @@ pub struct HeadLimits {
 /// Serves requests until the client closes the connection. When the token `closing` is cancelled, finishes the request
 /// in progress and then closes the connection.
 pub async fn serve<S>(
-    stream: TcpStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: S,
     limits: HeadLimits,
     closing: CancellationToken,
@@ -35,8 +35,6 @@ where
         >,
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    // Ignore an error: without this option, small responses are only late.
-    let _ = stream.set_nodelay(true);
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(limits.timeout)

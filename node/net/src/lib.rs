@@ -6,3 +6,5 @@ pub mod admin;
 pub mod http;
 pub mod open_files;
 mod refusal;
+
+pub use wiber_tls as tls;

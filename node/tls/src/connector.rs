@@ -1,0 +1,134 @@
+//! Opens connections to nodes: TCP, then TLS, then the login.
+
+use std::{io, path::Path, sync::Arc};
+
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, client::WantsClientCert, pki_types::ServerName};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
+use tokio_rustls::TlsConnector;
+
+use crate::{
+    Credentials, Stream, TlsError,
+    failure::{denied, explain, is_plain_port},
+    files,
+};
+
+/// Maximum length of the answer to `AUTH`, in bytes. A longer answer fails the login.
+const MAX_ANSWER_BYTES: usize = 1_024;
+
+/// The TLS settings and the credentials with which a program connects to nodes. The default has neither.
+#[derive(Clone, Debug, Default)]
+pub struct Connector {
+    tls: Option<Arc<ClientConfig>>,
+    is_tls_optional: bool,
+    credentials: Option<Credentials>,
+}
+
+impl Connector {
+    /// Connects with TLS, and trusts only the certificate authorities in the PEM file `ca`. Reads the file at once.
+    pub fn tls(ca: impl AsRef<Path>) -> Result<Self, TlsError> {
+        Ok(Self::with_config(
+            client(files::roots(ca.as_ref())?).with_no_client_auth(),
+        ))
+    }
+
+    pub(crate) fn with_config(config: ClientConfig) -> Self {
+        Self {
+            tls: Some(Arc::new(config)),
+            ..Self::default()
+        }
+    }
+
+    /// Logs in on every connection. Without TLS, the password is sent only to a loopback address.
+    #[must_use]
+    pub fn login(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
+        self
+    }
+
+    /// Sets whether a node that offers no TLS is used without TLS and without a login. This is only for the time in
+    /// which a cluster turns TLS on.
+    #[must_use]
+    pub fn tls_optional(mut self, is_optional: bool) -> Self {
+        self.is_tls_optional = is_optional;
+        self
+    }
+
+    /// Returns the name of the user who logs in.
+    pub fn user(&self) -> Option<&str> {
+        self.credentials.as_ref().map(Credentials::user)
+    }
+
+    /// Returns how many round trips [`Self::open_and_log_in`] takes.
+    pub fn round_trips(&self) -> u32 {
+        1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some())
+    }
+
+    /// Connects to any port of a node, without a login and without a timeout.
+    pub async fn open(&self, host: &str, port: u16) -> io::Result<Stream> {
+        let socket = tcp(host, port).await?;
+        let Some(config) = &self.tls else {
+            return Ok(Stream::Plain(socket));
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        match Box::pin(TlsConnector::from(config.clone()).connect(name, socket)).await {
+            Ok(tls) => Ok(Stream::Tls(Box::new(tls.into()))),
+            Err(error) if self.is_tls_optional && is_plain_port(&error) => {
+                tcp(host, port).await.map(Stream::Plain)
+            }
+            Err(error) => Err(explain(error)),
+        }
+    }
+
+    /// Returns the credentials to send on `stream`. Fails if others on the network could read them.
+    pub fn credentials_for(&self, stream: &Stream) -> io::Result<Option<&Credentials>> {
+        match (stream, &self.credentials) {
+            (Stream::Plain(_), _) if self.is_tls_optional => Ok(None),
+            (Stream::Plain(tcp), Some(_)) if !tcp.peer_addr()?.ip().to_canonical().is_loopback() => {
+                Err(denied(
+                    "untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)"
+                        .to_owned(),
+                ))
+            }
+            (_, credentials) => Ok(credentials.as_ref()),
+        }
+    }
+
+    /// Connects to the client port of a node and logs in, without a timeout.
+    pub async fn open_and_log_in(&self, host: &str, port: u16) -> io::Result<Stream> {
+        let mut stream = self.open(host, port).await?;
+        let Some(credentials) = self.credentials_for(&stream)? else {
+            return Ok(stream);
+        };
+        stream.write_all(credentials.to_line().as_bytes()).await?;
+        stream.flush().await?;
+        let mut answer = Vec::new();
+        while answer.last() != Some(&b'\n') && answer.len() < MAX_ANSWER_BYTES {
+            answer.push(stream.read_u8().await?);
+        }
+        match String::from_utf8_lossy(&answer).trim_end() {
+            // A node without `tls:` has no users, and does not know the verb.
+            "OK authenticated" | "ERR unknown" => Ok(stream),
+            line => Err(match line.strip_prefix("ERR ") {
+                Some(text) if text.starts_with("unauthorized:") => denied(text.to_owned()),
+                _ => io::Error::other(format!("the node answered the login with `{line}`")),
+            }),
+        }
+    }
+}
+
+pub(crate) fn client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(files::provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .with_root_certificates(roots)
+}
+
+async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect((host, port)).await?;
+    // Send small requests at once, because a caller waits for each answer.
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}

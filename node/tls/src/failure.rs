@@ -1,0 +1,70 @@
+//! Describes why a TLS handshake failed, and tells lasting failures from those that another attempt may overcome.
+
+use std::io;
+
+use rustls::{AlertDescription, CertificateError, Error};
+
+/// Returns whether a certificate or a password was refused, so that another attempt would fail as well.
+pub fn is_denied(error: &io::Error) -> bool {
+    // The operating system uses the same kind for a connection that a firewall blocks.
+    error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
+}
+
+pub(crate) fn denied(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, text)
+}
+
+/// Replaces an error of TLS by one that names the cause and the way out. Returns other errors as they are.
+pub fn explain(error: io::Error) -> io::Error {
+    match tls_error(&error) {
+        None => error,
+        // A port at its limit of connections answers in plain text, so this failure may pass.
+        Some(Error::InvalidMessage(_)) => io::Error::other(
+            "the answer is not TLS: the node runs without `tls:`, or has too many connections",
+        ),
+        Some(error) => denied(format!("untrusted: {}", in_words(error))),
+    }
+}
+
+/// Returns whether the handshake failed as it does at a port without TLS.
+pub(crate) fn is_plain_port(error: &io::Error) -> bool {
+    matches!(
+        tls_error(error),
+        None | Some(Error::InvalidMessage(_) | Error::AlertReceived(AlertDescription::HandshakeFailure))
+    )
+}
+
+fn tls_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+pub(crate) fn in_words(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(error) => match error {
+            CertificateError::ExpiredContext { .. } => {
+                "the node's certificate has expired; renew it, for example with `wiber certs`".to_owned()
+            }
+            CertificateError::NotValidYetContext { .. } => {
+                "the node's certificate is not valid yet; check this machine's clock".to_owned()
+            }
+            CertificateError::NotValidForNameContext { expected, .. } => format!(
+                "the node's certificate is not for the host {}; use the host in cluster.yaml, or renew the certificate",
+                expected.to_str()
+            ),
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                "the node's certificate is signed by another CA; use the same ca.pem everywhere".to_owned()
+            }
+            other => format!("the node's certificate is invalid: {other}"),
+        },
+        Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+            "the node does not offer TLS; restart it with `tls:` in cluster.yaml, or connect without TLS"
+                .to_owned()
+        }
+        Error::AlertReceived(alert) => {
+            format!(
+                "the other side ended the handshake ({alert:?}); check this node's certificate, and ca.pem there"
+            )
+        }
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,110 @@
+//! Reads certificates and private keys from PEM files. All functions block the thread.
+
+use std::{
+    fmt::Display,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rustls::{
+    RootCertStore, ServerConfig,
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{NoClientAuth, danger::ClientCertVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+/// A file with certificates or with a key that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {reason}", path.display())]
+pub struct TlsError {
+    path: PathBuf,
+    reason: String,
+}
+
+impl TlsError {
+    pub(crate) fn new(path: &Path, reason: impl Display) -> Self {
+        Self {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// Returns the configuration of a server that asks its clients for no certificate. The file `cert` contains the
+/// server's certificate, followed by any intermediate certificates.
+pub fn server_config(cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, TlsError> {
+    Ok(server(certified_key(cert, key)?, Arc::new(NoClientAuth)))
+}
+
+pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+    let config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    Arc::new(config)
+}
+
+/// Names the provider explicitly, because a program that uses the client library may link a second one.
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but builds much faster than the alternative"
+)]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Reads a certificate and its key, and checks that they belong together.
+pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
+    let chain = certificates(cert)?;
+    let private = PrivateKeyDer::from_pem_slice(&read(key, "private key")?).map_err(|_| {
+        TlsError::new(
+            key,
+            "expected a private key in PEM format without a passphrase (`BEGIN PRIVATE KEY`)",
+        )
+    })?;
+    match CertifiedKey::from_der(chain, private, &provider()) {
+        Ok(certified) => Ok(Arc::new(certified)),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(TlsError::new(
+            key,
+            format!(
+                "this key does not belong to the first certificate in {}",
+                cert.display()
+            ),
+        )),
+        Err(rustls::Error::InvalidCertificate(error)) => Err(TlsError::new(
+            cert,
+            format!("expected an X.509 certificate of version 3: {error}"),
+        )),
+        Err(error) => Err(TlsError::new(
+            key,
+            format!("expected an ECDSA, Ed25519 or RSA key: {error}"),
+        )),
+    }
+}
+
+/// Reads the certificates of one or more certificate authorities.
+pub(crate) fn roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(ca)? {
+        roots.add(certificate).map_err(|error| TlsError::new(ca, error))?;
+    }
+    Ok(Arc::new(roots))
+}
+
+/// Returns at least one certificate.
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let pem = read(path, "certificate")?;
+    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if !found.is_empty() => Ok(found),
+        _ => Err(TlsError::new(
+            path,
+            "expected a certificate in PEM format (`BEGIN CERTIFICATE`)",
+        )),
+    }
+}
+
+fn read(path: &Path, what: &str) -> Result<Vec<u8>, TlsError> {
+    std::fs::read(path).map_err(|error| TlsError::new(path, format!("cannot read the {what}: {error}")))
+}

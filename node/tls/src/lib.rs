@@ -1,0 +1,18 @@
+//! TLS and passwords for the connections of Wiber. The client library, the node, the gateway and the commands share this
+//! crate. `docs/security.md` describes what it protects.
+
+mod connector;
+mod credentials;
+mod failure;
+mod files;
+mod node;
+mod stream;
+
+pub use crate::{
+    connector::Connector,
+    credentials::{Credentials, CredentialsError},
+    failure::{explain, is_denied},
+    files::{TlsError, server_config},
+    node::NodeTls,
+    stream::Stream,
+};
