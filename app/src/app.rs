@@ -1,7 +1,7 @@
 //! The HTML document and the routes.
 
 use leptos::prelude::*;
-use leptos_meta::{HashedStylesheet, MetaTags, Title, provide_meta_context};
+use leptos_meta::{MetaTags, Title, provide_meta_context};
 use leptos_router::{
     SsrMode,
     components::{Route, Router, Routes},
@@ -28,8 +28,30 @@ const EARLY_FONTS: [&str; 3] = [
     "ibm-plex-mono-latin-400-normal",
 ];
 
+/// The URL paths of the built files that the HTML document links to.
+#[derive(Debug)]
+pub struct PageFiles {
+    pub stylesheet: String,
+    /// `None` if the gateway was built without wasm. The page then stays as the server rendered it.
+    pub script_and_wasm: Option<(String, String)>,
+}
+
 /// The complete HTML document that the server sends.
-pub fn shell(options: LeptosOptions) -> impl IntoView {
+///
+/// It does not use Leptos' `HydrationScripts` and `HashedStylesheet`, because they read the file names from the disk.
+pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<> {
+    let url = |path: &str| path.to_owned();
+    let hydration = files.script_and_wasm.as_ref().map(|(script, wasm)| {
+        let (script, wasm) = (url(script), url(wasm));
+        let start = format!(
+            "import load, {{ hydrate }} from {script:?}; load({{ module_or_path: {wasm:?} }}).then(() => hydrate());"
+        );
+        view! {
+            <link rel="modulepreload" href=script />
+            <link rel="preload" href=wasm r#as="fetch" type="application/wasm" crossorigin="anonymous" />
+            <script type="module" nonce=leptos::nonce::use_nonce()>{start}</script>
+        }
+    });
     view! {
         <!DOCTYPE html>
         <html lang="en">
@@ -43,17 +65,17 @@ pub fn shell(options: LeptosOptions) -> impl IntoView {
                         view! {
                             <link
                                 rel="preload"
-                                href=format!("/fonts/{font}.woff2")
+                                href=url(&format!("/fonts/{font}.woff2"))
                                 r#as="font"
                                 type="font/woff2"
                                 crossorigin="anonymous"
                             />
                         }
                     })}
-                <HashedStylesheet id="style" options=options.clone() />
-                <link rel="icon" href="/favicon.svg" type="image/svg+xml" />
-                <AutoReload options=options.clone() />
-                <HydrationScripts options />
+                <link rel="stylesheet" href=url(&files.stylesheet) />
+                <link rel="icon" href=url("/favicon.svg") type="image/svg+xml" />
+                <AutoReload options />
+                {hydration}
                 <MetaTags />
             </head>
             <body>

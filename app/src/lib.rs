@@ -33,4 +33,4 @@ pub mod words;
 #[cfg(all(test, feature = "ssr"))]
 mod page_tests;
 
-pub use app::{App, shell};
+pub use app::{App, PageFiles, shell};

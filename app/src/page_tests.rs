@@ -116,7 +116,13 @@ async fn page(path: &str, nodes: &[NodeView]) -> String {
     let options = LeptosOptions::builder().output_name("wiber").build();
     let render = leptos_axum::render_app_async_with_context(
         move || provide_context(service.clone()),
-        move || shell(options.clone()),
+        move || {
+            let files = crate::PageFiles {
+                stylesheet: "/pkg/wiber.css".to_owned(),
+                script_and_wasm: Some(("/pkg/wiber.js".to_owned(), "/pkg/wiber.wasm".to_owned())),
+            };
+            shell(options.clone(), &files)
+        },
     );
     let response = render(
         Request::get(path)

@@ -1,11 +1,9 @@
 // General properties of the pages: they work without wasm and with the keyboard alone, they are accessible, they fit a
 // narrow screen, and their files are small.
 import { createRequire } from 'node:module';
-import { readdirSync, readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { readFileSync } from 'node:fs';
 import type { AxeResults } from 'axe-core';
 import { Dashboard } from '../fixtures/dashboard.ts';
-import { SITE } from '../fixtures/cluster.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const PLACES = ['/', '/timeline', '/time', '/terminals', '/dm/dm:ada:bob'];
@@ -135,19 +133,18 @@ async function expectNoSidewaysScroll(dashboard: Dashboard, place: string): Prom
   expect(content, `${place}: content width in a window of ${window} px`).toBeLessThanOrEqual(window!);
 }
 
-test('wasm and js have at most 455 KB and are served compressed and immutable', async ({ cluster, page }) => {
+test('wasm and js have at most 455 KB and are served compressed and immutable @size', async ({ cluster, page }) => {
   const BUDGET_BYTES = 455 * 1024;
-  const pkg = join(SITE, 'pkg');
-  const shipped = readdirSync(pkg).filter((name) => /\.(wasm|js)\.br$/.test(name));
-  expect(shipped).toHaveLength(2);
-  const bytes = shipped.reduce((sum, name) => sum + statSync(join(pkg, name)).size, 0);
-  expect(bytes).toBeLessThanOrEqual(BUDGET_BYTES);
-
-  const served = page.waitForResponse((response) => response.url().endsWith('.wasm'));
+  const served = ['.wasm', '.js'].map((end) => page.waitForResponse((response) => response.url().endsWith(end)));
   await page.goto(cluster.url);
-  const headers = await (await served).allHeaders();
-  expect(headers['content-encoding']).toBe('br');
-  expect(headers['cache-control']).toContain('immutable');
+  let bytes = 0;
+  for (const response of await Promise.all(served)) {
+    const headers = await response.allHeaders();
+    expect(headers['content-encoding']).toBe('br');
+    expect(headers['cache-control']).toContain('immutable');
+    bytes += Number(headers['content-length']);
+  }
+  expect(bytes).toBeLessThanOrEqual(BUDGET_BYTES);
 });
 
 test('an unknown path returns 404 and a link to the cluster', async ({ page, expectedConsole }) => {

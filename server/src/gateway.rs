@@ -150,6 +150,7 @@ impl Gateway {
             messages,
             data_root,
             leptos: leptos_options(),
+            page_files: Arc::new(http::page_files()),
         };
         let router = http::router(state, sockets.clone(), self.address.port());
         let serving = tokio::spawn(http::serve(

@@ -12,6 +12,7 @@ mod page;
 mod records;
 mod rest;
 mod serve;
+mod site;
 
 use axum::{
     Router,
@@ -19,7 +20,7 @@ use axum::{
     middleware::{from_fn, from_fn_with_state},
 };
 
-pub(crate) use self::{page::options as leptos_options, serve::serve};
+pub(crate) use self::{page::options as leptos_options, serve::serve, site::page_files};
 use crate::{
     request::GatewayState,
     ws::{self, Sockets},

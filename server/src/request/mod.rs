@@ -9,7 +9,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use axum::extract::FromRef;
 use leptos::config::LeptosOptions;
-use wiber_app::service::ClusterService;
+use wiber_app::{PageFiles, service::ClusterService};
 
 pub(crate) use self::{
     error::{ApiError, publish_error},
@@ -27,6 +27,7 @@ pub(crate) struct GatewayState {
     pub(crate) messages: Messages,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,
+    pub(crate) page_files: Arc<PageFiles>,
 }
 
 impl FromRef<GatewayState> for LeptosOptions {

@@ -13,8 +13,42 @@ fn with_site() -> Home {
     fs::write(pkg.join("wiber.wasm"), "wasm").unwrap();
     fs::write(home.path("site").join("favicon.svg"), "<svg/>").unwrap();
     fs::write(home.path("secret"), "secret").unwrap();
-    home.start_gateway();
+    let mut command = home.command();
+    command.env("LEPTOS_SITE_ROOT", home.path("site"));
+    home.launch(command);
     home
+}
+
+#[test]
+fn the_files_of_the_page_are_inside_the_gateway() {
+    let mut home = Home::without_gateway(1);
+    let mut command = home.command();
+    command.current_dir("/");
+    home.launch(command);
+    let page = home.get("/");
+    let is_stylesheet = |text: &&str| text.starts_with("/pkg/") && text.contains(".css");
+    let path = page.text().split('"').find(is_stylesheet).unwrap();
+    let plain = home.get(path);
+    assert!(plain.text().contains("@font-face"));
+    assert!(plain.header("cache-control").unwrap().contains("immutable"));
+    for (accepted, encoding) in [
+        ("gzip, br", Some("br")),
+        ("br; q=0, GZIP;q=0.5", Some("gzip")),
+        ("zstd", None),
+    ] {
+        let answer = ask(home.port, "GET", path, &[("accept-encoding", accepted)], "");
+        assert_eq!(answer.header("content-encoding"), encoding);
+        assert_eq!(answer.body.len() < plain.body.len(), encoding.is_some());
+    }
+
+    let path = "/fonts/charis-sil-latin-400-normal.woff2";
+    let font = home.get(path);
+    assert!(font.body.starts_with(b"wOF2"));
+    assert_eq!(font.header("cache-control"), Some("no-cache"));
+    let status = |tag| ask(home.port, "GET", path, &[("if-none-match", tag)], "").status;
+    assert_eq!(status(font.header("etag").unwrap()), 304);
+    assert_eq!(status(plain.header("etag").unwrap()), 200);
+    assert_eq!(home.get("/pkg/wiber.0.css").status, 404);
 }
 
 #[test]

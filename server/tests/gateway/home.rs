@@ -95,7 +95,7 @@ impl Home {
             .arg(self.path("node.sh"))
             .env("NODE_DATA_ROOT", self.path("data"))
             .env("GATEWAY_PORT", "0")
-            .env("LEPTOS_SITE_ROOT", self.path("site"))
+            .env_remove("LEPTOS_SITE_ROOT")
             .env_remove("LEPTOS_OUTPUT_NAME")
             .env_remove("WIBER_ALLOW_FAULTS")
             .stdin(Stdio::null())
@@ -124,7 +124,7 @@ impl Home {
         self.launch(command);
     }
 
-    fn launch(&mut self, mut command: Command) {
+    pub(crate) fn launch(&mut self, mut command: Command) {
         let mut gateway = Process::spawn(&mut command);
         let mut stdout = BufReader::new(gateway.child.stdout.take().unwrap());
         let mut line = String::new();

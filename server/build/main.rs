@@ -1,0 +1,70 @@
+//! The gateway's build script: builds the web page, so that `cargo build` and `cargo install` need no other tool.
+//!
+//! The result is `$OUT_DIR/site.rs`, a table of the page's files, which `src/http/site/embedded.rs` includes.
+
+mod style;
+mod table;
+mod wasm;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, bail};
+
+use crate::table::Table;
+
+fn main() -> anyhow::Result<()> {
+    let package = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?);
+    let workspace = package.parent().context("the package is not in a workspace")?;
+    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
+    let mut table = Table::new(&out_dir);
+
+    println!("cargo::rerun-if-changed=../style");
+    add_folder(&mut table, &workspace.join("style/public"), "")?;
+    table.add_hashed("css", style::bundle(&workspace.join("style"))?.as_bytes())?;
+
+    if wants_wasm()? {
+        for source in wasm::SOURCES {
+            println!("cargo::rerun-if-changed=../{source}");
+        }
+        let program = wasm::build(workspace, &out_dir)?;
+        table.add_hashed("js", program.script.as_bytes())?;
+        table.add_hashed("wasm", &program.module)?;
+    }
+    table.write()
+}
+
+/// Returns whether to build the wasm module. That takes minutes, so debug builds (tests and lints) leave it out.
+fn wants_wasm() -> anyhow::Result<bool> {
+    println!("cargo::rerun-if-env-changed=WIBER_BUILD_PAGE");
+    match env::var("WIBER_BUILD_PAGE").unwrap_or_default().as_str() {
+        "" => Ok(env::var("PROFILE")? == "release"),
+        "1" => Ok(true),
+        "0" => Ok(false),
+        other => bail!("WIBER_BUILD_PAGE is `{other}`; it must be 1 or 0"),
+    }
+}
+
+/// Adds the files in `folder` and its subfolders under the URL path `url`. Leaves out hidden files.
+fn add_folder(table: &mut Table, folder: &Path, url: &str) -> anyhow::Result<()> {
+    let mut entries: Vec<_> = fs::read_dir(folder)
+        .and_then(Iterator::collect)
+        .with_context(|| format!("cannot list {}", folder.display()))?;
+    entries.sort_by_key(fs::DirEntry::file_name);
+    for entry in entries {
+        let (name, path) = (entry.file_name().display().to_string(), entry.path());
+        if name.starts_with('.') {
+            continue;
+        }
+        let url = format!("{url}/{name}");
+        if path.is_dir() {
+            add_folder(table, &path, &url)?;
+        } else {
+            let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            table.add(&url, &bytes)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! Compresses the page's files, and writes the Rust table that embeds them.
+
+use std::{
+    fs,
+    io::Write as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, bail};
+use brotli::enc::BrotliEncoderParams;
+use flate2::{Compression, write::GzEncoder};
+
+/// The table of the page's files. Each row is an `EmbeddedFile` of `src/http/site/embedded.rs`.
+pub(crate) struct Table {
+    out_dir: PathBuf,
+    rows: Vec<String>,
+}
+
+impl Table {
+    pub(crate) fn new(out_dir: &Path) -> Self {
+        Self {
+            out_dir: out_dir.to_owned(),
+            rows: Vec::new(),
+        }
+    }
+
+    /// Adds a file as `/pkg/wiber.<hash of the content>.<extension>`. Browsers may cache such a file forever.
+    pub(crate) fn add_hashed(&mut self, extension: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        self.add(&format!("/pkg/wiber.{}.{extension}", hash(bytes)), bytes)
+    }
+
+    /// Adds a file under the URL path `url`.
+    pub(crate) fn add(&mut self, url: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        let content_type = content_type(url)?;
+        let mut compressed = Vec::new();
+        // The font format is compressed already.
+        if !content_type.starts_with("font/") {
+            for (encoding, bytes) in [("br", brotli(bytes)?), ("gzip", gzip(bytes)?)] {
+                compressed.push(format!("({encoding:?}, {})", self.include(encoding, &bytes)?));
+            }
+        }
+        self.rows.push(format!(
+            "EmbeddedFile {{ path: {url:?}, content_type: {content_type:?}, hash: {:?}, plain: {}, compressed: &[{}] }},\n",
+            hash(bytes),
+            self.include("plain", bytes)?,
+            compressed.join(", "),
+        ));
+        Ok(())
+    }
+
+    /// Writes the table to `site.rs`.
+    pub(crate) fn write(self) -> anyhow::Result<()> {
+        self.store("site.rs", format!("&[\n{}]\n", self.rows.concat()).as_bytes())
+    }
+
+    /// Stores one encoding of the next row's file. Returns the Rust expression for the bytes.
+    fn include(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
+        let name = format!("{}.{encoding}", self.rows.len());
+        self.store(&name, bytes)?;
+        Ok(format!("include_bytes!({name:?})"))
+    }
+
+    fn store(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        let path = self.out_dir.join(name);
+        fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+fn content_type(url: &str) -> anyhow::Result<&'static str> {
+    Ok(match url.rsplit('.').next() {
+        Some("css") => "text/css; charset=utf-8",
+        Some("js") => "text/javascript",
+        Some("svg") => "image/svg+xml",
+        Some("txt") => "text/plain; charset=utf-8",
+        Some("wasm") => "application/wasm",
+        Some("woff2") => "font/woff2",
+        _ => bail!("the content type of {url} is unknown: add it to server/build/table.rs"),
+    })
+}
+
+fn hash(bytes: &[u8]) -> String {
+    blake3::hash(bytes).to_hex()[..16].to_owned()
+}
+
+fn brotli(mut bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+    let mut compressed = Vec::new();
+    brotli::BrotliCompress(&mut bytes, &mut compressed, &BrotliEncoderParams::default())?;
+    Ok(compressed)
+}
+
+fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(bytes)?;
+    encoder.finish()
+}

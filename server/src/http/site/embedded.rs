@@ -1,0 +1,79 @@
+//! Serves the files that the build script (`server/build/`) has put into the executable.
+
+use axum::{
+    extract::Request,
+    http::{HeaderMap, HeaderName, Method, StatusCode, header},
+    middleware::Next,
+    response::{IntoResponse as _, Response},
+};
+
+struct EmbeddedFile {
+    /// The URL path, such as `/favicon.svg`.
+    path: &'static str,
+    content_type: &'static str,
+    /// A hash of `plain`.
+    hash: &'static str,
+    plain: &'static [u8],
+    /// The compressed forms with their `Content-Encoding`, the preferred one first.
+    compressed: &'static [(&'static str, &'static [u8])],
+}
+
+static FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/site.rs"));
+
+pub(super) fn paths() -> impl Iterator<Item = &'static str> {
+    FILES.iter().map(|file| file.path)
+}
+
+/// Answers a request for an embedded file. Passes any other request on.
+pub(super) async fn serve(request: Request, next: Next) -> Response {
+    match FILES.iter().find(|file| file.path == request.uri().path()) {
+        Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
+            file.answer(request.headers())
+        }
+        _ => next.run(request).await,
+    }
+}
+
+impl EmbeddedFile {
+    fn answer(&self, asked: &HeaderMap) -> Response {
+        // The tag is weak, because it is the same for all encodings.
+        let tag = format!("W/\"{}\"", self.hash);
+        let caching = [(header::ETAG, tag.as_str()), (header::VARY, "accept-encoding")];
+        if list(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {
+            return (StatusCode::NOT_MODIFIED, caching).into_response();
+        }
+        let content_type = [(header::CONTENT_TYPE, self.content_type)];
+        match self
+            .compressed
+            .iter()
+            .find(|(encoding, _)| accepts(asked, encoding))
+        {
+            Some(&(encoding, bytes)) => (
+                caching,
+                content_type,
+                [(header::CONTENT_ENCODING, encoding)],
+                bytes,
+            )
+                .into_response(),
+            None => (caching, content_type, self.plain).into_response(),
+        }
+    }
+}
+
+/// Returns whether `Accept-Encoding` names `encoding` with a weight above 0.
+fn accepts(asked: &HeaderMap, encoding: &str) -> bool {
+    list(asked, header::ACCEPT_ENCODING).any(|item| {
+        let (name, weight) = item.split_once(';').unwrap_or((item, "q=1"));
+        let weight = weight.trim().trim_start_matches("q=").parse::<f32>();
+        name.trim().eq_ignore_ascii_case(encoding) && weight.is_ok_and(|weight| weight > 0.0)
+    })
+}
+
+/// Returns the items of a header whose value is a comma-separated list.
+fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let values = headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
