@@ -155,8 +155,10 @@ async fn run(start: Start, ports: Ports, limits: ConnectionLimits) -> anyhow::Re
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut hangup = wiber_net::hangup::Hangup::new()?;
     tokio::spawn(async move {
         tokio::select! {
+            () = hangup.recv() => {}
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }

@@ -11,10 +11,10 @@ use std::{
     sync::Arc,
 };
 
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, ClientOptions};
-use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile};
+use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile, NodeSpec};
 
 use crate::{
     cluster::Cluster,
@@ -27,6 +27,9 @@ use crate::{
     supervisor::{Launcher, Supervisor, is_this_machine},
     ws::Sockets,
 };
+
+/// The running nodes of this machine, or why none of them started.
+pub type NodesStarted = Result<Vec<NodeSpec>, String>;
 
 /// The options of a gateway.
 #[derive(Clone, Debug)]
@@ -125,8 +128,9 @@ impl Gateway {
         self.address
     }
 
-    /// Serves until `closing` is cancelled, then shuts down and returns.
-    pub async fn run(self, closing: CancellationToken) {
+    /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
+    /// machine and sends the result there.
+    pub async fn run(self, closing: CancellationToken, start_nodes: Option<oneshot::Sender<NodesStarted>>) {
         if let Some(warning) = connection_limits::warning(self.open_files) {
             tracing::warn!("{warning}");
         }
@@ -159,6 +163,12 @@ impl Gateway {
             router,
             closing.clone(),
         ));
+        if let Some(tell) = start_nodes
+            && let Some(started) = closing.run_until_cancelled(supervisor.start_local()).await
+        {
+            // The receiver is gone only during a shutdown.
+            let _ = tell.send(started);
+        }
         closing.cancelled().await;
         tokio::join!(supervisor.shutdown(), sockets.wait(), async {
             if let Err(error) = serving.await {

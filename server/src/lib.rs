@@ -3,6 +3,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`lifetime`] | runs the gateway until a signal ends it |
 //! | [`gateway`] | starts and shuts down everything below |
 //! | [`supervisor`] | starts, stops and finds the node processes |
 //! | [`node_events`] | reads the event stream of every node |
@@ -24,6 +25,7 @@ mod connection_limits;
 mod faults;
 pub mod gateway;
 mod http;
+pub mod lifetime;
 mod members;
 mod messages;
 mod node_events;

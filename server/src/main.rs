@@ -1,4 +1,4 @@
-//! The `wiber-gateway` binary: parses the command line, runs the gateway, and shuts it down on SIGINT or SIGTERM.
+//! The `wiber-gateway` binary: parses the command line and runs the gateway.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -7,10 +7,11 @@ use std::{
 };
 
 use clap::Parser;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
-use wiber_gateway::gateway::{Gateway, GatewayOptions};
+use wiber_gateway::{
+    gateway::{Gateway, GatewayOptions},
+    lifetime::{Lifetime, LifetimeOptions},
+};
 use wiber_net::open_files;
 
 /// The exit code when the gateway cannot start because of invalid arguments, an invalid configuration or a port that is
@@ -41,6 +42,8 @@ struct Args {
     /// Start the nodes with --allow-faults, so that clock faults can be injected to test how the cluster detects them
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
+    #[command(flatten)]
+    lifetime: LifetimeOptions,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -61,6 +64,8 @@ fn main() -> anyhow::Result<ExitCode> {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
+        // Reporting a failed write would panic if the terminal is closed.
+        .log_internal_errors(false)
         .init();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let code = runtime.block_on(run(args))?;
@@ -85,34 +90,12 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(STARTUP_ERROR));
         }
     };
-    let closing = CancellationToken::new();
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let lifetime = Lifetime::new()?;
     // An error is ignored, because standard output may be closed.
     let _ = writeln!(
         std::io::stdout(),
         "Wiber: http://127.0.0.1:{}/",
         gateway.address().port()
     );
-    let running = tokio::spawn(gateway.run(closing.clone()));
-    wait_for_signal(&mut interrupt, &mut terminate).await;
-    tracing::info!(
-        "shutting down: stopping the nodes that a gateway started (send the signal again to exit at once)"
-    );
-    closing.cancel();
-    tokio::select! {
-        ended = running => ended?,
-        () = wait_for_signal(&mut interrupt, &mut terminate) => return Ok(ExitCode::FAILURE),
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn wait_for_signal(
-    interrupt: &mut tokio::signal::unix::Signal,
-    terminate: &mut tokio::signal::unix::Signal,
-) {
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
+    lifetime.run(gateway, args.lifetime).await
 }

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_protocol::{line::check_topic, record::MAX_BODY_BYTES};
+use wiber_protocol::{line::check_topic, quantity, record::MAX_BODY_BYTES};
 
 pub(crate) use self::{
     answers::{Ack, Observer, number},
@@ -42,9 +42,8 @@ const DEFAULT_COUNT: u64 = 1_000_000;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = crate::exit_codes!("if every message was stored", "if a message failed"))]
 pub struct BenchOptions {
-    /// The size of each message in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 256,
-        value_parser = clap::value_parser!(u64).range(1..=MAX_BODY_BYTES as u64))]
+    /// The size of each message, such as `256` or `16KiB`
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = size)]
     pub(crate) size: u64,
     /// The most messages in flight (sent and not yet acknowledged), over all connections
     #[arg(long, value_name = "N", default_value_t = 256,
@@ -53,8 +52,8 @@ pub struct BenchOptions {
     /// The number of messages [default: 1000000; with --seconds, no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
-    /// Stop after this many seconds, even if the count is not reached
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Stop after this many seconds, or a time such as `2m`, even if the count is not reached
+    #[arg(long, value_name = "S", value_parser = seconds)]
     pub(crate) seconds: Option<u64>,
     /// The number of connections, which share the messages and the --inflight limit
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNS))]
@@ -73,6 +72,21 @@ pub struct BenchOptions {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) nodes: NodesOptions,
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    let bytes = text.trim().parse().ok().or_else(|| quantity::size(text));
+    bytes
+        .filter(|bytes| (1..=MAX_BODY_BYTES as u64).contains(bytes))
+        .ok_or("expected 1 to 1048576 bytes, such as 256, 16KB or 16KiB")
+}
+
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let whole = quantity::time_span_or_seconds(text).filter(|time| time.subsec_nanos() == 0);
+    whole
+        .map(|time| time.as_secs())
+        .filter(|seconds| (1..=86_400).contains(seconds))
+        .ok_or("expected 1 to 86400 whole seconds, such as 10 or 2m")
 }
 
 impl BenchOptions {

@@ -4,6 +4,8 @@
 
 use std::{fmt::Display, io::Write as _, process::ExitCode};
 
+use wiber_protocol::text::controls_terminal;
+
 /// The exit code for a wrong command line or configuration.
 const USAGE_ERROR: u8 = 2;
 /// The exit code of a command that Ctrl-C interrupted: 128 + SIGINT, as shells report it.
@@ -61,7 +63,7 @@ fn print_error(reason: impl Display) {
 /// Replaces every sequence of white space and control characters, line ends included, by one space. Removes them at the
 /// start and the end of the text.
 pub fn one_line(text: &str) -> String {
-    text.split(|c: char| c.is_whitespace() || c.is_control())
+    text.split(|c: char| c.is_whitespace() || controls_terminal(c))
         .filter(|word| !word.is_empty())
         .collect::<Vec<_>>()
         .join(" ")

@@ -1,25 +1,32 @@
-//! The nodes that a command connects to, from `--addr` or from the cluster's configuration file.
+//! The nodes that a command connects to: from `--addr`, from `--config`, or from the cluster that the command finds.
+
+mod find;
+pub mod running;
 
 use std::{
     net::{TcpStream, ToSocketAddrs as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    sync::OnceLock,
     time::Duration,
 };
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use wiber_protocol::{
-    config::{ClusterConfig, NodeSpec},
+    address::{self, host_and_port},
+    config::{ConfigFile, NodeSpec},
     status::Role,
 };
 
+pub use self::find::{DEFAULT_CONFIG, config_from_environment};
+use self::running::RunningCluster;
 use crate::admin;
 
 /// Timeout for the check whether a node accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command-line options that select the nodes.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct NodesOptions {
     /// Client addresses of nodes, instead of a configuration file
     #[arg(
@@ -30,42 +37,74 @@ pub struct NodesOptions {
         conflicts_with = "config"
     )]
     pub addr: Vec<String>,
-    /// The cluster's configuration file
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "config/cluster.yaml",
-        global = true
-    )]
-    pub config: PathBuf,
+    /// The cluster's configuration file [default: the first of `WIBER_ADDR`, `WIBER_CONFIG`, config/cluster.yaml, the running
+    /// `wiber up`, /etc/wiber/cluster.yaml]
+    #[arg(long, value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// The source is chosen once, so that a running command never changes to another cluster.
+    #[arg(skip)]
+    source: OnceLock<Source>,
+}
+
+/// Where the addresses of the nodes come from.
+#[derive(Clone, Debug)]
+enum Source {
+    Addresses(Vec<NodeSpec>),
+    File(PathBuf),
+    Up(RunningCluster),
+}
+
+impl Source {
+    fn file(&self) -> Option<&Path> {
+        match self {
+            Self::Addresses(_) => None,
+            Self::File(config) | Self::Up(RunningCluster { config, .. }) => Some(config),
+        }
+    }
 }
 
 impl NodesOptions {
-    /// Returns the selected nodes, at least one.
+    /// Returns the selected nodes, at least one. Each call reads the configuration file again.
     pub fn resolve(&self) -> anyhow::Result<Vec<NodeSpec>> {
-        if !self.addr.is_empty() {
-            return self.addr.iter().map(|address| parse_address(address)).collect();
+        match self.source()? {
+            Source::Addresses(nodes) => Ok(nodes.clone()),
+            Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
+                Ok(read_config(config)?.cluster().nodes)
+            }
         }
-        let path = self.config.display();
-        let bytes =
-            std::fs::read(&self.config).with_context(|| format!("cannot read the configuration {path}"))?;
-        Ok(ClusterConfig::parse_bytes(&bytes, &path.to_string())?.nodes)
+    }
+
+    /// Returns the cluster's configuration file. `None` if the nodes are given by address, or if no cluster was found.
+    pub fn config_file(&self) -> Option<&Path> {
+        self.source().ok()?.file()
+    }
+
+    /// Returns the folder with the nodes' data, if the cluster was found as a running `wiber up`.
+    pub fn data_root(&self) -> Option<&Path> {
+        match self.source() {
+            Ok(Source::Up(cluster)) => Some(&cluster.data_root),
+            _ => None,
+        }
+    }
+
+    fn source(&self) -> anyhow::Result<&Source> {
+        if let Some(source) = self.source.get() {
+            return Ok(source);
+        }
+        let source = match &self.config {
+            _ if !self.addr.is_empty() => Source::Addresses(address::parse_list(&self.addr.join(","))?),
+            Some(path) => Source::File(path.clone()),
+            None => find::find()?,
+        };
+        Ok(self.source.get_or_init(|| source))
     }
 }
 
-fn parse_address(address: &str) -> anyhow::Result<NodeSpec> {
-    let wrong = || anyhow!("`{address}` is not of the form HOST:PORT");
-    let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
-    let port = port.parse().map_err(|_| wrong())?;
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    if host.is_empty() {
-        return Err(wrong());
-    }
-    Ok(NodeSpec {
-        id: address.to_owned(),
-        host,
-        port,
-    })
+/// Reads and checks a configuration file.
+pub fn read_config(path: &Path) -> anyhow::Result<ConfigFile> {
+    let name = path.display().to_string();
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read the configuration {name}"))?;
+    Ok(ConfigFile::parse_bytes(&bytes, &name)?)
 }
 
 /// Returns the node that reports itself as leader, or else the first node that accepts a connection.
@@ -82,23 +121,8 @@ pub(crate) fn leader_or_any(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     nodes.iter().find(reachable).cloned().ok_or_else(|| {
         let tried: Vec<String> = nodes
             .iter()
-            .map(|node| format!("{}:{}", node.host, node.port))
+            .map(|node| host_and_port(&node.host, node.port))
             .collect();
         anyhow!("no node answers: tried {}", tried.join(", "))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_is_a_host_and_a_port() {
-        let at = |address: &str| parse_address(address).map(|node| (node.host, node.port)).ok();
-        assert_eq!(at("127.0.0.1:9101"), Some(("127.0.0.1".to_owned(), 9101)));
-        assert_eq!(at("[::1]:9101"), Some(("::1".to_owned(), 9101)));
-        for wrong in ["", "9101", ":9101", "host:", "host:port", "host:99999"] {
-            assert_eq!(at(wrong), None, "{wrong}");
-        }
-    }
 }

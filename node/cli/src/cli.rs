@@ -1,25 +1,27 @@
 //! The command line: the list of commands, and error messages for wrong arguments.
 
+mod words;
+
 use std::{path::Path, process::ExitCode};
 
 use anyhow::Context as _;
-use clap::{Parser, Subcommand, error::ErrorKind};
+use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
 
 use wiber_bench::{bench::BenchOptions, suite::SuiteOptions};
 pub(crate) use wiber_bench::{
     exit::{fail, interrupted, one_line, refuse},
     exit_codes,
+    nodes::DEFAULT_CONFIG,
 };
 
 use crate::{
     backup::BackupOptions, clock::ClockOptions, completions::CompletionsOptions, groups::GroupsOptions,
     history::HistoryOptions, members::MembersOptions, publish::PubOptions, reply::ReplyOptions,
     request::RequestOptions, restore::RestoreOptions, status::StatusOptions, sub::SubOptions,
-    topics::TopicsOptions,
+    topics::TopicsOptions, up::UpOptions,
 };
 
-/// The default values of `--config` and `--data-root`, also those of `wiber-node`.
-pub(crate) const DEFAULT_CONFIG: &str = "config/cluster.yaml";
+/// The default value of `--data-root`, also that of `wiber-node`.
 pub(crate) const DEFAULT_DATA_ROOT: &str = "./.data";
 
 /// Returns the command that starts a node, with the options that differ from their defaults. It can be pasted into a
@@ -53,7 +55,7 @@ fn quoted(word: &str) -> String {
     name = "wiber",
     version,
     after_help = "Exit code: 0 if the command succeeded; 1 if it failed; 2 if the command line or the configuration is \
-                      wrong; 130 if Ctrl-C interrupted it. sub, reply and --watch run until Ctrl-C and then exit with 0. \
+                      wrong; 130 if Ctrl-C interrupted it. up, sub, reply and --watch run until Ctrl-C and then exit with 0. \
                       For details and examples see the --help of each command."
 )]
 pub(crate) struct Args {
@@ -63,6 +65,8 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Run a cluster and its web page in this folder, until Ctrl-C
+    Up(UpOptions),
     /// Publish a message, or each line of a file or of stdin
     Pub(PubOptions),
     /// Subscribe to a topic or to a pattern of topics, and print the records
@@ -99,7 +103,8 @@ pub(crate) enum Command {
 /// Parses the command line. Returns an exit code if there is nothing left to do: after `--help`, `--version` or an
 /// error, which is printed as one line.
 pub(crate) fn parse() -> Result<Args, ExitCode> {
-    Args::try_parse().map_err(|error| match error.kind() {
+    let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
+    Args::try_parse_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
@@ -132,8 +137,6 @@ fn usage_error(error: &clap::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
@@ -182,7 +185,7 @@ mod tests {
         check(&["--colour"], "unexpected argument '--colour' found (see --help)");
         check(
             &["--size", "0"],
-            "invalid value '0' for '--size <BYTES>': 0 is not in 1..=1048576 (see --help)",
+            "invalid value '0' for '--size <BYTES>': expected 1 to 1048576 bytes, such as 256, 16KB or 16KiB (see --help)",
         );
         check(
             &["--conns", "many"],

@@ -111,7 +111,7 @@ impl Form {
         }
         Ok(match self {
             Self::Table(style) => render::render(nodes, style),
-            Self::Json => serde_json::to_string(&Document { nodes })? + "\n",
+            Self::Json => crate::format::escaped(&serde_json::to_string(&Document { nodes })?) + "\n",
         })
     }
 }
@@ -122,7 +122,7 @@ pub(crate) fn run(options: &ClockOptions) -> ExitCode {
         Err(error) => return cli::refuse(format!("{error:#}")),
     };
     // With `--addr`, the nodes' names are unknown and cannot be checked.
-    let board = StatusBoard::new(nodes, options.nodes.addr.is_empty());
+    let board = StatusBoard::new(nodes, options.nodes.config_file().is_some());
     match cli::block_on(show(options, board)) {
         Ok(problems) if problems.is_empty() => ExitCode::SUCCESS,
         Ok(problems) => cli::fail(problems.join("; ")),

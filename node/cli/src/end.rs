@@ -3,33 +3,32 @@
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use wiber_net::hangup::Hangup;
 
 /// Catches SIGINT, SIGTERM and SIGHUP. For commands that run until they are stopped, such as `wiber sub`.
 ///
 /// While this value exists, these signals do not end the process. Instead, they make [`Self::unless`] return.
 pub(crate) struct End {
-    signals: [Signal; 3],
+    signals: [Signal; 2],
+    hangup: Hangup,
 }
 
 impl End {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
-            signals: [
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-                signal(SignalKind::hangup())?,
-            ],
+            signals: [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?],
+            hangup: Hangup::new()?,
         })
     }
 
     /// Runs a future to its end. Returns `None` if a signal arrives first.
     pub(crate) async fn unless<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
-        let [interrupt, terminate, hangup] = &mut self.signals;
+        let [interrupt, terminate] = &mut self.signals;
         tokio::select! {
             biased;
             _ = interrupt.recv() => None,
             _ = terminate.recv() => None,
-            _ = hangup.recv() => None,
+            () = self.hangup.recv() => None,
             done = what => Some(done),
         }
     }

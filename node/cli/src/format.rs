@@ -1,10 +1,17 @@
-//! Output formats of a record: a template like kcat's `-f`, JSON, or a line for people.
+//! Output formats of a record: a template like kcat's `-f`, JSON, CSV, or a line for people.
 
-use std::{borrow::Cow, fmt::Write as _, io::Write as _};
+mod csv;
+
+use std::{
+    borrow::Cow,
+    fmt::Write as _,
+    io::{self, IsTerminal as _, Write as _},
+};
 
 use chrono::{DateTime, Local};
 use clap::Args;
 use wiber_client::RecordLine;
+use wiber_protocol::text::controls_terminal;
 
 use crate::{
     grid::{FAINT, Style},
@@ -29,6 +36,9 @@ pub(crate) struct FormatOptions {
     /// Print each record as JSON, one object per line
     #[arg(long)]
     pub(crate) json: bool,
+    /// Print each record as a CSV row for a spreadsheet: topic, offset, time, id, headers, message
+    #[arg(long, conflicts_with_all = ["format", "json", "headers"])]
+    pub(crate) csv: bool,
     /// Print the headers, too
     #[arg(long, conflicts_with_all = ["format", "json"])]
     pub(crate) headers: bool,
@@ -37,7 +47,7 @@ pub(crate) struct FormatOptions {
 impl FormatOptions {
     /// Returns the selected format, or `template` if no option selects one.
     pub(crate) fn resolve_or(&self, template: &str) -> Result<Format, String> {
-        if self.json || self.headers || self.format.is_some() {
+        if self.json || self.csv || self.headers || self.format.is_some() {
             return self.resolve();
         }
         Self {
@@ -51,6 +61,7 @@ impl FormatOptions {
         let form = match &self.format {
             Some(template) => Form::Template(parse(template)?),
             None if self.json => Form::Json,
+            None if self.csv => Form::Csv,
             None => Form::Readable(Readable {
                 style: output::style(),
                 headers: self.headers,
@@ -59,7 +70,7 @@ impl FormatOptions {
         };
         Ok(Format {
             form,
-            for_terminal: output::on_terminal(),
+            for_terminal: io::stdout().is_terminal(),
         })
     }
 }
@@ -67,7 +78,7 @@ impl FormatOptions {
 #[derive(Clone, Debug)]
 pub(crate) struct Format {
     form: Form,
-    /// Whether to remove control characters, which a terminal would execute.
+    /// Whether stdout is a terminal, whatever `TERM` says.
     for_terminal: bool,
 }
 
@@ -76,6 +87,7 @@ enum Form {
     Readable(Readable),
     Template(Vec<Piece>),
     Json,
+    Csv,
 }
 
 /// The optional parts of a record's line for people.
@@ -186,6 +198,7 @@ impl Format {
                     }
                 }
             }
+            Form::Csv => out.extend_from_slice(csv::row(record).as_bytes()),
             Form::Json => {
                 out.extend_from_slice(escaped(&serde_json::to_string(record)?).as_bytes());
                 out.push(b'\n');
@@ -228,7 +241,7 @@ impl Format {
         Ok(())
     }
 
-    /// Writes a record's body. A pipe gets the exact bytes. A terminal gets text without control characters.
+    /// Writes a record's body. Only a template writes the exact bytes, and not to a terminal.
     fn write_body(&self, record: &RecordLine, out: &mut Vec<u8>) -> anyhow::Result<()> {
         if record.data.is_some() && !self.for_terminal {
             out.extend_from_slice(&record.body()?);
@@ -262,20 +275,24 @@ impl Format {
         Ok(())
     }
 
-    /// Prepares text from a message or a node for the output. For a terminal, line feeds become spaces, tabs stay,
-    /// and other control characters are removed.
+    /// Prepares text from a message or a node for the output. The lines for people have no control characters in a
+    /// pipe either, because `grep` and `tail` pass them on to a terminal.
     fn words<'a>(&self, words: &'a str) -> Cow<'a, str> {
-        if !self.for_terminal {
-            return words.into();
+        match self.form {
+            _ if self.for_terminal => without_controls(words, ' ').into(),
+            Form::Template(_) => words.into(),
+            _ => without_controls(words, '\n').into(),
         }
-        let shown = |c: char| match c {
-            '\t' => Some('\t'),
-            '\n' => Some(' '),
-            c if c.is_control() => None,
-            c => Some(c),
-        };
-        words.chars().filter_map(shown).collect::<String>().into()
     }
+}
+
+/// Removes the characters that a terminal would obey. Tabs stay, and line feeds become `line_feed`.
+fn without_controls(text: &str, line_feed: char) -> String {
+    let shown = |c: char| match c {
+        '\n' => Some(line_feed),
+        c => (c == '\t' || !controls_terminal(c)).then_some(c),
+    };
+    text.chars().filter_map(shown).collect()
 }
 
 /// Formats a record's headers as `key=value,key=value`, like kcat.
@@ -284,12 +301,12 @@ fn headers(record: &RecordLine) -> String {
     record.headers.iter().map(header).collect::<Vec<_>>().join(",")
 }
 
-/// Escapes the control characters that JSON allows in strings (DEL and U+0080 to U+009F), because a terminal would
+/// Escapes the control characters that JSON allows in strings (such as U+0080 to U+009F), because a terminal would
 /// execute them.
 pub(crate) fn escaped(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
-        if c.is_control() {
+        if controls_terminal(c) {
             // Writing into memory cannot fail, so ignore the result.
             let _ = write!(out, "\\u{:04x}", u32::from(c));
         } else {

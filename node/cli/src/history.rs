@@ -32,7 +32,8 @@ pub(crate) struct HistoryOptions {
     /// Print the newest N records; with --since or --offset, the first N from there [default: 10; with --since or --offset, all]
     #[arg(short = 'n', long = "last", value_name = "N")]
     count: Option<u64>,
-    /// Start at this time: a date (RFC 3339), Unix seconds, or a time span before now, such as `10m`
+    /// Start at this time: `2026-11-27 14:38:30` (local, or with a zone), `14:38`, `yesterday`, Unix seconds or
+    /// milliseconds, or a time span before now, such as `10m`
     #[arg(long, value_name = "TIME", group = "from", value_parser = when::since, allow_hyphen_values = true)]
     since: Option<i64>,
     /// Start at this offset (the first offset is 1)

@@ -27,6 +27,7 @@ mod sub;
 mod topic;
 mod topics;
 mod units;
+mod up;
 mod watch;
 mod when;
 
@@ -40,6 +41,7 @@ fn main() -> ExitCode {
         Err(code) => return code,
     };
     match args.command {
+        cli::Command::Up(options) => up::run(&options),
         cli::Command::Pub(options) => publish::run(&options),
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),

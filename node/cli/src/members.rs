@@ -125,10 +125,11 @@ pub(crate) fn run(options: &MembersOptions) -> ExitCode {
         Ok(change) => change,
         Err(reason) => return cli::refuse(reason),
     };
-    if let Some(id) = change.adds().filter(|_| options.nodes.addr.is_empty())
+    if let Some(id) = change.adds()
+        && let Some(config) = options.nodes.config_file()
         && let Some(similar) = text::similar(id, &nodes)
     {
-        let config = options.nodes.config.display();
+        let config = config.display();
         return cli::fail(format!("{config} does not name {id}; did you mean {similar}?"));
     }
     let hint = change

@@ -8,6 +8,7 @@
 
 mod lines;
 mod options;
+mod plain_text;
 mod progress;
 mod report;
 
@@ -110,7 +111,7 @@ async fn publish_lines(
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
     let mut progress = Progress::none();
-    let mut lines = if let Some(path) = &options.file {
+    let mut lines = if let Some(path) = options.file() {
         let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
         if is_quiet {
             progress = Progress::new(file.metadata().ok().map(|about| about.len()));
@@ -125,7 +126,8 @@ async fn publish_lines(
     let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
     let mut publisher = client
         .publish_in_order(&options.topic)
-        .map_err(|error| anyhow!(error))?;
+        .map_err(|error| anyhow!(error))?
+        .keep_white_space();
     let id_prefix = format!("{:016x}", rand::random::<u64>());
     loop {
         let Some(batch) = interrupt.unless(lines.next()).await else {

@@ -10,6 +10,7 @@ use std::{
 use anyhow::Context as _;
 use chrono::DateTime;
 use clap::Args;
+use wiber_bench::nodes;
 use wiber_node::restore;
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
@@ -24,15 +25,22 @@ use crate::{cli, output::print};
 pub(crate) struct RestoreOptions {
     /// A file that `wiber backup` wrote; `-` reads from stdin
     file: PathBuf,
-    /// The new cluster's configuration file
-    #[arg(long, value_name = "FILE", default_value = cli::DEFAULT_CONFIG)]
-    config: PathBuf,
+    /// The new cluster's configuration file [default: `WIBER_CONFIG`, else config/cluster.yaml]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Folder that contains the nodes' data folders
     #[arg(long, value_name = "FOLDER", default_value = cli::DEFAULT_DATA_ROOT)]
     data_root: PathBuf,
     /// The node that gets the data; the others copy it [default: the first node of the configuration]
     #[arg(long)]
     id: Option<String>,
+}
+
+impl RestoreOptions {
+    fn config(&self) -> PathBuf {
+        let named = self.config.clone().or_else(nodes::config_from_environment);
+        named.unwrap_or_else(|| cli::DEFAULT_CONFIG.into())
+    }
 }
 
 pub(crate) fn run(options: &RestoreOptions) -> ExitCode {
@@ -50,10 +58,8 @@ pub(crate) fn run(options: &RestoreOptions) -> ExitCode {
 }
 
 fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeSpec)> {
-    let path = options.config.display().to_string();
-    let bytes =
-        std::fs::read(&options.config).with_context(|| format!("cannot read the configuration {path}"))?;
-    let config = ClusterConfig::parse_bytes(&bytes, &path)?;
+    let file = options.config();
+    let (config, path) = (nodes::read_config(&file)?.cluster(), file.display());
     let own = match &options.id {
         Some(id) => config
             .node(id)
@@ -68,7 +74,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
     let restored = restore::restore(&options.file, own, config, &options.data_root, now_us)?;
-    let start = |node: &NodeSpec| cli::node_command(&node.id, &options.config, &options.data_root);
+    let start = |node: &NodeSpec| cli::node_command(&node.id, &options.config(), &options.data_root);
     let made_at = DateTime::from_timestamp_micros(restored.header.made_at_us).unwrap_or_default();
     let mut text = format!(
         "restored the backup of {} to {}, as the new cluster {}\nstart this node first:\n  {}\n",

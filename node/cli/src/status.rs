@@ -213,7 +213,7 @@ pub(crate) fn run(options: &StatusOptions) -> ExitCode {
 async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<Vec<String>> {
     let style = output::style();
     // With `--addr`, the names of the nodes are not known, so the board cannot check who answers.
-    let is_configured = options.nodes.addr.is_empty();
+    let is_configured = options.nodes.config_file().is_some();
     let mut board = StatusBoard::new(specs, is_configured);
     let text = |answers: &[NodeAnswer<NodeStatus>]| write(&Report::new(answers), options.json, style);
     if options.watch {

@@ -51,7 +51,8 @@ pub(crate) struct SubOptions {
     /// Start with the newest N records
     #[arg(long, value_name = "N", group = "from")]
     last: Option<u64>,
-    /// Start at this time: a date (RFC 3339), Unix seconds, or a time span before now, such as `10m`
+    /// Start at this time: `2026-11-27 14:38:30` (local, or with a zone), `14:38`, `yesterday`, Unix seconds or
+    /// milliseconds, or a time span before now, such as `10m`
     #[arg(long, value_name = "TIME", group = "from", value_parser = when::since, allow_hyphen_values = true)]
     since: Option<i64>,
     /// Sort the records by the cluster time of their publication. Each record is held back for up to this time, such as `500ms`.

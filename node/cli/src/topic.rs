@@ -64,11 +64,15 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 }
 
 /// Creates the client of a command that can run for long. It continues with the new nodes when the configuration file
-/// changes.
+/// changes. Without a file, it learns the nodes from the cluster.
 pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes);
-    if options.addr.is_empty() {
+    if options.config_file().is_some() {
         tokio::spawn(follow_config(client.clone(), options.clone()));
+    } else {
+        let client = client.clone();
+        // If no node answers, the command's own requests report that.
+        tokio::spawn(async move { client.discover().await });
     }
     client
 }

@@ -1,66 +1,185 @@
 //! Parses times and time spans from the command line.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use chrono::DateTime;
-use wiber_protocol::line::parse_seconds;
+use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
+use wiber_protocol::{line::parse_seconds, quantity};
 
-/// Parses a point in time: a date (RFC 3339), Unix seconds, or a time span such as `10m`, which means ten minutes ago
-/// by this machine's clock. Returns microseconds since the Unix epoch.
+const NO_TIME: &str = "expected a time such as '2026-11-27 14:38:30' (year first; local, or with Z or +01:00), 14:38, \
+                       yesterday, Unix seconds or milliseconds, or a time span before now such as 10m";
+
+/// `01/02/2026` is missing, because it can be in January or in February.
+const DATES: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"];
+const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+/// ISO 8601 without separators, and the output of `date -u`.
+const OTHER_FORMS: [&str; 3] = ["%Y%m%dT%H%M%S%.f", "%Y%m%d%H%M%S", "%a %b %e %H:%M:%S %#z %Y"];
+
+/// Parses a point in time; `docs/cli.md` lists the forms. Returns microseconds since the Unix epoch.
 pub(crate) fn since(text: &str) -> Result<i64, &'static str> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    at(text, now)
+    at(text, &Local::now())
 }
 
 /// Parses a time span such as `10m`. Without a unit, the number is in seconds.
 pub(crate) fn time_span(text: &str) -> Result<Duration, &'static str> {
-    const WRONG: &str = "expected a time span such as 500ms, 10s, 5m, 2h or 1d";
-    let unit_at = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let unit_secs = match unit {
-        "ms" => 1e-3,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3_600.0,
-        "d" => 86_400.0,
-        _ => return Err(WRONG),
-    };
-    let number: f64 = number.parse().map_err(|_| WRONG)?;
-    Duration::try_from_secs_f64(number * unit_secs).map_err(|_| WRONG)
+    quantity::time_span_or_seconds(text).ok_or("expected a time span such as 500ms, 1.5s, 5m, 1h30m or 1d")
 }
 
-fn at(text: &str, now: Duration) -> Result<i64, &'static str> {
-    if let Ok(date) = DateTime::parse_from_rfc3339(text) {
-        return Ok(date.timestamp_micros());
+fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Ok(time) = DateTime::parse_from_rfc3339(&text).or_else(|_| DateTime::parse_from_rfc2822(&text)) {
+        return Ok(time.timestamp_micros());
     }
-    if let Ok(us) = parse_seconds(text) {
+    if let Some(us) = unix_time(&text) {
         return Ok(us);
     }
-    let back = time_span(text)
-        .map_err(|_| "expected a date such as 2026-11-27T14:38:30Z, Unix seconds, or a time span before now such as 10m")?;
-    let us = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    Ok(us(now).saturating_sub(us(back)))
+    let span = text
+        .trim_start_matches("now")
+        .trim_start_matches('-')
+        .trim_end_matches(" ago");
+    if let Some(back) = quantity::time_span(span).or((text == "now").then_some(Duration::ZERO)) {
+        let back_us = i64::try_from(back.as_micros()).unwrap_or(i64::MAX);
+        return Ok(now.timestamp_micros().saturating_sub(back_us));
+    }
+    // In ISO 8601 and in Python's logs, a comma stands before the fraction of a second.
+    let text = text.to_uppercase().replace(", ", " ").replace(',', ".");
+    let text = text.replace("UTC", "Z").replace("GMT", "Z");
+    if let Some(time) = with_zone(&text) {
+        return Ok(time.timestamp_micros());
+    }
+    let local = local_time(&text, now.naive_local()).ok_or(NO_TIME)?;
+    // If the clocks were set back, the time exists twice. The earlier one misses no record.
+    let times = now.timezone().from_local_datetime(&local);
+    let times = [times.clone().earliest(), times.latest()].into_iter().flatten();
+    times.map(|time| time.timestamp_micros()).min().ok_or(
+        "this local time does not exist, because the clocks were set forward; add an offset such as +01:00",
+    )
+}
+
+/// Parses Unix seconds, milliseconds, microseconds or nanoseconds. From the year 1974 to the year 5137, the number of
+/// digits tells the unit.
+fn unix_time(text: &str) -> Option<i64> {
+    let number = text.strip_prefix('@').unwrap_or(text);
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let fraction_digits = match whole.len() {
+        // A date without separators.
+        8 | 14 if text.starts_with("20") => return None,
+        ..=11 => 0,
+        12..=14 => 3,
+        15..=17 => 6,
+        _ => 9,
+    };
+    let (seconds, rest) = whole.split_at_checked(whole.len() - fraction_digits)?;
+    parse_seconds(&format!("{seconds}.{rest}{fraction}")).ok()
+}
+
+fn date_and_time_forms() -> impl Iterator<Item = String> {
+    let forms = DATES
+        .iter()
+        .flat_map(|date| TIMES.map(|time| [" ", "T"].map(|gap| [date, gap, time].concat())));
+    forms.flatten().chain(OTHER_FORMS.map(String::from))
+}
+
+/// `%Y` also takes two digits, which would turn `01/02/26` into a day of the year 1.
+fn has_full_year(date: &impl chrono::Datelike) -> bool {
+    date.year() >= 1000
+}
+
+fn with_zone(text: &str) -> Option<DateTime<Utc>> {
+    let mut forms = date_and_time_forms().flat_map(|form| [format!("{form} %#z"), form]);
+    let time = forms.find_map(|form| DateTime::parse_from_str(text, &form).ok())?;
+    has_full_year(&time).then(|| time.to_utc())
+}
+
+/// Parses a time without a zone. A day means its start, and a time of day means its latest occurrence.
+fn local_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
+    let (today, yesterday) = (now.date(), now.date().pred_opt()?);
+    if let Some(time) = TIMES
+        .iter()
+        .find_map(|form| NaiveTime::parse_from_str(text, form).ok())
+    {
+        return Some(if time <= now.time() { today } else { yesterday }.and_time(time));
+    }
+    let text = text
+        .replace("TODAY", &today.to_string())
+        .replace("YESTERDAY", &yesterday.to_string());
+    let mut dates = DATES.iter().chain(&["%Y%m%d"]);
+    let day = dates.find_map(|form| NaiveDate::parse_from_str(&text, form).ok());
+    day.map(NaiveDateTime::from)
+        .or_else(|| date_and_time_forms().find_map(|form| NaiveDateTime::parse_from_str(&text, &form).ok()))
+        .filter(has_full_year)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn parsed(text: &str) -> Result<i64, &'static str> {
+        at(
+            text,
+            &DateTime::parse_from_rfc3339("2026-11-27T16:00:00+01:00").unwrap(),
+        )
+    }
+
+    /// `|` separates the spellings.
+    #[track_caller]
+    fn check(expected: &str, spellings: &str) {
+        let expected = DateTime::parse_from_rfc3339(expected).unwrap().timestamp_micros();
+        for text in spellings.split('|') {
+            assert_eq!(parsed(text), Ok(expected), "{text}");
+        }
+    }
+
     #[test]
-    fn a_time_is_a_date_or_unix_seconds_or_a_span_before_now() {
-        let check =
-            |text, expected| assert_eq!(at(text, Duration::from_secs(1_000_000)), Ok(expected), "{text}");
-        check("1970-01-01T01:00:00.5+01:00", 500_000);
-        check("2026-11-27T14:38:30Z", 1_795_790_310_000_000);
-        check("1795378200.123456", 1_795_378_200_123_456);
-        check("17", 17_000_000);
-        check("10m", 999_400_000_000);
-        check("1.5h", 994_600_000_000);
-        check("250ms", 999_999_750_000);
-        for wrong in ["", "m", "soon", "10 m", "-10m", "2026-11-27", "1y", "1e400d"] {
-            assert!(at(wrong, Duration::ZERO).is_err(), "{wrong}");
+    fn a_time_without_a_zone_is_local() {
+        check(
+            "2026-11-27T14:38:30.123Z",
+            " 2026-11-27  15:38:30.123 |2026-11-27T15:38:30,123|15:38:30.123",
+        );
+        check(
+            "2026-11-27T14:38:00Z",
+            "2026/11/27 15:38|27.11.2026, 15:38|3:38 pm|today 15:38|20261127153800",
+        );
+        check("2026-11-26T23:00:00Z", "2026-11-27|20261127|Today");
+        check("2026-11-26T22:00:00Z", "23:00|yesterday 23:00");
+    }
+
+    #[test]
+    fn a_time_may_name_its_zone() {
+        let time = "2026-11-27T14:38:00Z";
+        check(
+            time,
+            "2026-11-27T14:38Z|2026-11-27 14:38:00 UTC|2026-11-27 16:38:00 +0200|2026-11-27 09:38:00-05",
+        );
+        check(
+            time,
+            "20261127T143800Z|Fri, 27 Nov 2026 14:38:00 GMT|Fri Nov 27 14:38:00 UTC 2026",
+        );
+    }
+
+    #[test]
+    fn the_digits_of_a_unix_time_tell_its_unit() {
+        check(
+            "2026-11-27T14:38:30.123Z",
+            "@1795790310.123|1795790310123|1795790310123000|1795790310123000000",
+        );
+        check("1970-01-01T00:00:17Z", "17");
+    }
+
+    #[test]
+    fn a_span_is_before_now() {
+        check(
+            "2026-11-27T13:30:00Z",
+            "90m|1.5h|-1h30m|90 minutes ago|now-90m|5400000ms",
+        );
+        check("2026-11-27T15:00:00Z", "now");
+    }
+
+    #[test]
+    fn an_unclear_time_is_refused() {
+        for text in "|m|soon|1y|1e400d|01/02/2026|01/02/26|27.11.26|2026-02-30|2026-11-27 14:38 CST|ééééééé"
+            .split('|')
+        {
+            assert_eq!(parsed(text), Err(NO_TIME), "{text}");
         }
     }
 }

@@ -247,7 +247,7 @@ fn a_mistake_is_refused_with_code_2_and_one_line() {
     for words in [
         &["--config", "no/such.yaml"][..],
         &["--colour"],
-        &["--addr", "9101"],
+        &["--addr", "host:port"],
     ] {
         let output = Command::new(env!("CARGO_BIN_EXE_wiber"))
             .arg("clock")

@@ -1,6 +1,8 @@
 //! The client library against real nodes while their leader is killed: publishing, reading, subscribing, requests.
 
 mod cluster;
+#[path = "live/connect.rs"]
+mod connect;
 mod library;
 
 use std::{

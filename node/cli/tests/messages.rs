@@ -1,6 +1,8 @@
 //! `wiber pub` and `wiber history` with real nodes.
 
 mod cluster;
+#[path = "messages/typed.rs"]
+mod typed;
 
 use std::{
     io::{Read as _, Write as _},
@@ -153,21 +155,20 @@ fn a_binary_message_has_headers_and_is_stored_only_at_its_expected_offset() {
 #[test]
 fn invalid_lines_are_reported_and_the_others_stored() {
     let cluster = Cluster::start(1);
-    let (code, out, errors) = cluster.publish_lines(&["t"], b"a\n\n\n\xff\nb");
+    let (code, out, errors) = cluster.publish_lines(&["t"], b"a\n\n\xff\n\xff\nb");
     assert_eq!((code, out.as_str()), (Some(1), ""));
     assert_eq!(
         errors,
         "\
-wiber: lines 2 to 3: the message is empty
-wiber: line 4: the message is not UTF-8 text
-wiber: 3 lines failed, 2 stored
+wiber: lines 3 to 4: the message is not UTF-8 text; save the file as UTF-8, or publish its bytes with --whole
+wiber: 2 lines failed, 2 stored
 "
     );
     assert_eq!(
         cluster.stdout_of(&["history", "t", "-f", "%o %s\\n"]),
         "1 a\n2 b\n"
     );
-    let (code, out, _) = cluster.publish_lines(&["t", "-", "--json"], b"c\n\nd\n");
+    let (code, out, _) = cluster.publish_lines(&["t", "-", "--json"], b"c\n\xff\nd\n");
     assert_eq!(code, Some(1));
     let states: Vec<(u64, String)> = out
         .lines()

@@ -12,11 +12,9 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use wiber_client::{Client, ClientOptions, Publish, Read, ReadFrom};
-//! use wiber_protocol::config::ClusterConfig;
+//! use wiber_client::{Client, Publish, Read, ReadFrom};
 //!
-//! let config = ClusterConfig::parse_bytes(&std::fs::read("config/cluster.yaml")?, "config/cluster.yaml")?;
-//! let client = Client::new(&config, ClientOptions::default());
+//! let client = Client::connect("127.0.0.1:9101").await?;
 //! let published = client.send(&Publish::new("lobby", "hello")).await?;
 //! println!("stored as {} at offset {:?}", published.id, published.offset);
 //! let mut records = client.read_all(Read::new("lobby", ReadFrom::Last).limit(10));
@@ -38,6 +36,7 @@
 
 mod attempts;
 mod backoff;
+mod connect;
 mod group;
 mod link;
 mod listing;
@@ -54,15 +53,22 @@ mod subscribe;
 mod wire;
 
 use std::sync::{
-    Arc,
+    Arc, Mutex,
     atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
-use wiber_protocol::config::{ClusterConfig, NodeSpec};
-pub use wiber_protocol::line::{Consistency, GroupLine, LineError, RecordLine, SubscribeStart, TopicLine};
+pub use bytes::Bytes;
+/// The formats and limits of the protocol. Programs need no dependency of their own on this crate.
+pub use wiber_protocol as protocol;
+pub use wiber_protocol::{
+    address::AddressError,
+    config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
+    line::{Consistency, GroupLine, LineError, RecordLine, RecordLineError, SubscribeStart, TopicLine},
+};
 
 use crate::{backoff::Backoff, nodes::Nodes, outside::Machine, request::Inbox};
 pub use crate::{
+    connect::ConnectError,
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Member, MemberEvent, MemberHandle},
     options::ClientOptions,
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
@@ -94,6 +100,8 @@ struct Inner {
     producer: u64,
     /// The number of message ids made so far.
     sequence: AtomicU64,
+    /// Rises whenever a discovery of nodes must end. A discovery holds the lock while it changes the nodes.
+    discovery_epoch: Mutex<u64>,
 }
 
 impl Client {
@@ -123,6 +131,7 @@ impl Client {
                 producer: outside.random_u64(),
                 outside,
                 sequence: AtomicU64::new(0),
+                discovery_epoch: Mutex::new(0),
             }),
             inbox: Arc::default(),
         }
@@ -134,6 +143,9 @@ impl Client {
     /// Subscriptions and group members that are connected to a node outside the list reconnect to another node. Must be
     /// called within a tokio runtime, like [`Self::new`].
     pub fn set_nodes(&self, nodes: &[NodeSpec]) {
+        if !nodes.is_empty() {
+            self.inner.end_discovery();
+        }
         let Inner { options, outside, .. } = &*self.inner;
         self.inner.nodes.set(nodes, options, outside);
     }

@@ -64,6 +64,13 @@ impl Nodes {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)[at])
     }
 
+    /// Returns the nodes in use.
+    pub(crate) fn used(&self) -> Vec<NodeSpec> {
+        let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let used = nodes.iter().filter(|node| node.is_used());
+        used.map(|node| node.spec.clone()).collect()
+    }
+
     /// Returns the number of nodes in use.
     pub(crate) fn count(&self) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);

@@ -40,10 +40,10 @@ pub struct Message {
 
 impl Message {
     /// Encodes the message. Without headers, it is sent with `PUB`, because the old `HISTORY` format escapes texts that
-    /// were sent with `PUBLISH`.
-    fn command(&self, topic: &str) -> Result<Bytes, LineError> {
+    /// were sent with `PUBLISH`. But `PUB` trims the text.
+    fn command(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
-        if self.headers.is_empty() {
+        if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
             let mut line = Vec::new();
             Command::Pub { topic, id, text }.write(&mut line)?;
             return Ok(line.into());
@@ -67,6 +67,7 @@ pub struct OrderedPublisher {
     /// The node that stored the last message. Only this node gets several messages at once. `None` at the start and
     /// after a failure.
     proven: Option<usize>,
+    keeps_white_space: bool,
 }
 
 /// A message that has no final result yet.
@@ -90,11 +91,19 @@ impl Client {
             client: self.clone(),
             topic: topic.to_owned(),
             proven: None,
+            keeps_white_space: false,
         })
     }
 }
 
 impl OrderedPublisher {
+    /// Keeps the white space at both ends of each text. By default, a message without headers is trimmed.
+    #[must_use]
+    pub fn keep_white_space(mut self) -> Self {
+        self.keeps_white_space = true;
+        self
+    }
+
     /// Publishes messages in order, and returns a result for each.
     ///
     /// Gives up when no message was acknowledged for the time `timeout`. The remaining messages then fail with
@@ -107,7 +116,7 @@ impl OrderedPublisher {
         let mut results: Vec<Option<PublishResult>> = vec![None; messages.len()];
         let mut pending = Vec::new();
         for (at, message) in messages.iter().enumerate() {
-            match message.command(&self.topic) {
+            match message.command(&self.topic, self.keeps_white_space) {
                 Ok(command) => pending.push(Pending {
                     at,
                     id: message.id.clone(),

@@ -78,3 +78,39 @@ async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_bey
     };
     tokio::join!(script, calls);
 }
+
+/// Behind a forwarded port, the addresses that a node names can belong to a cluster on the client's machine.
+#[tokio::test]
+async fn a_learned_address_of_another_cluster_is_not_used() {
+    let (given, stranger) = (FakeNode::start("n1").await, FakeNode::start("n2").await);
+    let address = format!("127.0.0.1:{}", given.spec.port);
+    let (client, ()) = tokio::join!(wiber_client::Client::connect_with(address, options()), async {
+        for (node, cluster) in [(&given, "far"), (&stranger, "near")] {
+            let mut conn = node.accept().await;
+            conn.expect("NODES").await;
+            conn.send(&format!("OK nodes {cluster} n2=127.0.0.1:{}", stranger.spec.port))
+                .await;
+        }
+    });
+    drop((given, stranger));
+    let error = client.unwrap().topics(None).await.unwrap_err().to_string();
+    assert!(!error.contains("n2"), "{error}");
+}
+
+#[tokio::test]
+async fn a_client_connects_to_an_older_or_starting_node_but_not_to_an_http_port() {
+    for (answer, is_node) in [
+        ("ERR unknown", true),
+        ("ERR unavailable starting", true),
+        ("HTTP/1.1 400 Bad Request", false),
+    ] {
+        let node = FakeNode::start("n1").await;
+        let address = format!("127.0.0.1:{}", node.spec.port);
+        let (client, ()) = tokio::join!(wiber_client::Client::connect_with(address, options()), async {
+            let mut conn = node.accept().await;
+            conn.expect("NODES").await;
+            conn.send(answer).await;
+        });
+        assert_eq!(client.is_ok(), is_node, "{answer}");
+    }
+}

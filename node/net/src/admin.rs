@@ -16,6 +16,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
+pub use wiber_protocol::address::host_and_port;
 use wiber_protocol::config::NodeSpec;
 
 /// Maximum size of a response body that is read as a whole. Every `/status` document is smaller.
@@ -43,15 +44,6 @@ fn without_number(error: &io::Error) -> String {
     match chars.next() {
         Some(first) => first.to_lowercase().chain(chars).collect(),
         None => "unknown error".to_owned(),
-    }
-}
-
-/// Returns the text `host:port`, with brackets around an IPv6 address.
-pub fn host_and_port(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod admin;
+pub mod hangup;
 pub mod http;
 pub mod open_files;
 mod refusal;

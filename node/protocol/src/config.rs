@@ -10,6 +10,7 @@
 //!
 //! Keys that later versions add are optional, so that existing files stay valid.
 
+mod encoding;
 mod read;
 mod rules;
 
@@ -181,7 +182,7 @@ pub struct ConfigError {
 }
 
 impl ConfigFile {
-    /// Parses the bytes of a configuration file, which must be UTF-8. `file` is the file's name in error messages.
+    /// Parses the bytes of a configuration file, in UTF-8 or UTF-16. `file` is the file's name in error messages.
     pub fn parse_bytes(bytes: &[u8], file: &str) -> Result<Self, ConfigError> {
         read::config(bytes).map_err(|Fault(line, reason)| ConfigError {
             file: file.to_owned(),
@@ -216,7 +217,7 @@ impl ClusterConfig {
         Self::parse_bytes(text.as_bytes(), file)
     }
 
-    /// Parses the bytes of a configuration file as [`Self::parse`] does. The bytes must be UTF-8.
+    /// Parses the bytes of a configuration file as [`Self::parse`] does.
     pub fn parse_bytes(bytes: &[u8], file: &str) -> Result<Self, ConfigError> {
         Ok(ConfigFile::parse_bytes(bytes, file)?.cluster())
     }

@@ -4,6 +4,7 @@
 //! The crate does no I/O and has no async code. It also compiles to `wasm32`, so the dashboard decodes documents with
 //! the same types that the node encodes them with.
 
+pub mod address;
 pub mod codec;
 pub mod config;
 pub mod entry;
@@ -16,7 +17,9 @@ pub mod members;
 pub mod membership;
 pub mod pattern;
 pub mod probe;
+pub mod quantity;
 pub mod record;
 pub mod reorder;
 pub mod rpc;
 pub mod status;
+pub mod text;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 mod command;
 mod http;
 mod listing;
+mod nodes;
 mod read_json;
 mod record_line;
 mod reply;
@@ -26,6 +27,7 @@ pub use command::{
 };
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};
+pub use nodes::NodesLine;
 pub use read_json::ReadJson;
 use record_line::Seconds;
 pub use record_line::{CLOCK_TYPE, HandedOut, RecordLine, RecordLineError, RecordView};

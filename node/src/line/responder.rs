@@ -2,6 +2,7 @@
 
 mod follow;
 mod groups;
+mod nodes;
 mod publishes;
 mod reads;
 mod steps;
@@ -140,6 +141,7 @@ impl Responder {
                 }) => {
                     self.topics(pattern.as_deref(), after.as_deref(), limit).await?;
                 }
+                Some(Step::Nodes) => self.nodes(),
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await;

@@ -20,6 +20,13 @@ pub struct PortError {
     source: io::Error,
 }
 
+impl PortError {
+    /// Returns the port, if the error is that another socket has it.
+    pub fn port_in_use(&self) -> Option<u16> {
+        (self.source.kind() == io::ErrorKind::AddrInUse).then_some(self.port)
+    }
+}
+
 fn in_use_hint(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::AddrInUse {
         "; this node may already be running"

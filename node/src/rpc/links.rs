@@ -92,6 +92,11 @@ impl Links {
         let connected = self.get(member).and_then(|link| link.connected_to());
         connected.or_else(|| self.addresses.of(member).into_iter().next())
     }
+
+    /// Returns the id of the cluster that this node is in.
+    pub fn cluster_id(&self) -> Option<wiber_protocol::ids::ClusterId> {
+        self.local.identity.ids().0
+    }
 }
 
 #[cfg(test)]

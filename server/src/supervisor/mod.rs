@@ -11,6 +11,7 @@
 //! All changes are reported to the [`Cluster`], so that the page and the HTTP API show the same state.
 
 mod actions;
+mod first_start;
 mod handle;
 mod identify;
 mod launch;

@@ -103,11 +103,13 @@ pub(super) struct StartHint {
 
 impl StartHint {
     pub(super) fn new(id: &str, options: &NodesOptions, nodes: &[NodeSpec]) -> Self {
-        let config = &options.config;
-        let command = cli::node_command(id, config, Path::new(cli::DEFAULT_DATA_ROOT));
+        let config = options.config_file().unwrap_or(Path::new(cli::DEFAULT_CONFIG));
+        let data_root = options.data_root().unwrap_or(Path::new(cli::DEFAULT_DATA_ROOT));
+        let command = cli::node_command(id, config, data_root);
         let mut text = format!("waiting for {id}; start it with: {command}");
         let node = nodes.iter().find(|node| node.id == id).cloned();
-        let lacking = (options.addr.is_empty() && node.is_none()).then(|| config.display().to_string());
+        let lacking =
+            (options.config_file().is_some() && node.is_none()).then(|| config.display().to_string());
         if let Some(config) = &lacking {
             let _ = write!(text, " (first add {id} to `nodes` in {config})");
         }
@@ -234,9 +236,10 @@ adding n4
 
     #[test]
     fn the_command_says_how_to_start_the_new_member() {
-        let options = |config: &str| NodesOptions {
-            addr: Vec::new(),
-            config: config.into(),
+        let options = |config: &str| {
+            let mut options = NodesOptions::default();
+            options.config = Some(config.into());
+            options
         };
         let node = |id: &str| NodeSpec {
             id: id.to_owned(),

@@ -7,6 +7,11 @@ use tokio::sync::mpsc::{self, error::TryRecvError};
 use wiber_client::MAX_TOGETHER;
 use wiber_protocol::line::{Line, LineSplitter, MAX_LINE_BYTES};
 
+use super::plain_text::{self, PlainText};
+
+const NOT_TEXT: &str =
+    "the message is not UTF-8 text; save the file as UTF-8, or publish its bytes with --whole";
+
 /// Maximum number of chunks that are read ahead.
 const MAX_WAITING_CHUNKS: usize = 4;
 const CHUNK_BYTES: usize = 64 << 10;
@@ -23,6 +28,7 @@ pub(super) struct NumberedLine {
 
 pub(super) struct Lines {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+    plain: PlainText,
     splitter: LineSplitter,
     /// The number of the last line that was returned; 0 before the first line.
     number: u64,
@@ -37,6 +43,7 @@ impl Lines {
         tokio::task::spawn_blocking(move || read_all(source, &sender));
         Self {
             chunks,
+            plain: PlainText::default(),
             splitter: LineSplitter::new(MAX_LINE_BYTES),
             number: 0,
             read_bytes: 0,
@@ -73,9 +80,14 @@ impl Lines {
             if let Some(chunk) = self.chunks.recv().await {
                 let chunk = chunk?;
                 self.read_bytes += chunk.len() as u64;
-                self.splitter.buffer().extend_from_slice(&chunk);
+                self.splitter
+                    .buffer()
+                    .extend_from_slice(&self.plain.convert(&chunk, false));
             } else {
                 self.has_ended = true;
+                self.splitter
+                    .buffer()
+                    .extend_from_slice(&self.plain.convert(&[], true));
                 if !self.splitter.buffer().is_empty() {
                     self.splitter.buffer().extend_from_slice(b"\n");
                 }
@@ -83,7 +95,8 @@ impl Lines {
         }
     }
 
-    /// Takes complete lines from the buffer, until the batch is full or the buffer has no complete line.
+    /// Takes complete lines from the buffer, until the batch is full or the buffer has no complete line. Skips
+    /// blank lines.
     fn next_batch(&mut self) -> Vec<NumberedLine> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -94,9 +107,11 @@ impl Lines {
             self.number += 1;
             let text = match line {
                 Line::TooLong | Line::Body(_) => Err("the message has more than 1048576 bytes"),
-                Line::Text(line) => std::str::from_utf8(&line)
-                    .map(str::to_owned)
-                    .map_err(|_| "the message is not UTF-8 text"),
+                Line::Text(line) => match std::str::from_utf8(&line).map(plain_text::message) {
+                    Ok(Some(text)) => Ok(text.to_owned()),
+                    Ok(None) => continue,
+                    Err(_) => Err(NOT_TEXT),
+                },
             };
             bytes += text.as_ref().map_or(0, String::len);
             batch.push(NumberedLine {
@@ -157,10 +172,7 @@ mod tests {
         let line = |number, text: &str| (number, text.to_owned());
         assert_eq!(texts(b"").await, []);
         assert_eq!(texts(b"a\r\nb").await, [line(1, "a"), line(2, "b")]);
-        assert_eq!(
-            texts(b"a\n\nb\n").await,
-            [line(1, "a"), line(2, ""), line(3, "b")]
-        );
+        assert_eq!(texts(b"a\n\nb\n").await, [line(1, "a"), line(3, "b")]);
     }
 
     #[tokio::test]
@@ -171,7 +183,7 @@ mod tests {
         let text = |at: usize| lines[at].text.clone();
         assert_eq!(lines.len(), 3);
         assert_eq!(text(0), Err("the message has more than 1048576 bytes"));
-        assert_eq!(text(1), Err("the message is not UTF-8 text"));
+        assert_eq!(text(1), Err(NOT_TEXT));
         assert_eq!((lines[2].number, text(2)), (3, Ok("b".to_owned())));
     }
 

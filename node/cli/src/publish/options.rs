@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -30,14 +30,14 @@ pub(crate) struct PubOptions {
     /// The topic
     #[arg(value_parser = topic::topic_name)]
     pub(super) topic: String,
-    /// The message; several words are joined by spaces. Without a message, or with `-`, each line of stdin is a message. Lines
-    /// are UTF-8 text, are trimmed, and must not be empty; use --whole for other content
+    /// The message; several words are joined by spaces. Without a message, or with `-`, each line of stdin is a message. Blank
+    /// lines are skipped. Put `--` before a message that looks like an option
     message: Vec<String>,
     /// Publish each line of this file as a message
     #[arg(long, value_name = "FILE", conflicts_with = "message")]
-    pub(super) file: Option<PathBuf>,
-    /// Publish the whole file, or all of stdin, as one message of any bytes
-    #[arg(short, long, conflicts_with = "message")]
+    file: Option<PathBuf>,
+    /// Publish the message, the whole file or all of stdin unchanged, as one message with any number of lines
+    #[arg(short, long)]
     whole: bool,
     /// The message's id. The cluster stores a message once, however often it is sent with the same id [default: random]
     #[arg(long, value_parser = message_id)]
@@ -66,21 +66,29 @@ pub(crate) struct PubOptions {
 pub(super) enum Source {
     /// One message, from the words of the command line.
     Text(String),
-    /// One message, which is a whole file or all of stdin.
+    /// One message, unchanged: the words of the command line, a whole file or all of stdin.
     Whole,
     /// One message for each line of a file or of stdin.
     Lines,
 }
 
 impl PubOptions {
+    /// Returns the file to read. `None` means stdin.
+    pub(super) fn file(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|path| *path != Path::new("-"))
+    }
+
+    /// Returns the message on the command line.
+    fn text(&self) -> Option<String> {
+        (!self.message.is_empty() && self.message != ["-"]).then(|| self.message.join(" "))
+    }
+
     pub(super) fn source(&self) -> Result<Source, String> {
         check_headers(&self.headers).map_err(topic::in_words)?;
-        let source = match &self.message[..] {
-            [] if self.whole => Source::Whole,
-            [] => Source::Lines,
-            [dash] if dash == "-" => Source::Lines,
-            words => {
-                let text = words.join(" ");
+        let source = match self.text() {
+            _ if self.whole => Source::Whole,
+            None => Source::Lines,
+            Some(text) => {
                 check_text(&text)?;
                 Source::Text(text)
             }
@@ -96,7 +104,10 @@ impl PubOptions {
     /// Reads the whole file, or all of stdin, as one message. Reads at most one byte more than a message may have. This
     /// is enough for the client to reject the message as too large.
     pub(super) async fn read_whole(&self) -> anyhow::Result<Vec<u8>> {
-        let path = self.file.clone();
+        if let Some(text) = self.text() {
+            return Ok(text.into_bytes());
+        }
+        let path = self.file().map(Path::to_owned);
         let read = move || {
             let read = |source: &mut dyn Read| {
                 let mut bytes = Vec::new();
@@ -120,7 +131,9 @@ pub(super) fn check_text(text: &str) -> Result<(), &'static str> {
     match check_message(text) {
         Ok(()) => Ok(()),
         Err(_) if text.trim().is_empty() => Err("the message is empty"),
-        Err(_) if text.trim().contains('\n') => Err("the message has more than one line; use --whole"),
+        Err(_) if text.trim().contains('\n') => {
+            Err("the message has more than one line; add --whole to publish it as one message")
+        }
         Err(_) => Err("the message has more than 1048576 bytes"),
     }
 }
@@ -132,10 +145,14 @@ fn message_id(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Parses a `KEY=VALUE` header.
+/// Parses a `KEY=VALUE` header, or `KEY: VALUE` as curl takes it.
 fn header(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("a header has the form KEY=VALUE")?;
-    let header = (key.to_owned(), value.to_owned());
+    let (key, value) = text
+        .split_once(['=', ':'])
+        .ok_or("a header has the form KEY=VALUE")?;
+    let is_padded = text[key.len()..].starts_with(':') || key.ends_with(' ');
+    let value = if is_padded { value.trim_start() } else { value };
+    let header = (key.trim().to_owned(), value.to_owned());
     match check_headers(std::slice::from_ref(&header)) {
         Ok(()) => Ok(header),
         Err(_) => Err("a key has 1 to 64 characters of A-Z a-z 0-9 . _ -, and key and value together at most 8192 bytes".to_owned()),
@@ -184,7 +201,7 @@ mod tests {
         assert_eq!(source(&["t", " "]), Err("the message is empty".to_owned()));
         assert_eq!(
             source(&["t", "a\nb"]),
-            Err("the message has more than one line; use --whole".to_owned())
+            Err("the message has more than one line; add --whole to publish it as one message".to_owned())
         );
     }
 
@@ -196,7 +213,6 @@ mod tests {
             &["t", "--expect", "5"],
             &["t", "--id", "two words", "hi"],
             &["t", "--file", "f", "hi"],
-            &["t", "--whole", "hi"],
             &["t", "hi", "--header", "a=1", "--header", "a=2"],
             &["t", "hi", "--header", "a b=1"],
             &["t", "hi", "--header", "a"],
@@ -207,6 +223,13 @@ mod tests {
             &[],
         ] {
             assert!(source(words).is_err(), "{words:?}");
+        }
+    }
+
+    #[test]
+    fn a_header_may_be_written_as_for_curl() {
+        for text in ["url=a:b=c", "url: a:b=c", "url = a:b=c"] {
+            assert_eq!(header(text), Ok(("url".to_owned(), "a:b=c".to_owned())));
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_yaml::{Deserializer, Value};
 
 use super::{
-    ConfigFile, NodeEntry,
+    ConfigFile, NodeEntry, encoding,
     rules::{EXPECTED, allows},
 };
 
@@ -38,22 +38,12 @@ impl From<serde_yaml::Error> for Fault {
 }
 
 pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
-    // Some editors write a byte order mark at the start of a file.
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let fault = |at: usize, reason: &str| {
-        let line = bytes[..at].split(|byte| *byte == b'\n').count();
-        Err(Fault(line, reason.to_owned()))
-    };
     if bytes.len() > MAX_FILE_BYTES {
-        return fault(
-            0,
-            "the file is larger than 64 KiB; is this the configuration of a cluster?",
-        );
+        let reason = "the file is larger than 64 KiB; is this the configuration of a cluster?";
+        return Err(Fault(1, reason.to_owned()));
     }
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(e) => return fault(e.valid_up_to(), "is not UTF-8 text; save the file as UTF-8"),
-    };
+    let text = &encoding::text(bytes)?;
+    let fault = |at: usize, reason: &str| Err(Fault(text[..at].split('\n').count(), reason.to_owned()));
     // Search for control characters before parsing, because `serde_yaml` reports them without a line.
     let control = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\u{85}');
     if let Some(at) = text.find(control) {
@@ -74,7 +64,8 @@ pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
                 c.to_string()
             }
         });
-        Fault(line, escaped.collect())
+        let hint = encoding::hint(text.lines().nth(line - 1).unwrap_or_default());
+        Fault(line, escaped.collect::<String>() + hint)
     })
 }
 
@@ -91,21 +82,37 @@ fn parse(text: &str) -> Result<ConfigFile, Fault> {
         }
     }
     let mut documents = Deserializer::from_str(text);
-    let config = match ConfigFile::deserialize(documents.next().expect("even an empty file is a document")) {
-        // The parser reports the wrong line for a duplicate key.
-        Err(e) if e.to_string().contains("duplicate field") => {
-            let doubled = |e: serde_yaml::Error| e.to_string().contains("duplicate entry");
-            let line = first_line(text, |part| part.is_err_and(doubled));
-            return Err(Fault(line, Fault::from(e).1));
-        }
-        config => config?,
-    };
+    let mut config =
+        match ConfigFile::deserialize(documents.next().expect("even an empty file is a document")) {
+            // The parser reports the wrong line for a duplicate key.
+            Err(e) if e.to_string().contains("duplicate field") => {
+                let doubled = |e: serde_yaml::Error| e.to_string().contains("duplicate entry");
+                let line = first_line(text, |part| part.is_err_and(doubled));
+                return Err(Fault(line, Fault::from(e).1));
+            }
+            config => config?,
+        };
     if let Some(Err(e)) = documents.next().map(Nothing::deserialize) {
         let reason = "expected one YAML document, not a second one";
         return Err(Fault(Fault::from(e).0, reason.to_owned()));
     }
+    config.nodes.iter_mut().for_each(remove_brackets);
     check(text, &config.nodes)?;
     Ok(config)
+}
+
+/// Turns `[::1]` into `::1`, because sockets take an IPv6 address without brackets.
+fn remove_brackets(node: &mut NodeEntry) {
+    for host in node
+        .listen
+        .iter_mut()
+        .chain(&mut node.advertise)
+        .chain([&mut node.host])
+    {
+        if let Some(bare) = crate::address::host(host) {
+            *host = bare.to_owned();
+        }
+    }
 }
 
 /// Parsing a YAML document as this type always fails. The error contains the line of the document.

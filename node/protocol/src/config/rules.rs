@@ -3,8 +3,8 @@
 use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 
-use super::{MAX_HOST_BYTES, MAX_NODE_ID_BYTES, MAX_PORT};
-use crate::record::MAX_BODY_BYTES;
+use super::{MAX_NODE_ID_BYTES, MAX_PORT};
+use crate::{address, quantity, record::MAX_BODY_BYTES};
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
@@ -24,33 +24,19 @@ pub(super) const EXPECTED: [(&str, &str); 13] = [
     ("network", "`lan` or `wan`"),
 ];
 
-#[rustfmt::skip]
-const AGES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
-#[rustfmt::skip]
-const SIZES: &[(&str, u64)] = &[
-    ("B", 1), ("KB", 1_000), ("MB", 1_000_000), ("GB", 1_000_000_000), ("TB", 1_000_000_000_000),
-    ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40),
-];
-
 /// Returns whether `value` is accepted for the key `place`, which must be one of [`EXPECTED`].
 pub(super) fn allows(place: &str, value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
-    let bad_in_host = |c: char| c.is_whitespace() || c.is_control();
     match place {
         _ if matches!(value, Value::Tagged(_)) => false,
         "nodes" => value.as_sequence().is_some_and(|nodes| !nodes.is_empty()),
         "nodes[].id" => is_node_id(text),
-        "nodes[].host" | "nodes[].listen" | "nodes[].advertise" => {
-            // Two colons or more are an IPv6 address.
-            let has_port = text.matches(':').count() == 1;
-            (1..=MAX_HOST_BYTES).contains(&text.len()) && !text.contains(bad_in_host) && !has_port
-        }
+        "nodes[].host" | "nodes[].listen" | "nodes[].advertise" => address::host(text).is_some(),
         "nodes[].port" => (1..=MAX_PORT.into()).contains(&value.as_u64().unwrap_or_default()),
-        "retention.max_age" => parse(text, AGES).is_some(),
-        "retention.max_bytes" => parse(text, SIZES).is_some(),
+        "retention.max_age" => age_ms(text).is_some(),
+        "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
-        "limits.max_message" => parse(text, SIZES).is_some_and(|size| size <= MAX_BODY_BYTES as u64),
+        "limits.max_message" => size_bytes(text).is_some_and(|size| size <= MAX_BODY_BYTES as u64),
         _ => value.is_mapping(),
     }
 }
@@ -61,20 +47,22 @@ pub fn is_node_id(text: &str) -> bool {
     (1..=MAX_NODE_ID_BYTES).contains(&text.len()) && text.chars().all(is_valid)
 }
 
-/// Parses a whole number above 0 with its unit. A number without a unit is refused, because the node would have to
-/// guess the unit.
-fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    let quantity = number.parse::<u64>().ok()?.checked_mul(*factor)?;
-    (quantity > 0).then_some(quantity)
+/// Parses an age above 0. A number without a unit is refused, because the node would have to guess the unit.
+fn age_ms(text: &str) -> Option<u64> {
+    let ms = quantity::time_span(text)?.as_millis().try_into().ok()?;
+    (ms > 0).then_some(ms)
+}
+
+/// Parses a size above 0 with its unit.
+fn size_bytes(text: &str) -> Option<u64> {
+    quantity::size(text).filter(|bytes| *bytes > 0)
 }
 
 /// Converts an age such as `12h` to milliseconds, or a size such as `10GiB` to bytes. An invalid text becomes `None`,
 /// which [`allows`] refuses later.
 pub(super) fn quantity<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
     let text = String::deserialize(value)?;
-    Ok(parse(&text, AGES).or_else(|| parse(&text, SIZES)))
+    Ok(age_ms(&text).or_else(|| size_bytes(&text)))
 }
 
 /// Deserializes a size in bytes. An invalid value becomes 0, which [`allows`] refuses later.

@@ -54,6 +54,31 @@ fn a_host_is_an_address_without_a_port() {
 }
 
 #[test]
+fn every_accepted_host_can_be_dialled() {
+    let with = |host: &str| block(7, &format!("    host: {host}"));
+    assert_eq!(parse(&with("'[::1]'")).unwrap().nodes[1].host, "::1");
+    for host in ["'[::1]:9102'", "http://box:9102", "10.0.0.2/24", "a,b", "${HOST}"] {
+        refused(&with(host), 7, "a host name or address");
+    }
+    refused(&with("[::1]"), 7, "in quotes");
+    refused(&with("“box”"), 7, "typographic quotes");
+    refused(&with("box\u{200b}"), 7, "invisible");
+}
+
+#[test]
+fn a_file_is_read_as_editors_save_it() {
+    let text = block(0, "");
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    for bytes in [
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        [b"# Z\xfcrich\n", text.as_bytes()].concat(),
+        text.replace("  ", "\u{a0} ").into_bytes(),
+    ] {
+        assert_eq!(ClusterConfig::parse_bytes(&bytes, "c.yaml"), parse(&text));
+    }
+}
+
+#[test]
 fn block_and_flow_style_are_accepted() {
     let n = |id: &str, port| NodeSpec {
         id: id.into(),
@@ -370,7 +395,7 @@ fn retention_and_limits_accept_numbers_with_units() {
         ("retention", "max_age", "99999999999999d", "an age with its unit"),
         ("retention", "max_age", "", "an age with its unit"),
         ("retention", "max_bytes", "10G", "a size with its unit"),
-        ("retention", "max_bytes", "1.5GB", "a size with its unit"),
+        ("retention", "max_bytes", "1,5GB", "a size with its unit"),
         ("retention", "max_bytes", "7d", "a size with its unit"),
         ("limits", "max_message", "2MiB", "at most 1MiB"),
         (

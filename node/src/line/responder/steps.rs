@@ -36,6 +36,7 @@ pub(in crate::line) enum Step {
     Groups {
         pattern: Option<String>,
     },
+    Nodes,
     Quit,
 }
 
@@ -124,6 +125,7 @@ impl Step {
             Command::Groups { pattern } => Self::Groups {
                 pattern: pattern.map(owned),
             },
+            Command::Nodes => Self::Nodes,
             Command::Quit => Self::Quit,
             Command::Pub { .. }
             | Command::Publish(_)

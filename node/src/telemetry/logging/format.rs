@@ -112,7 +112,7 @@ fn push_clean(out: &mut String, text: &str) {
         match c {
             _ if count == MAX_TEXT_CHARS => return out.push('…'),
             '\n' | '\r' | '\t' => out.push(' '),
-            c if c.is_control() => out.extend(c.escape_default()),
+            c if wiber_protocol::text::controls_terminal(c) => out.extend(c.escape_default()),
             c => out.push(c),
         }
     }

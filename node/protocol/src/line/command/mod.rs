@@ -137,6 +137,8 @@ pub enum Command<'a> {
     Groups {
         pattern: Option<&'a str>,
     },
+    /// Lists the members of the cluster with their addresses.
+    Nodes,
     DeleteGroup {
         topic: &'a str,
         group: &'a str,
@@ -213,6 +215,7 @@ impl<'a> Command<'a> {
             }
             "TOPICS" => parse_topics(rest)?,
             "GROUPS" => parse_groups(rest)?,
+            "NODES" => no_words(rest, LineError::Usage("NODES")).map(|()| Self::Nodes)?,
             "GROUP" => parse_group(rest)?,
             "QUIT" => no_words(rest, USAGE_QUIT).map(|()| Self::Quit)?,
             ping if ping.eq_ignore_ascii_case("PING") => no_words(rest, USAGE_PING).map(|()| Self::Ping)?,
@@ -225,6 +228,7 @@ impl<'a> Command<'a> {
     pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         match self {
             Self::Ping => push_words(out, &["PING"]),
+            Self::Nodes => push_words(out, &["NODES"]),
             Self::Quit => push_words(out, &["QUIT"]),
             Self::Pub { topic, id, text } => write_pub(topic, *id, text, out)?,
             Self::Publish(publish) => publish.write(out)?,

@@ -1,0 +1,204 @@
+//! Prepares the words of the command line for clap, which reads every word with a leading `-` as options.
+//!
+//! A word that cannot be an option, such as `-5` or `"-hot day"`, is text of the message. A word that may be a mistyped
+//! option is an error. So a message is never lost silently, and a mistyped option is never published.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+const TEXT_HINT: &str = "if it is part of the message, put `--` before the message";
+
+enum Kind<'a> {
+    Text,
+    Help,
+    /// One or more options. The next word is the value of the option in this field.
+    Options(Option<&'a Arg>),
+    Unknown,
+}
+
+/// Returns the words for clap. `words` starts with the program's name.
+pub(super) fn prepare(mut root: Command, words: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    root.build();
+    let Some(command) = words.get(1).and_then(|name| root.find_subcommand(name)) else {
+        return Ok(words);
+    };
+    if command.get_positionals().all(|arg| arg.get_id() != "topic") {
+        return Ok(words);
+    }
+    let takes_message = command.get_positionals().any(|arg| arg.get_id() == "message");
+    let hint = if takes_message { TEXT_HINT } else { "see --help" };
+    let mut words = words.into_iter().peekable();
+    let mut options: Vec<OsString> = words.by_ref().take(2).collect();
+    let (mut texts, mut help) = (Vec::new(), None);
+    while let Some(word) = words.next().filter(|word| word != "--") {
+        let shown = word.to_string_lossy().into_owned();
+        if let Some(option) = with_typographic_dash(command, &shown) {
+            return Err(format!(
+                "`{shown}` begins with a typographic dash; type --{option} ({hint})"
+            ));
+        }
+        match kind(command, &shown) {
+            Kind::Text => texts.push(word),
+            Kind::Unknown => return Err(format!("unexpected argument '{shown}' found ({hint})")),
+            Kind::Help => {
+                // People add `--help` to the end of a complete command.
+                help = help.or((shown == "-h" || words.peek().is_some()).then_some(shown));
+                options.push(word);
+            }
+            Kind::Options(None) => options.push(word),
+            Kind::Options(Some(option)) => {
+                let mut value = words
+                    .next()
+                    .ok_or_else(|| format!("a value is required for '{option}' (see --help)"))?;
+                // A date and a time, copied from the output of `wiber history` without quotes.
+                if option.get_id() == "since"
+                    && is_number_with(&value, '-')
+                    && let Some(time) = words.next_if(|next| is_number_with(next, ':'))
+                {
+                    value.extend([" ".into(), time]);
+                }
+                options.extend([word, value]);
+            }
+        }
+    }
+    texts.extend(words);
+    if let Some(help) = help.filter(|_| takes_message && texts.len() > 1) {
+        return Err(format!("nothing was sent, because {help} asks for help ({hint})"));
+    }
+    Ok([options, vec!["--".into()], texts].concat())
+}
+
+fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
+    let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+    let Some(name) = name.filter(|name| name.starts_with(|c: char| c.is_ascii_alphabetic())) else {
+        return Kind::Text;
+    };
+    if matches!(word, "-h" | "--help") {
+        return Kind::Help;
+    }
+    let no_option = |name: &str| {
+        if name.contains(char::is_whitespace) {
+            Kind::Text
+        } else {
+            Kind::Unknown
+        }
+    };
+    if word.starts_with("--") {
+        let long = name.split('=').next().unwrap_or_default();
+        return match command.get_arguments().find(|arg| arg.get_long() == Some(long)) {
+            Some(option) => {
+                Kind::Options((long == name && option.get_action().takes_values()).then_some(option))
+            }
+            None => no_option(long),
+        };
+    }
+    for (at, letter) in name.char_indices() {
+        let option = command
+            .get_arguments()
+            .find(|arg| arg.get_short() == Some(letter));
+        let Some(option) = option.filter(|_| letter != 'h') else {
+            return no_option(name);
+        };
+        if option.get_action().takes_values() {
+            let value = &name[at + 1..];
+            // Only a header and a template can contain white space: `-Hkind=a b`, `-f%o %s`.
+            let is_value = match value.split_once(char::is_whitespace) {
+                Some(_) if option.get_id() == "format" => value.contains(['%', '\\']),
+                Some((first, _)) => first.contains('='),
+                None => true,
+            };
+            return if is_value {
+                Kind::Options(value.is_empty().then_some(option))
+            } else {
+                Kind::Text
+            };
+        }
+    }
+    Kind::Options(None)
+}
+
+/// Returns the option that `word` names, if a word processor or a chat has replaced the option's `--`.
+fn with_typographic_dash<'a>(command: &'a Command, word: &str) -> Option<&'a str> {
+    let name = word
+        .strip_prefix(['–', '—', '−'])?
+        .trim_start_matches(['–', '−', '-']);
+    let mut longs = command.get_arguments().filter_map(Arg::get_long);
+    longs.find(|long| name.split('=').next() == Some(long))
+}
+
+fn is_number_with(word: &OsString, separator: char) -> bool {
+    let word = word.to_string_lossy();
+    word.contains(separator)
+        && word
+            .split([separator, '.'])
+            .all(|part| part.parse::<u32>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    /// `|` separates the words.
+    fn prepared(line: &str) -> Result<String, String> {
+        let words = format!("wiber|{line}").split('|').map(OsString::from).collect();
+        let words = prepare(crate::cli::Args::command(), words)?;
+        Ok(words[1..].join("|".as_ref()).into_string().unwrap())
+    }
+
+    #[test]
+    fn a_word_that_cannot_be_an_option_is_text() {
+        for command in ["pub", "request", "reply"] {
+            for text in [
+                "-hot day",
+                "-Hello you",
+                "-fine day",
+                "-v good",
+                "- item",
+                "-5",
+                "->",
+                "---",
+                "--json is fine",
+                "-é",
+            ] {
+                let words = prepared(&format!("{command}|t|{text}|--addr|a:1"));
+                assert_eq!(words, Ok(format!("{command}|--addr|a:1|--|t|{text}")));
+            }
+        }
+    }
+
+    #[test]
+    fn options_stay_options() {
+        for (line, expected) in [
+            ("pub|t|a|-Hk=x y|-vH|l=1|b", "pub|-Hk=x y|-vH|l=1|--|t|a|b"),
+            ("pub|t|--file=a b", "pub|--file=a b|--|t"),
+            ("pub|t|--|-h|--", "pub|--|t|-h|--"),
+            ("pub|t|hi|--help", "pub|--help|--|t|hi"),
+            ("request|t|-fat %o|a", "request|-fat %o|--|t|a"),
+            (
+                "sub|--since|2026-11-27|14:38:30.123|t",
+                "sub|--since|2026-11-27 14:38:30.123|--|t",
+            ),
+            ("sub|--since|10m|14:38", "sub|--since|10m|--|14:38"),
+        ] {
+            assert_eq!(prepared(line).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn a_word_that_may_be_an_option_is_refused_with_the_way_out() {
+        for line in [
+            "-hot|day",
+            "df|-h",
+            "try|--help|first",
+            "hi|--jsno",
+            "—file|f",
+            "-vh",
+        ] {
+            let error = prepared(&format!("pub|t|{line}")).unwrap_err();
+            assert!(error.contains(TEXT_HINT), "{error}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Writes records as CSV (RFC 4180) that a spreadsheet can open without running anybody's text as a formula.
+
+use wiber_client::RecordLine;
+
+use super::{headers, local_time, without_controls};
+
+/// Returns the row of a record: topic, offset, time, id, headers and message.
+pub(super) fn row(record: &RecordLine) -> String {
+    let (offset, time) = (record.offset.to_string(), local_time(record.corrected_us));
+    let cells = [
+        &record.topic,
+        &offset,
+        &time,
+        &record.id,
+        &headers(record),
+        &record.text,
+    ];
+    cells.map(|text| cell(text)).join(",") + "\n"
+}
+
+/// Quotes a cell, and puts an apostrophe before each possible start of a formula. A spreadsheet that expects another
+/// separator ignores the quotes, so a formula can also start after a semicolon, a tab or a line end.
+fn cell(text: &str) -> String {
+    let mut cell = String::from('"');
+    for part in without_controls(text, '\n').split_inclusive([';', '\t', '\n']) {
+        let start = part.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        if start.starts_with(['=', '+', '-', '@']) && !text.parse().is_ok_and(f64::is_finite) {
+            cell.push('\'');
+        }
+        cell += &part.replace('"', "\"\"");
+    }
+    cell + "\""
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_becomes_a_formula_or_another_cell() {
+        for (text, expected) in [
+            ("a,\"b\"\nc", "a,\"\"b\"\"\nc"),
+            ("=1+1", "'=1+1"),
+            ("\r @A1", "' @A1"),
+            ("a;-1+1", "a;'-1+1"),
+            ("-1.5", "-1.5"),
+        ] {
+            assert_eq!(cell(text), format!("\"{expected}\""));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! `wiber up`: runs a gateway and its nodes in the current folder, until the user stops them.
+//!
+//! The command prepares a configuration and starts `wiber-gateway --start-nodes`. While it runs, the other commands find
+//! the cluster from any folder.
+
+mod browser;
+mod gateway;
+mod setup;
+
+use std::{
+    ffi::OsString,
+    path::{PathBuf, absolute},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use wiber_bench::nodes::running::{self, RunningCluster};
+use wiber_protocol::config::MAX_PORT;
+
+use crate::{cli, output::warn};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = concat!(
+    "Examples:\n  wiber up\n  wiber up --port 3000 --no-open\n\n",
+    cli::exit_codes!("the normal way to stop it", "if the gateway or all nodes failed", goes_on)
+))]
+pub(crate) struct UpOptions {
+    /// The cluster's configuration file [default: `WIBER_CONFIG`, config/cluster.yaml or cluster.yaml, else a new
+    /// config/cluster.yaml with three nodes]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Folder that contains the nodes' data folders
+    #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER", default_value = cli::DEFAULT_DATA_ROOT)]
+    data_root: PathBuf,
+    /// The port of the page; 0 takes any free one [default: the first free one from 8080]
+    #[arg(long, env = "GATEWAY_PORT")]
+    port: Option<u16>,
+    /// The first node's port in a new configuration [default: the first free one of 9101, 9111, …]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT - 2)))]
+    node_port: Option<u16>,
+    /// Do not open the page in a browser
+    #[arg(long)]
+    no_open: bool,
+    #[command(flatten)]
+    gateway: GatewayArgs,
+}
+
+/// The options that are passed on. The gateway checks their values.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Options of the gateway")]
+struct GatewayArgs {
+    /// The address to listen on
+    #[arg(long, value_name = "ADDRESS")]
+    bind: Option<OsString>,
+    /// The URL at which users reach the gateway, for example through a proxy
+    #[arg(long, value_name = "URL")]
+    public_url: Option<OsString>,
+    /// Serve HTTPS with this certificate chain (PEM)
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<OsString>,
+    /// The private key of the certificate (PEM)
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<OsString>,
+    /// The format of the logs: text or json
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<OsString>,
+    /// Allow the page to make the nodes' clocks wrong
+    #[arg(long)]
+    allow_faults: bool,
+    /// Any other options of wiber-gateway
+    #[arg(last = true, value_name = "OPTION")]
+    more: Vec<OsString>,
+}
+
+impl GatewayArgs {
+    fn words(&self) -> Vec<OsString> {
+        let mut words = Vec::new();
+        for (option, value) in [
+            ("--bind", &self.bind),
+            ("--public-url", &self.public_url),
+            ("--tls-cert", &self.tls_cert),
+            ("--tls-key", &self.tls_key),
+            ("--log-format", &self.log_format),
+        ] {
+            words.extend(value.iter().flat_map(|value| [option.into(), value.clone()]));
+        }
+        words.extend(self.allow_faults.then(|| "--allow-faults".into()));
+        words.extend_from_slice(&self.more);
+        words
+    }
+}
+
+pub(crate) fn run(options: &UpOptions) -> ExitCode {
+    let (binary, cluster) = match gateway::find().and_then(|binary| Ok((binary, prepare(options)?))) {
+        Ok(prepared) => prepared,
+        Err(error) => return cli::refuse(format!("{error:#}")),
+    };
+    let registration = cluster.register();
+    if let Err(error) = &registration {
+        warn(&format!("{error}; in other folders, commands need --config"));
+    }
+    cli::block_on(gateway::run(&binary, options, &cluster))
+        .unwrap_or_else(|error| cli::fail(format!("{error:#}")))
+}
+
+fn prepare(options: &UpOptions) -> anyhow::Result<RunningCluster> {
+    let folder = std::env::current_dir().context("cannot find the current folder")?;
+    let data_root = options
+        .data_root
+        .canonicalize()
+        .or_else(|_| absolute(&options.data_root))?;
+    let has_same_data =
+        |up: &RunningCluster| *up.data_root.canonicalize().as_ref().unwrap_or(&up.data_root) == data_root;
+    if let Some(other) = running::list().into_iter().find(has_same_data) {
+        bail!(
+            "`wiber up` already runs with the data in {} (process {}); for a second cluster, use another folder",
+            data_root.display(),
+            other.pid
+        );
+    }
+    Ok(RunningCluster {
+        pid: std::process::id(),
+        folder,
+        config: absolute(setup::config(options)?)?,
+        data_root,
+    })
+}

@@ -1,0 +1,122 @@
+//! Runs the gateway as a child of `wiber up`.
+//!
+//! The gateway shuts down when its stdin closes. So it stops its nodes however `wiber up` ends, even by SIGKILL. It has
+//! its own process group, so that it does not also get the terminal's signals.
+
+use std::{
+    env,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    process::{ExitCode, Stdio},
+};
+
+use anyhow::{Context as _, bail};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{ChildStdout, Command},
+};
+use wiber_bench::nodes::running::RunningCluster;
+
+use super::{UpOptions, browser, setup};
+use crate::{
+    cli,
+    end::{End, Interrupt},
+};
+
+const NAME: &str = "wiber-gateway";
+/// The gateway prints a line with this start when its nodes are ready.
+const READY: &str = "Nodes: ";
+/// Maximum size of the output that is held back until the nodes are ready. More output is printed at once.
+const MAX_HELD_BYTES: usize = 16 << 10;
+
+/// Returns the gateway beside this executable, or else the one in `PATH`.
+pub(super) fn find() -> anyhow::Result<PathBuf> {
+    let beside = env::current_exe().map(|own| own.with_file_name(NAME));
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut places = beside
+        .into_iter()
+        .chain(env::split_paths(&path).map(|folder| folder.join(NAME)));
+    places.find(|place| place.is_file()).context(
+        "wiber-gateway is neither beside this program nor in PATH; install wiber-gateway and wiber-node, too",
+    )
+}
+
+/// Runs the gateway until it ends, or until a signal arrives.
+pub(super) async fn run(
+    binary: &Path,
+    options: &UpOptions,
+    cluster: &RunningCluster,
+) -> anyhow::Result<ExitCode> {
+    let mut end = End::new().context("cannot wait for signals")?;
+    let port = options.port.unwrap_or_else(setup::gateway_port);
+    let mut child = Command::new(binary)
+        .args(["--start-nodes", "--until-stdin-closes"])
+        .env("GATEWAY_PORT", port.to_string())
+        .arg("--config")
+        .arg(&cluster.config)
+        .arg("--data-root")
+        .arg(&cluster.data_root)
+        .args(options.gateway.words())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .with_context(|| format!("cannot start {}", binary.display()))?;
+    let stdout = child.stdout.take().context("the gateway has no stdout")?;
+    let mut held = String::new();
+    let relayed = end.unless(relay(stdout, &mut held, options, cluster)).await;
+    // The gateway prints a new token only once, so its output must not be lost.
+    show(&held);
+    drop(child.stdin.take());
+    let mut again = Interrupt::new().context("cannot wait for signals")?;
+    let Some(status) = again.unless(child.wait()).await.transpose()? else {
+        return Ok(cli::interrupted("the gateway is still stopping the nodes"));
+    };
+    relayed.transpose().context("cannot read the gateway's output")?;
+    match status.code() {
+        // The gateway has printed the reason of an error.
+        Some(code) => Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from)),
+        None => bail!(
+            "the gateway ended ({status}); its nodes still run, and the next `wiber up` takes them over"
+        ),
+    }
+}
+
+/// Prints the gateway's output until the gateway ends. The address waits in `held` until the cluster can be used.
+async fn relay(
+    stdout: ChildStdout,
+    held: &mut String,
+    options: &UpOptions,
+    cluster: &RunningCluster,
+) -> io::Result<()> {
+    let mut lines = BufReader::new(stdout).lines();
+    while held.len() < MAX_HELD_BYTES {
+        let Some(line) = lines.next_line().await? else {
+            return Ok(());
+        };
+        held.extend([&line, "\n"]);
+        if line.starts_with(READY) {
+            break;
+        }
+    }
+    let greeting = std::mem::take(held);
+    show(&format!(
+        "{greeting}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
+        cluster.config.display(),
+        cluster.data_root.display()
+    ));
+    if !options.no_open
+        && let Some(url) = greeting.split_whitespace().find(|word| word.starts_with("http"))
+    {
+        browser::open(url);
+    }
+    while let Some(line) = lines.next_line().await? {
+        show(&(line + "\n"));
+    }
+    Ok(())
+}
+
+fn show(text: &str) {
+    // The cluster goes on if stdout is closed.
+    let _ = io::stdout().write_all(text.as_bytes());
+}

@@ -1,0 +1,122 @@
+//! Finds or writes the configuration of `wiber up`, and chooses free ports.
+
+use std::{
+    fmt::Write as _,
+    fs::{self, File, TryLockError},
+    net::{Ipv4Addr, TcpListener},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, bail};
+use wiber_bench::nodes::{DEFAULT_CONFIG, config_from_environment, read_config};
+use wiber_node::platform::ports::Ports;
+use wiber_protocol::{
+    address::DEFAULT_PORT,
+    config::{ConfigFile, NodeEntry},
+    lock::LOCK_FILE,
+};
+
+use super::UpOptions;
+
+/// Returns the path of a valid configuration whose ports are free.
+pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
+    let named = options.config.clone().or_else(config_from_environment);
+    let mut usual = [DEFAULT_CONFIG, "cluster.yaml"].map(PathBuf::from).into_iter();
+    let Some(path) = named.or_else(|| usual.find(|path| path.exists())) else {
+        return create(options.node_port);
+    };
+    let (file, name) = (read_config(&path)?, path.display());
+    if options
+        .node_port
+        .is_some_and(|port| file.nodes.iter().all(|node| node.port != port))
+    {
+        bail!("--node-port is for a new configuration; change the ports in {name}");
+    }
+    // The gateway takes over the nodes that already run with this data.
+    let mut stopped = file
+        .nodes
+        .iter()
+        .filter(|node| !is_running(&options.data_root, node));
+    if let Some((id, port)) = stopped.find_map(|node| Some((&node.id, port_in_use(node)?))) {
+        bail!(
+            "port {port} of {id} is in use, perhaps by another cluster; stop that program, or change the ports in {name}"
+        );
+    }
+    Ok(path)
+}
+
+fn create(node_port: Option<u16>) -> anyhow::Result<PathBuf> {
+    let text = match node_port {
+        Some(port) => with_free_ports([port])?,
+        // Further ports would be the admin ports of the first clusters.
+        None => with_free_ports((DEFAULT_PORT..DEFAULT_PORT + 100).step_by(10))?,
+    };
+    let path = PathBuf::from(DEFAULT_CONFIG);
+    let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
+    folder
+        .and_then(|()| fs::write(&path, text))
+        .with_context(|| format!("`wiber up` needs a folder in which it can create {DEFAULT_CONFIG}"))?;
+    Ok(path)
+}
+
+/// Returns a configuration of three nodes, at the first of `firsts` where all their ports are free.
+fn with_free_ports(firsts: impl IntoIterator<Item = u16>) -> anyhow::Result<String> {
+    let mut taken = Vec::new();
+    for first in firsts {
+        let mut text = "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\nnodes:\n".to_owned();
+        for (number, port) in (1..=3).zip(first..) {
+            writeln!(text, "  - {{ id: n{number}, host: 127.0.0.1, port: {port} }}")?;
+        }
+        let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
+        match file.nodes.iter().find_map(port_in_use) {
+            Some(port) => taken.push(port.to_string()),
+            None => return Ok(text),
+        }
+    }
+    bail!(
+        "ports for the nodes are in use ({}); choose others with --node-port",
+        taken.join(", ")
+    )
+}
+
+/// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
+fn port_in_use(node: &NodeEntry) -> Option<u16> {
+    // With `listen: 0.0.0.0`, the ports of another machine's node could be opened here.
+    TcpListener::bind((node.host.as_str(), 0)).ok()?;
+    Ports::bind(node).err()?.port_in_use()
+}
+
+fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
+    File::open(data_root.join(&node.id).join(LOCK_FILE))
+        .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Returns the first free port from 8080, or 0, which lets the system choose.
+pub(super) fn gateway_port() -> u16 {
+    // On macOS, a port on all addresses can be opened although another program has it on one address.
+    let is_free = |port: &u16| {
+        [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED]
+            .iter()
+            .all(|host| TcpListener::bind((*host, *port)).is_ok())
+    };
+    (8080..8100).find(is_free).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_cluster_avoids_ports_in_use() {
+        let block = wiber_testkit::PortBlock::claim();
+        let (first, next) = (block.first, block.first + 3);
+        let _admin_port = TcpListener::bind((Ipv4Addr::LOCALHOST, first + 101)).unwrap();
+        let text = with_free_ports([first, next]).unwrap();
+        assert!(
+            text.contains(&format!("n1, host: 127.0.0.1, port: {next} ")),
+            "{text}"
+        );
+        let error = with_free_ports([first]).unwrap_err().to_string();
+        assert!(error.contains(&format!("in use ({})", first + 101)), "{error}");
+    }
+}

@@ -1,0 +1,196 @@
+//! Connects to a cluster by the address of one node, and learns the other nodes from it.
+//!
+//! The nodes name the addresses at which they reach each other. Behind a forwarded port, the same addresses can belong to
+//! another cluster. So the client uses a learned address only after the node there has named the same cluster id.
+
+use std::{
+    sync::{Arc, PoisonError, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use wiber_protocol::{
+    address::{self, AddressError},
+    config::{ClusterConfig, Limits, NodeSpec, Retention},
+    line::{Consistency, NodesLine, Reply},
+};
+
+use crate::{
+    Client, ClientOptions, Inner, ReadError,
+    link::{Answer, Link},
+    reasons::Reason,
+};
+
+/// The interval at which a client asks for the members again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of learned nodes. Further members are not used.
+const MAX_LEARNED: usize = 64;
+const NODES: &[u8] = b"NODES\n";
+
+/// The error of [`Client::connect`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The text is not a list of addresses.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    /// No node accepted the client. The text gives the reason for each node.
+    #[error("cannot connect to the cluster: {0}")]
+    Unavailable(String),
+}
+
+impl Client {
+    /// Connects to a cluster. `addresses` is the client address of a node, such as `127.0.0.1:9101`, or several addresses
+    /// separated by commas. One of these nodes must answer now.
+    ///
+    /// The client learns the other nodes from the cluster, so it also fails over if it was given one address.
+    ///
+    /// # Errors
+    /// See [`ConnectError`].
+    pub async fn connect(addresses: impl AsRef<str>) -> Result<Self, ConnectError> {
+        Self::connect_with(addresses, ClientOptions::default()).await
+    }
+
+    /// Like [`Self::connect`], with other timeouts.
+    ///
+    /// # Errors
+    /// See [`ConnectError`].
+    pub async fn connect_with(
+        addresses: impl AsRef<str>,
+        options: ClientOptions,
+    ) -> Result<Self, ConnectError> {
+        let client = Self::new(&config_of(addresses.as_ref())?, options);
+        client.discover().await?;
+        Ok(client)
+    }
+
+    /// Adds the members of the cluster to this client's nodes, and follows their changes until [`Self::set_nodes`] is
+    /// called. [`Self::connect`] does this by itself.
+    ///
+    /// # Errors
+    /// If no node answers now. The client keeps asking in the background.
+    pub async fn discover(&self) -> Result<(), ConnectError> {
+        let mut discovery = Discovery {
+            epoch: self.inner.end_discovery(),
+            given: self.inner.nodes.used(),
+            learned: Vec::new(),
+        };
+        let result = discovery.refresh(&self.inner).await;
+        tokio::spawn(discovery.follow(Arc::downgrade(&self.inner)));
+        result
+    }
+}
+
+/// Returns a configuration with the nodes at `addresses`.
+fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
+    Ok(ClusterConfig {
+        nodes: address::parse_list(addresses)?,
+        retention: Retention::default(),
+        limits: Limits::default(),
+    })
+}
+
+struct Discovery {
+    /// The discovery ends when the client has another epoch.
+    epoch: u64,
+    /// The nodes that the program named. They stay in use, because they may be the only way to the cluster.
+    given: Vec<NodeSpec>,
+    learned: Vec<NodeSpec>,
+}
+
+impl Discovery {
+    async fn follow(mut self, client: Weak<Inner>) {
+        loop {
+            sleep(REFRESH_INTERVAL).await;
+            let Some(client) = client
+                .upgrade()
+                .filter(|client| *client.discovery_epoch() == self.epoch)
+            else {
+                return;
+            };
+            if let Err(error) = self.refresh(&client).await {
+                tracing::debug!(%error, "cannot refresh the list of nodes");
+            }
+        }
+    }
+
+    async fn refresh(&mut self, client: &Inner) -> Result<(), ConnectError> {
+        let Some(NodesLine {
+            cluster_id,
+            mut nodes,
+        }) = client.members().await?
+        else {
+            return Ok(());
+        };
+        nodes.retain(|node| {
+            self.given
+                .iter()
+                .all(|given| (&given.host, given.port) != (&node.host, node.port))
+        });
+        nodes.truncate(MAX_LEARNED);
+        let checks = nodes.into_iter().map(|node| async {
+            let is_member = self.learned.contains(&node) || client.is_in_cluster(&node, &cluster_id).await;
+            is_member.then_some(node)
+        });
+        self.learned = join_all(checks).await.into_iter().flatten().collect();
+        let epoch = client.discovery_epoch();
+        if *epoch == self.epoch {
+            let nodes = [&self.given[..], &self.learned].concat();
+            client.nodes.set(&nodes, &client.options, &client.outside);
+        }
+        Ok(())
+    }
+}
+
+impl Inner {
+    fn discovery_epoch(&self) -> std::sync::MutexGuard<'_, u64> {
+        self.discovery_epoch
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends a running discovery. Returns the epoch for a new one.
+    pub(crate) fn end_discovery(&self) -> u64 {
+        let mut epoch = self.discovery_epoch();
+        *epoch += 1;
+        *epoch
+    }
+
+    /// Asks for the members. Returns `None` if the nodes that answer are still starting, or are of an older version.
+    async fn members(&self) -> Result<Option<NodesLine>, ConnectError> {
+        let mut has_node = false;
+        let judge = |Answer { reply, .. }| {
+            has_node |=
+                reply == "ERR unknown" || matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
+            Ok(NodesLine::parse(&reply).ok_or_else(|| {
+                if reply.starts_with("HTTP/") {
+                    Reason::Said("this is an HTTP port, not the client port of a node".to_owned())
+                } else {
+                    Reason::said(&reply)
+                }
+            }))
+        };
+        let asked = self
+            .ask_in_turn(&Bytes::from_static(NODES), Consistency::Local, judge)
+            .await;
+        match asked {
+            Ok(members) => Ok(Some(members)),
+            Err(_) if has_node => Ok(None),
+            Err(ReadError::Unavailable(reasons)) => Err(ConnectError::Unavailable(reasons)),
+            Err(error) => Err(ConnectError::Unavailable(error.to_string())),
+        }
+    }
+
+    async fn is_in_cluster(&self, node: &NodeSpec, cluster_id: &str) -> bool {
+        let link = Link::open(node, &self.options, &self.outside);
+        match timeout(self.options.attempt_timeout, link.ask(Bytes::from_static(NODES))).await {
+            Ok(Ok(answer)) => {
+                NodesLine::parse(&answer.reply).is_some_and(|line| line.cluster_id == cluster_id)
+            }
+            // The next refresh asks this node again.
+            Ok(Err(_)) | Err(_) => false,
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Notices that the terminal was closed (SIGHUP), unless the process was started with `nohup`.
+//!
+//! `nohup` makes a process ignore the signal. A handler would undo that, so none is installed then.
+
+use std::{future::pending, io, process::Command};
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Receives SIGHUP. Once a value was made, the signal no longer ends the process.
+#[derive(Debug)]
+pub struct Hangup(Option<Signal>);
+
+impl Hangup {
+    /// Must be called within a tokio runtime, at the start of the program: it blocks for a moment.
+    pub fn new() -> io::Result<Self> {
+        (!is_ignored())
+            .then(|| signal(SignalKind::hangup()))
+            .transpose()
+            .map(Self)
+    }
+
+    /// Waits for the signal. Under `nohup`, waits for ever.
+    pub async fn recv(&mut self) {
+        match &mut self.0 {
+            Some(signal) => drop(signal.recv().await),
+            None => pending().await,
+        }
+    }
+}
+
+/// Returns whether this process ignores SIGHUP. Asking `sigaction` would need unsafe code.
+fn is_ignored() -> bool {
+    let by_proc = || {
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+        // SIGHUP is signal 1, the lowest bit.
+        Some(u128::from_str_radix(mask.trim(), 16).ok()? & 1 == 1)
+    };
+    // macOS has no /proc. A child inherits ignored signals, so it survives its own SIGHUP only under `nohup`.
+    by_proc().unwrap_or_else(|| {
+        let child = Command::new("sh").args(["-c", "kill -HUP $$"]).status();
+        child.is_ok_and(|status| status.success())
+    })
+}

@@ -1,0 +1,54 @@
+//! Reads the text of a configuration file as editors save it, and explains the mistakes that come from pasting.
+
+use super::read::Fault;
+use crate::text::Decoder;
+
+/// Converts a file to text. Comments may have any encoding, and the indentation may have no-break spaces.
+pub(super) fn text(bytes: &[u8]) -> Result<String, Fault> {
+    let bytes = Decoder::detect(bytes).decode(bytes, true);
+    let mut text = String::new();
+    for (at, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        if let Err(error) = std::str::from_utf8(line)
+            && !ends_in_comment(&String::from_utf8_lossy(&line[..error.valid_up_to()]))
+        {
+            return Err(Fault(
+                at + 1,
+                "is not UTF-8 text; save the file as UTF-8".to_owned(),
+            ));
+        }
+        let line = String::from_utf8_lossy(line);
+        let line = line.trim_start_matches('\u{feff}');
+        let content = line.trim_start_matches([' ', '\u{a0}']);
+        text.extend(line[..line.len() - content.len()].chars().map(|_| ' '));
+        text += content;
+    }
+    Ok(text)
+}
+
+fn ends_in_comment(line: &str) -> bool {
+    line.split_once('#').is_some_and(|(before, _)| {
+        let is_quoted = |quote| before.matches(quote).count() % 2 == 1;
+        (before.is_empty() || before.ends_with([' ', '\t'])) && !is_quoted('"') && !is_quoted('\'')
+    })
+}
+
+/// Returns an addition to the error in `line`, if the line has a mistake that is hard to see.
+pub(super) fn hint(line: &str) -> &'static str {
+    let line = line.split(" #").next().unwrap_or_default();
+    let is_ipv6 = |value: &str| {
+        !value.starts_with(['"', '\''])
+            && value
+                .split([',', ' '])
+                .next()
+                .is_some_and(|word| word.contains("::"))
+    };
+    if line.contains(['“', '”', '„', '‘', '’', '–', '—']) {
+        "; replace the typographic quotes or dashes of this line with \" and -"
+    } else if line.contains(['\u{a0}', '\u{200b}', '\u{202f}', '\u{3000}']) {
+        "; this line has a no-break space or another invisible character: type the line again"
+    } else if line.split(": ").any(is_ipv6) {
+        "; write an IPv6 address in quotes, such as \"::1\""
+    } else {
+        ""
+    }
+}

@@ -1,0 +1,39 @@
+//! The answer to `NODES`: `OK nodes <cluster id> <name>=<host>:<port>…`.
+
+use super::push_fmt;
+use crate::{address, config::NodeSpec};
+
+/// The members of a cluster with their client addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodesLine {
+    pub cluster_id: String,
+    pub nodes: Vec<NodeSpec>,
+}
+
+impl NodesLine {
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        push_fmt(out, format_args!("OK nodes {}", self.cluster_id));
+        for NodeSpec { id, host, port } in &self.nodes {
+            push_fmt(out, format_args!(" {id}={}", address::host_and_port(host, *port)));
+        }
+        out.push(b'\n');
+    }
+
+    /// Returns `None` for any other line. Ignores unknown words, which later versions may add.
+    pub fn parse(line: &str) -> Option<Self> {
+        let mut words = line.strip_prefix("OK nodes ")?.split_whitespace();
+        let node = |word: &str| {
+            let (id, address) = word
+                .split_once('=')
+                .filter(|(_, address)| address.contains(':'))?;
+            let (host, port) = address::parse(address).ok()?;
+            let (id, host) = (id.to_owned(), host.to_owned());
+            Some(NodeSpec { id, host, port })
+        };
+        Some(Self {
+            cluster_id: words.next()?.to_owned(),
+            nodes: words.filter_map(node).collect(),
+        })
+    }
+}

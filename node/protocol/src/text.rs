@@ -1,0 +1,133 @@
+//! Text from outside: converts the Unicode encodings of editors to UTF-8, and knows the characters that must not reach a
+//! terminal.
+
+/// A byte that never occurs in UTF-8.
+const INVALID: u8 = 0xff;
+
+/// Returns whether a terminal would obey the character instead of showing it. Besides control characters, these are
+/// the characters that reorder text (Unicode TR 9, section 2).
+pub fn controls_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Converts UTF-8, UTF-16 or UTF-32 to UTF-8, piece by piece. A byte order mark stays in the text.
+///
+/// Invalid input becomes invalid UTF-8, so that the caller can name its line.
+#[derive(Debug)]
+pub struct Decoder {
+    unit_bytes: usize,
+    is_big_endian: bool,
+    /// The bytes of an incomplete character, at most three.
+    pending: Vec<u8>,
+}
+
+impl Decoder {
+    /// Chooses the encoding by the first bytes of a text. The caller must also pass these bytes to [`Self::decode`].
+    pub fn detect(start: &[u8]) -> Self {
+        // Without a byte order mark, UTF-16 shows by the zero bytes in its line ends or in all of its characters.
+        let is_utf16 = |high: usize| {
+            let (units, _) = start.as_chunks::<2>();
+            let mut narrow = units.iter().filter(|unit| unit[high] == 0 && unit[1 - high] != 0);
+            let count = narrow.clone().count();
+            count >= 2 && (count == units.len() || narrow.any(|unit| unit[1 - high] == b'\n'))
+        };
+        let (unit_bytes, is_big_endian) = match start {
+            [0xff, 0xfe, 0, 0, ..] => (4, false),
+            [0, 0, 0xfe, 0xff, ..] => (4, true),
+            [0xff, 0xfe, ..] => (2, false),
+            [0xfe, 0xff, ..] => (2, true),
+            _ if is_utf16(1) => (2, false),
+            _ if is_utf16(0) => (2, true),
+            _ => (1, false),
+        };
+        Self {
+            unit_bytes,
+            is_big_endian,
+            pending: Vec::new(),
+        }
+    }
+
+    /// Converts the next piece of the text. `is_last` says that no piece follows.
+    pub fn decode(&mut self, piece: &[u8], is_last: bool) -> Vec<u8> {
+        if self.unit_bytes == 1 {
+            return piece.to_vec();
+        }
+        self.pending.extend_from_slice(piece);
+        let (mut out, mut at) = (Vec::new(), 0);
+        while let Some(mut code) = self.unit(at) {
+            if self.unit_bytes == 2 && (0xd800..0xdc00).contains(&code) {
+                let Some(low) = self.unit(at + 2) else { break };
+                if (0xdc00..0xe000).contains(&low) {
+                    code = 0x1_0000 + ((code - 0xd800) << 10) + (low - 0xdc00);
+                    at += 2;
+                }
+            }
+            at += self.unit_bytes;
+            match char::from_u32(code) {
+                Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+                None => out.push(INVALID),
+            }
+        }
+        self.pending.drain(..at);
+        if is_last && !self.pending.is_empty() {
+            out.push(INVALID);
+        }
+        out
+    }
+
+    /// Returns the code unit at a position of the pending bytes, if the unit is complete.
+    fn unit(&self, at: usize) -> Option<u32> {
+        let bytes = self.pending.get(at..at + self.unit_bytes)?.iter();
+        let append = |unit: u32, byte: &u8| unit << 8 | u32::from(*byte);
+        Some(if self.is_big_endian {
+            bytes.fold(0, append)
+        } else {
+            bytes.rfold(0, append)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decoded(bytes: &[u8], piece_bytes: usize) -> Vec<u8> {
+        let mut decoder = Decoder::detect(bytes);
+        let pieces = bytes.chunks(piece_bytes);
+        let mut out: Vec<u8> = pieces.flat_map(|piece| decoder.decode(piece, false)).collect();
+        out.extend(decoder.decode(&[], true));
+        out
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn every_encoding_gives_the_same_text_however_it_is_cut(text in "\u{feff}\\PC*", piece_bytes in 1..9_usize) {
+            let codes = || text.chars().map(u32::from);
+            for bytes in [
+                text.clone().into_bytes(),
+                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                codes().flat_map(u32::to_le_bytes).collect(),
+                codes().flat_map(u32::to_be_bytes).collect(),
+            ] {
+                proptest::prop_assert_eq!(decoded(&bytes, piece_bytes), text.as_bytes());
+            }
+        }
+    }
+
+    #[test]
+    fn utf_16_is_recognised_without_a_byte_order_mark() {
+        for text in ["hi", "привет мир\n"] {
+            for order in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+                assert_eq!(decoded(&bytes, 3), text.as_bytes());
+            }
+        }
+        assert_eq!(decoded(b"a\0b\0c\n", 3), b"a\0b\0c\n");
+    }
+
+    #[test]
+    fn a_broken_character_stays_invalid() {
+        assert_eq!(&decoded(b"\xff\xfe\x01\xd8\n\0a", 1)[3..], b"\xff\n\xff");
+    }
+}

@@ -1,0 +1,94 @@
+//! Runs the gateway's process until something ends it: a signal, a closed terminal, or the end of `wiber up`.
+
+use std::{
+    future::pending,
+    io::{self, Write as _},
+    process::ExitCode,
+};
+
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::oneshot,
+};
+use tokio_util::sync::CancellationToken;
+use wiber_net::hangup::Hangup;
+use wiber_protocol::{address::host_and_port, config::NodeSpec};
+
+use crate::gateway::{Gateway, NodesStarted};
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct LifetimeOptions {
+    /// Start the nodes of this machine at once
+    #[arg(long)]
+    start_nodes: bool,
+    /// Shut down when stdin is closed; for `wiber up`
+    #[arg(long, hide = true)]
+    until_stdin_closes: bool,
+}
+
+/// The signals that shut the gateway down. While this value exists, they do not end the process.
+pub struct Lifetime {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Hangup,
+}
+
+impl Lifetime {
+    pub fn new() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: Hangup::new()?,
+        })
+    }
+
+    /// Runs the gateway, shuts it down, and returns the exit code.
+    pub async fn run(mut self, gateway: Gateway, options: LifetimeOptions) -> anyhow::Result<ExitCode> {
+        let closing = CancellationToken::new();
+        let (tell, started) = options.start_nodes.then(oneshot::channel).unzip();
+        let running = tokio::spawn(gateway.run(closing.clone(), tell));
+        let mut code = ExitCode::SUCCESS;
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+            () = self.hangup.recv() => {}
+            () = stdin_closed(), if options.until_stdin_closes => {}
+            error = report_start(started) => {
+                tracing::error!("{error}");
+                code = ExitCode::FAILURE;
+            }
+        }
+        tracing::info!(
+            "shutting down: stopping the nodes that a gateway started (send the signal again to exit at once)"
+        );
+        closing.cancel();
+        // A second SIGHUP does not count: a terminal that closes sends one, and its shell sends another.
+        tokio::select! {
+            ended = running => ended?,
+            _ = self.interrupt.recv() => code = ExitCode::FAILURE,
+            _ = self.terminate.recv() => code = ExitCode::FAILURE,
+        }
+        Ok(code)
+    }
+}
+
+async fn stdin_closed() {
+    // An error also means that stdin is closed.
+    let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
+}
+
+/// Prints the started nodes; `wiber up` waits for this line. Returns only if the start failed.
+async fn report_start(started: Option<oneshot::Receiver<NodesStarted>>) -> String {
+    if let Some(started) = started {
+        let named = |node: &NodeSpec| format!("{} at {}", node.id, host_and_port(&node.host, node.port));
+        let nodes = match started.await {
+            Ok(Ok(nodes)) if nodes.is_empty() => "none on this machine".to_owned(),
+            Ok(Ok(nodes)) => nodes.iter().map(named).collect::<Vec<_>>().join(", "),
+            Ok(Err(error)) => return error,
+            Err(_) => return "the task that starts the nodes failed".to_owned(),
+        };
+        // An error is ignored, because standard output may be closed.
+        let _ = writeln!(io::stdout(), "Nodes: {nodes}");
+    }
+    pending().await
+}
