@@ -14,7 +14,9 @@ use crate::{
     head::Head,
     keys::{KeyBoard, provide_keys},
     live::{provide_live, use_live},
+    prefix::{prefixed, share_prefix},
     reactive::{derived, memo},
+    role::{RoleNote, share_role},
     terminal::TerminalsPage,
     theme::BEFORE_PAINT,
     time::TimePage,
@@ -40,9 +42,8 @@ pub struct PageFiles {
 ///
 /// It does not use Leptos' `HydrationScripts` and `HashedStylesheet`, because they read the file names from the disk.
 pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<> {
-    let url = |path: &str| path.to_owned();
     let hydration = files.script_and_wasm.as_ref().map(|(script, wasm)| {
-        let (script, wasm) = (url(script), url(wasm));
+        let (script, wasm) = (prefixed(script), prefixed(wasm));
         let start = format!(
             "import load, {{ hydrate }} from {script:?}; load({{ module_or_path: {wasm:?} }}).then(() => hydrate());"
         );
@@ -65,15 +66,15 @@ pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<>
                         view! {
                             <link
                                 rel="preload"
-                                href=url(&format!("/fonts/{font}.woff2"))
+                                href=prefixed(&format!("/fonts/{font}.woff2"))
                                 r#as="font"
                                 type="font/woff2"
                                 crossorigin="anonymous"
                             />
                         }
                     })}
-                <link rel="stylesheet" href=url(&files.stylesheet) />
-                <link rel="icon" href=url("/favicon.svg") type="image/svg+xml" />
+                <link rel="stylesheet" href=prefixed(&files.stylesheet) />
+                <link rel="icon" href=prefixed("/favicon.svg") type="image/svg+xml" />
                 <AutoReload options />
                 {hydration}
                 <MetaTags />
@@ -89,6 +90,8 @@ pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<>
 #[component]
 pub fn App() -> impl IntoView {
     provide_meta_context();
+    let prefix = share_prefix();
+    share_role();
     provide_live();
     provide_keys();
     // Sets an attribute that tells CSS that wasm is running. Until then, CSS hides the controls that need wasm.
@@ -101,8 +104,9 @@ pub fn App() -> impl IntoView {
     view! {
         <Title text="Wiber" />
         <a class="skip" href="#main">"Skip to content"</a>
-        <Router>
+        <Router base=prefix>
             <Head />
+            <RoleNote />
             <main id="main" tabindex="-1">
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
@@ -131,7 +135,7 @@ fn NotFound() -> impl IntoView {
         <div class="lede">
             <h1>"Page not found"</h1>
             <p class="gloss">
-                "Choose a page from the navigation above, or go back to "<a href="/">"the cluster"</a>"."
+                "Choose a page from the navigation above, or go back to "<a href=prefixed("/")>"the cluster"</a>"."
             </p>
         </div>
     }

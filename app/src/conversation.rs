@@ -25,8 +25,11 @@ use state::Transcript;
 use crate::{
     api::{self, ApiError, Publish},
     live::{Live, use_live},
+    prefix::prefixed,
     reconnect::Link,
+    role::UserRole,
     service::{Consistency, HistoryPage},
+    ui::title_text,
     view::NodeView,
 };
 
@@ -48,7 +51,7 @@ pub fn ConversationPage() -> impl IntoView {
             .unwrap_or_else(default_convo)
     });
     view! {
-        <Title text=move || format!("{} · Wiber", convo.get()) />
+        <Title text=move || title_text(format!("{} · Wiber", convo.get())) />
         <div class="lede">
             <h1>{move || convo.get()}</h1>
             <p class="gloss">
@@ -98,6 +101,14 @@ fn default_convo() -> String {
 /// Shows the conversation `convo`. When `convo` changes, loads the new conversation and shows it instead.
 #[component]
 fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> impl IntoView {
+    if use_context() == Some(UserRole::Look) {
+        return view! {
+            <section class="conversation">
+                <p class="nothing">"Messages are hidden. Reading and publishing them needs the role publish."</p>
+            </section>
+        }
+        .into_any();
+    }
     let live = use_live();
     let history = Resource::new_blocking(
         move || convo.get(),
@@ -122,6 +133,7 @@ fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> im
             </Suspense>
         </section>
     }
+    .into_any()
 }
 
 /// The signals that the components of one conversation share.
@@ -182,7 +194,7 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
     view! {
         <div class="title">
             <h2 id="conversation" class:vh=by_itself>
-                <a href=format!("/dm/{}", in_path(&convo))>{convo.clone()}</a>
+                <a href=prefixed(&format!("/dm/{}", in_path(&convo)))>{convo.clone()}</a>
             </h2>
             {(!by_itself).then(|| view! { <p>"A topic, shown as a conversation."</p> })}
             <ConnectionState context />
@@ -300,7 +312,7 @@ fn WriteBox(context: Context) -> impl IntoView {
         }
     };
     view! {
-        <form class="say" method="post" action=Publish::url() on:submit=submit>
+        <form class="say" method="post" action=prefixed(Publish::url()) on:submit=submit>
             <input type="hidden" name="convo" value=convo />
             <label class="vh" for="say-sender">
                 "Sender"
@@ -351,7 +363,12 @@ fn OtherConversation(convo: String) -> impl IntoView {
         #[cfg(feature = "hydrate")]
         if let Some(other) = other.get_untracked() {
             let address = format!("{}?convo={}", here.get_untracked(), in_path(&other.value()));
-            navigate(&address, leptos_router::NavigateOptions::default());
+            // The address already contains the path prefix.
+            let options = leptos_router::NavigateOptions {
+                resolve: false,
+                ..Default::default()
+            };
+            navigate(&address, options);
         }
     };
     view! {

@@ -7,6 +7,7 @@ use crate::{
     keys::KeysButton,
     live::{Connection, use_live},
     pages::PAGES,
+    prefix::prefixed,
     reactive::{derived, memo},
     theme::ThemeSwitch,
     words::{age, duration},
@@ -17,7 +18,7 @@ pub fn Head() -> impl IntoView {
     view! {
         <div class="head-wrap">
             <header class="head">
-                <a class="brand" href="/" aria-label="Wiber, the cluster">
+                <a class="brand" href=prefixed("/") aria-label="Wiber, the cluster">
                     <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
                         <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
                         <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
@@ -25,7 +26,7 @@ pub fn Head() -> impl IntoView {
                     "Wiber"
                 </a>
                 <nav class="places" aria-label="Pages">
-                    {PAGES.map(|(_, href, name)| view! { <A href=href exact=true>{name}</A> })}
+                    {PAGES.map(|(_, href, name)| view! { <A href=prefixed(href) exact=true>{name}</A> })}
                 </nav>
                 <div class="head-end">
                     <Freshness />

@@ -147,6 +147,14 @@ mod listener {
     pub(super) fn listen(dialog: NodeRef<Dialog>) {
         let live = use_live();
         let navigate = use_navigate();
+        // The router would resolve `/` to the prefix without a final slash, which differs from the navigation's link.
+        let go = move |path| {
+            let options = leptos_router::NavigateOptions {
+                resolve: false,
+                ..Default::default()
+            };
+            navigate(&crate::prefix::prefixed(path), options);
+        };
         let keys = StoredValue::new(Keys::default());
         let handle = window_event_listener(ev::keydown, move |event| {
             if event.ctrl_key() || event.alt_key() || event.meta_key() || is_typing(&event) {
@@ -159,12 +167,12 @@ mod listener {
             let Some(action) = action else { return };
             event.prevent_default();
             match action {
-                KeyAction::Go(href) => navigate(href, leptos_router::NavigateOptions::default()),
+                KeyAction::Go(href) => go(href),
                 KeyAction::Pause => live.set_paused(!live.paused_untracked()),
                 KeyAction::ListKeys => show(dialog),
                 KeyAction::Publish => {
                     if !focus_publish() {
-                        navigate("/", leptos_router::NavigateOptions::default());
+                        go("/");
                         spawn_local(focus_publish_when_rendered());
                     }
                 }

@@ -114,6 +114,7 @@ pub fn socket_url(path: &str) -> Option<String> {
     } else {
         "ws"
     };
+    let path = crate::prefix::prefixed(path);
     Some(format!("{scheme}://{}{path}", location.host().ok()?))
 }
 

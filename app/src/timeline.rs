@@ -43,7 +43,7 @@ use svg::{Drawing, LaneNames, inline_mark};
 use table::Table;
 use trace::EventId;
 
-use crate::{live::use_live, words::grouped};
+use crate::{live::use_live, prefix::prefixed, words::grouped};
 
 /// The page `/timeline`. Its URL contains the axis and the selected event. With the query parameter `?at=`, the page
 /// selects the event that is nearest to a given time.
@@ -99,7 +99,7 @@ pub fn Timeline(
                         view! {
                             <p>"One lane for each node. Time runs to the right, an arrow is a message."</p>
                             <div class="end">
-                                <a href="/timeline">"full page"</a>
+                                <a href=prefixed("/timeline")>"full page"</a>
                             </div>
                         }
                     })}

@@ -4,14 +4,10 @@
 //! same time. Nodes that were started by hand keep running. If the gateway crashes, all nodes keep running, and the next
 //! gateway supervises them.
 
-use std::{
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use tokio::{net::TcpListener, sync::oneshot};
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile, NodeSpec};
@@ -22,6 +18,7 @@ use crate::{
     http::{self, leptos_options},
     messages::Messages,
     node_events::spawn_readers,
+    reach::{Keyring, ReachOptions, TokenError},
     request,
     service::Service,
     supervisor::{Launcher, Supervisor, is_this_machine},
@@ -40,6 +37,8 @@ pub struct GatewayOptions {
     pub data_root: PathBuf,
     /// The port to listen on; 0 picks a free one.
     pub port: u16,
+    /// The address, the public URL and the certificate.
+    pub reach: ReachOptions,
     /// The `wiber-node` executable. `None` means the one next to the gateway's own executable, or else the one in
     /// `PATH`.
     pub node_binary: Option<PathBuf>,
@@ -60,11 +59,17 @@ pub enum StartError {
     AbsolutePath { path: PathBuf, source: io::Error },
     #[error("cannot listen on port {port}: {source}{}", port_hint(source))]
     Listen { port: u16, source: io::Error },
+    #[error("cannot serve HTTPS: {0}")]
+    Https(wiber_net::tls::TlsError),
+    #[error(transparent)]
+    Token(#[from] TokenError),
 }
 
 fn port_hint(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::AddrInUse {
         " (choose another port with --port or GATEWAY_PORT)"
+    } else if error.kind() == io::ErrorKind::AddrNotAvailable {
+        " (--bind must name an address of this machine)"
     } else {
         ""
     }
@@ -74,18 +79,22 @@ fn port_hint(error: &io::Error) -> &'static str {
 pub struct Gateway {
     listener: TcpListener,
     address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    access: http::Access,
+    new_login_links: Option<String>,
     config: ClusterConfig,
     launcher: Launcher,
     open_files: usize,
 }
 
 impl Gateway {
-    /// Reads the configuration and binds the port. Starts no task and no node.
+    /// Reads the configuration, binds the port and creates missing tokens. Starts no task and no node.
     pub async fn bind(options: GatewayOptions) -> Result<Self, StartError> {
         let GatewayOptions {
             config: path,
             data_root,
             port,
+            reach,
             node_binary,
             allow_faults,
             open_files,
@@ -106,17 +115,37 @@ impl Gateway {
             data_root: absolute(data_root)?,
             allow_faults,
         };
+        let tls = reach.tls().map_err(StartError::Https)?;
+        let wanted = reach.listen_address(port);
+        let port = wanted.port();
         let listen = async {
-            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+            let listener = TcpListener::bind(wanted).await?;
             let address = listener.local_addr()?;
             Ok((listener, address))
         };
         let (listener, address) = listen
             .await
             .map_err(|source| StartError::Listen { port, source })?;
+        let keyring = Arc::new(Keyring::new(launcher.data_root.clone()));
+        let new_login_links = match keyring.load_or_create() {
+            Ok(created) => reach.login_links(address, &created),
+            // This machine can use the gateway without tokens, for example with a read-only data root.
+            Err(error) if reach.public_url.is_none() => {
+                tracing::warn!("logins from other machines may fail: {error}");
+                None
+            }
+            Err(error) => return Err(error.into()),
+        };
         Ok(Self {
             listener,
             address,
+            tls,
+            access: http::Access {
+                reach,
+                keyring,
+                own_port: address.port(),
+            },
+            new_login_links,
             config,
             launcher,
             open_files,
@@ -126,6 +155,16 @@ impl Gateway {
     /// Returns the address that the gateway listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the URL of the page for a browser on this machine.
+    pub fn local_url(&self) -> String {
+        self.access.reach.local_url(self.address)
+    }
+
+    /// Returns the links with the tokens that this start has created, one on each line.
+    pub fn new_login_links(&self) -> Option<&str> {
+        self.new_login_links.as_deref()
     }
 
     /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
@@ -156,9 +195,12 @@ impl Gateway {
             leptos: leptos_options(),
             page_files: Arc::new(http::page_files()),
         };
-        let router = http::router(state, sockets.clone(), self.address.port());
+        let reloading = Arc::clone(&self.access.keyring).follow_files();
+        tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
+        let router = http::router(state, sockets.clone(), self.access);
         let serving = tokio::spawn(http::serve(
             self.listener,
+            self.tls,
             max_connections,
             router,
             closing.clone(),

@@ -11,6 +11,7 @@
 //! | [`messages`] | publishes and reads messages through the client library |
 //! | [`service`] | offers all of this to the HTTP API and to the page's server functions |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
+//! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
 //! | [`request`] | what these routes share: handler state, parameters, error answers |
 //! | [`connection_limits`] | limits the open connections and WebSockets |
 //! | [`tail`] | follows the log file of a node |
@@ -29,6 +30,7 @@ pub mod lifetime;
 mod members;
 mod messages;
 mod node_events;
+pub mod reach;
 mod request;
 mod service;
 mod supervisor;

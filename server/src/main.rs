@@ -11,6 +11,7 @@ use tracing_subscriber::EnvFilter;
 use wiber_gateway::{
     gateway::{Gateway, GatewayOptions},
     lifetime::{Lifetime, LifetimeOptions},
+    reach::{ReachOptions, TokenCommand, announce_tokens},
 };
 use wiber_net::open_files;
 
@@ -25,9 +26,13 @@ struct Args {
     /// Configuration file of the cluster
     #[arg(long, value_name = "FILE", default_value = "config/cluster.yaml")]
     config: PathBuf,
-    /// Port to listen on, on all interfaces (only requests from this machine are answered)
+    /// Port to listen on (requests from other machines need a token)
     #[arg(long, env = "GATEWAY_PORT", default_value_t = 8080)]
     port: u16,
+    #[command(flatten)]
+    reach: ReachOptions,
+    #[command(flatten)]
+    tokens: TokenCommand,
     /// Directory that contains the data directory of each node
     #[arg(
         long,
@@ -67,6 +72,17 @@ fn main() -> anyhow::Result<ExitCode> {
         // Reporting a failed write would panic if the terminal is closed.
         .log_internal_errors(false)
         .init();
+    match args.tokens.run(&args.data_root, &args.reach, args.port) {
+        Ok(None) => {}
+        Ok(Some(links)) => {
+            writeln!(std::io::stdout(), "{links}")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Err(error) => {
+            eprintln!("wiber-gateway: {error}");
+            return Ok(ExitCode::from(STARTUP_ERROR));
+        }
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let code = runtime.block_on(run(args))?;
     // Does not wait for the remaining tasks, because some never end, such as the readers of the nodes' event streams.
@@ -79,6 +95,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         config: args.config,
         data_root: args.data_root,
         port: args.port,
+        reach: args.reach,
         node_binary: args.node_binary,
         allow_faults: args.allow_faults,
         open_files: open_files::raise_limit(),
@@ -92,10 +109,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let lifetime = Lifetime::new()?;
     // An error is ignored, because standard output may be closed.
-    let _ = writeln!(
-        std::io::stdout(),
-        "Wiber: http://127.0.0.1:{}/",
-        gateway.address().port()
-    );
+    let _ = writeln!(std::io::stdout(), "Wiber: {}", gateway.local_url());
+    if let Some(links) = gateway.new_login_links() {
+        announce_tokens(links, false);
+    }
     lifetime.run(gateway, args.lifetime).await
 }

@@ -13,6 +13,7 @@ use crate::{
         ActOnNode, ApiError, StartCluster, StopCluster, error_of_form, node_action, start_cluster,
         stop_cluster,
     },
+    prefix::prefixed,
     reactive::{Call, call, derived, memo},
     service::{NodeAction, StartReport},
     ui::ErrorNote,
@@ -28,7 +29,7 @@ pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts)
     let under_way = move || act.pending().get().then(|| asked.get_value());
     let error = move || act.value().get().and_then(Result::err);
     view! {
-        <form class="controls" method="post" action=ActOnNode::url() aria-label=move || format!("Control {}", id.get_value())>
+        <form class="controls" method="post" action=prefixed(ActOnNode::url()) aria-label=move || format!("Control {}", id.get_value())>
             <input type="hidden" name="node" value=id.get_value() />
             {move || {
                 actions
@@ -113,7 +114,7 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
     let from_form = error_of_form(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
     view! {
         <div class="actions">
-            <form method="post" action=StartCluster::url()>
+            <form method="post" action=prefixed(StartCluster::url())>
                 <button
                     class="btn"
                     class:primary=urgent
@@ -130,7 +131,7 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
                     {start_word}
                 </button>
             </form>
-            <form method="post" action=StopCluster::url()>
+            <form method="post" action=prefixed(StopCluster::url())>
                 <button
                     class="btn"
                     data-tip=move || {

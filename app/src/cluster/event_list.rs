@@ -6,6 +6,7 @@ use leptos::prelude::*;
 
 use crate::{
     live::use_live,
+    prefix::prefixed,
     reactive::{derived, memo},
     view::ClusterEvent,
 };
@@ -114,7 +115,7 @@ fn EventRow(event: ClusterEvent, names: Memo<Vec<String>>) -> impl IntoView {
     let text = event.text;
     view! {
         <li class:attention=alarm>
-            <a class="when" href=format!("/timeline?at={at_ms}")>
+            <a class="when" href=prefixed(&format!("/timeline?at={at_ms}"))>
                 <time class="m">{derived(move || live.time_of_day(at_ms))}</time>
             </a>
             <span class="what">

@@ -6,6 +6,7 @@ use wiber_protocol::status::MemberStatus;
 use super::facts::Facts;
 use crate::{
     api::{AddMember, RemoveMember, add_member, error_of_form, remove_member},
+    prefix::prefixed,
     reactive::{call, derived, each_name, memo},
     ui::{ErrorNote, node_state::ClusterSummary},
     words::{address, count_word, count_word_capital},
@@ -108,7 +109,7 @@ fn MemberLine(id: String, facts: Facts) -> impl IntoView {
                     " "
                     <span class="word">"remove"</span>
                 </summary>
-                <form method="post" action=RemoveMember::url() aria-label=format!("Remove {id}") on:submit=submit>
+                <form method="post" action=prefixed(RemoveMember::url()) aria-label=format!("Remove {id}") on:submit=submit>
                     <input type="hidden" name="id" value=id.clone() />
                     <p>{consequence}</p>
                     <button class="btn" aria-busy=move || remove.pending().get().to_string()>
@@ -164,7 +165,7 @@ fn AddForm(names: Memo<Vec<String>>, facts: Facts) -> impl IntoView {
         }
     });
     view! {
-        <form class="add-member" method="post" action=AddMember::url() aria-label="Add a member" on:submit=submit>
+        <form class="add-member" method="post" action=prefixed(AddMember::url()) aria-label="Add a member" on:submit=submit>
             <label>
                 "add" <input node_ref=id class="m" name="id" size="8" list="not-members" required autocomplete="off" />
             </label>

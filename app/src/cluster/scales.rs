@@ -4,6 +4,7 @@ use leptos::prelude::*;
 use wiber_protocol::status::{ClockState, ClockStatus, Role};
 
 use crate::{
+    prefix::prefixed,
     reactive::{derived, memo},
     time::{
         clocks::Agreement,
@@ -151,7 +152,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 ></i>
                 <i class="track-dot" style:left=move || percent(interval.get().map_or(0.0, |interval| interval.0))></i>
             </span>
-            <a class="clock-words" class:silent=move || clock.get().is_none() href="/time">
+            <a class="clock-words" class:silent=move || clock.get().is_none() href=prefixed("/time")>
                 <span class="num">
                     {derived(move || clock.with(|clock| clock.as_ref().and_then(clock_words)).unwrap_or_default())}
                 </span>

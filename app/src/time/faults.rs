@@ -8,6 +8,7 @@ use super::{TimeFacts, clocks::injected, each::describe_fault};
 use crate::{
     api::{InjectClockFault, clock_fault, error_of_form},
     live::use_live,
+    prefix::prefixed,
     reactive::{call, derived, each_name, memo},
     ui::ErrorNote,
     view::NodeView,
@@ -89,7 +90,7 @@ fn FaultForm(#[prop(into)] id: String) -> impl IntoView {
             <h3>{id.clone()}</h3>
             <form
                 method="post"
-                action=InjectClockFault::url()
+                action=prefixed(InjectClockFault::url())
                 aria-label=format!("Inject a clock fault into {id}")
                 on:submit=inject
             >
@@ -129,7 +130,7 @@ fn FaultForm(#[prop(into)] id: String) -> impl IntoView {
             <form
                 class="take-back"
                 method="post"
-                action=InjectClockFault::url()
+                action=prefixed(InjectClockFault::url())
                 aria-label=format!("Remove the clock fault of {id}")
                 on:submit=remove
             >

@@ -12,6 +12,15 @@ pub fn percent(x: f64) -> String {
     format!("{x:.2}%")
 }
 
+/// Prepares a text for the `Title` component. On the server, `leptos_meta` writes it into the HTML without escaping it.
+pub fn title_text(text: String) -> String {
+    if cfg!(feature = "ssr") {
+        text.replace('&', "&amp;").replace('<', "&lt;")
+    } else {
+        text
+    }
+}
+
 /// Shows the text of `error`, if there is one. Screen readers announce the error when it appears.
 #[component]
 pub fn ErrorNote(error: Signal<Option<ApiError>>) -> impl IntoView {

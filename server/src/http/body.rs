@@ -1,6 +1,12 @@
 //! Reads the body of a request. Limits its size and the time between two chunks.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use axum::{
     body::{Body, Bytes, HttpBody as _},
@@ -9,7 +15,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
-use http_body_util::Limited;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tower_http::timeout::TimeoutBody;
 
 use crate::request::{ApiError, FromParams, Params};
@@ -25,13 +31,22 @@ pub(super) async fn limit(request: Request, next: Next) -> Response {
     if request.body().size_hint().lower() > MAX_BODY_BYTES as u64 {
         return too_large().into_response();
     }
-    let limited = |body| {
-        Body::new(Limited::new(
-            Body::new(TimeoutBody::new(CHUNK_TIMEOUT, body)),
-            MAX_BODY_BYTES,
-        ))
-    };
-    next.run(request.map(limited)).await
+    let was_too_large = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&was_too_large);
+    let request = request.map(|body| {
+        let limited = Limited::new(Body::new(TimeoutBody::new(CHUNK_TIMEOUT, body)), MAX_BODY_BYTES);
+        Body::new(limited.map_err(move |error| {
+            flag.fetch_or(error.is::<LengthLimitError>(), Ordering::Relaxed);
+            error
+        }))
+    });
+    let response = next.run(request).await;
+    // Handlers report a failed read in their own ways, server functions as invalid arguments.
+    if was_too_large.load(Ordering::Relaxed) {
+        too_large().into_response()
+    } else {
+        response
+    }
 }
 
 fn too_large() -> ApiError {
@@ -47,9 +62,11 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes = Bytes::from_request(request, state).await;
-        bytes.map(Self).map_err(|rejection| match rejection.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => too_large(),
-            status => ApiError::new(status, "The request body ended early or arrived too slowly."),
+        bytes.map(Self).map_err(|rejection| {
+            ApiError::new(
+                rejection.status(),
+                "The request body ended early or arrived too slowly.",
+            )
         })
     }
 }

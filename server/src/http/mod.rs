@@ -1,7 +1,7 @@
 //! The HTTP server of the gateway: the HTTP API, the WebSocket routes, and the web page with its files.
 //!
 //! Every request passes three middlewares, in this order: [`headers`] sets the security headers of the response,
-//! [`access`] rejects requests from other machines and other sites, and [`body`] limits the size of the request.
+//! [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
 
 mod access;
 mod body;
@@ -9,10 +9,14 @@ mod headers;
 mod listing;
 mod message_headers;
 mod page;
+mod prefix;
 mod records;
 mod rest;
 mod serve;
 mod site;
+mod unread_body;
+
+use std::sync::Arc;
 
 use axum::{
     Router,
@@ -20,15 +24,16 @@ use axum::{
     middleware::{from_fn, from_fn_with_state},
 };
 
-pub(crate) use self::{page::options as leptos_options, serve::serve, site::page_files};
+pub(crate) use self::{access::Access, page::options as leptos_options, serve::serve, site::page_files};
 use crate::{
     request::GatewayState,
     ws::{self, Sockets},
 };
 
-/// Returns the router with all routes and middlewares. `own_port` is the port that the gateway listens on.
-pub(crate) fn router(gateway: GatewayState, sockets: Sockets, own_port: u16) -> Router {
-    page::routes(&gateway)
+/// Returns the router with all routes and middlewares.
+pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) -> Router {
+    let prefix = access.reach.prefix().to_owned();
+    let routes = page::routes(&gateway)
         .merge(rest::routes())
         .merge(records::routes())
         .merge(listing::routes())
@@ -38,7 +43,8 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, own_port: u16) -> 
         // higher one.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(body::limit))
-        .layer(from_fn_with_state(own_port, access::check))
+        .layer(from_fn_with_state(Arc::new(access), access::check))
         .layer(from_fn(headers::set))
-        .with_state(gateway)
+        .with_state(gateway);
+    prefix::mount(routes, &prefix)
 }

@@ -11,13 +11,15 @@ use axum::{
     http::{Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use leptos::{config::LeptosOptions, context::provide_context, nonce::use_nonce, prelude::use_context};
+use leptos::{config::LeptosOptions, nonce::use_nonce, prelude::use_context};
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
 use wiber_app::{App, service::ClusterService, shell};
 
-use super::{headers::page_policy, rest::no_such_path, site};
+use super::{
+    access::provide_service, headers::page_policy, prefix::provide_prefix, rest::no_such_path, site,
+};
 use crate::request::GatewayState;
 
 /// Returns the options of Leptos. If cargo-leptos runs the gateway, it passes those for live reload in the environment.
@@ -47,7 +49,8 @@ pub(super) fn routes(gateway: &GatewayState) -> Router<GatewayState> {
 
 /// Gives the app's components and server functions access to `service`, and sets the page's content security policy.
 fn provide_page_contexts(service: &Arc<dyn ClusterService>) {
-    provide_context(Arc::clone(service));
+    provide_service(service);
+    provide_prefix();
     if let (Some(response), Some(nonce)) = (use_context::<ResponseOptions>(), use_nonce())
         && let Some(policy) = page_policy(&nonce)
     {

@@ -3,11 +3,21 @@
 //! The number of connections is limited. A client must send a request's head within a time limit, so that slow clients
 //! cannot occupy all connections (slowloris). WebSockets have their own limit ([`crate::ws`]).
 
-use std::time::Duration;
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use axum::{Router, body::Body, extract::ConnectInfo};
+use axum::{
+    Router,
+    extract::ConnectInfo,
+    http::{StatusCode, header},
+};
 use hyper::{Request, body::Incoming, service::service_fn};
-use tokio::{net::TcpListener, time::timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    time::timeout,
+};
+use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt as _;
 use wiber_net::{
@@ -15,6 +25,13 @@ use wiber_net::{
     http::{self, HeadLimits},
 };
 
+use super::unread_body::discard_on_drop;
+use crate::request::ApiError;
+
+/// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
+const MAX_TLS_REFUSALS: usize = 32;
+/// The first byte that a TLS client sends (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
 const HEAD_LIMITS: HeadLimits = HeadLimits {
     timeout: Duration::from_secs(10),
     bytes: 32 << 10,
@@ -24,21 +41,48 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves up to `limit` connections at once until `closing` is cancelled, then waits up to [`DRAIN_TIMEOUT`] for the
 /// requests in progress. Requests that take longer are aborted.
-pub(crate) async fn serve(listener: TcpListener, limit: usize, router: Router, closing: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, limit, AtLimit::Http, closing.clone());
+pub(crate) async fn serve(
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    limit: usize,
+    router: Router,
+    closing: CancellationToken,
+) {
+    // An HTTPS client can read 503 only after a handshake, so the acceptor cannot send that answer.
+    let mut acceptor = match tls {
+        None => Acceptor::new(listener, limit, AtLimit::Http, closing.clone()),
+        Some(_) => Acceptor::new(
+            listener,
+            limit + MAX_TLS_REFUSALS,
+            AtLimit::Close,
+            closing.clone(),
+        ),
+    };
+    let within_limit = Arc::new(Semaphore::new(limit));
+    let too_many = refusing(ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("Too many connections: {limit} are open. Try again later."),
+    ));
     let connections = TaskTracker::new();
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
-        let (router, closing) = (router.clone(), closing.clone());
-        let service = service_fn(move |request: Request<Incoming>| {
-            let mut request = request.map(Body::new);
-            request.extensions_mut().insert(ConnectInfo(peer));
-            router.clone().oneshot(request)
-        });
+        // Ignore an error: without this option, small responses are only late.
+        let _ = stream.set_nodelay(true);
+        let permit = Arc::clone(&within_limit).try_acquire_owned();
+        let connection = Connection {
+            peer,
+            router: if permit.is_ok() { &router } else { &too_many }.clone(),
+            closing: closing.clone(),
+        };
+        let tls = tls.clone();
         connections.spawn(async move {
-            if let Err(error) = http::serve(stream, service, HEAD_LIMITS, closing).await {
+            let served = match tls {
+                None => connection.serve(stream).await,
+                Some(tls) => Box::pin(connection.serve_tls(stream, tls)).await,
+            };
+            if let Err(error) = served {
                 tracing::debug!(%error, %peer, "connection closed with an error");
             }
-            drop(slot);
+            drop((permit, slot));
         });
     }
     drop(acceptor);
@@ -49,4 +93,43 @@ pub(crate) async fn serve(listener: TcpListener, limit: usize, router: Router, c
             "shutdown: unfinished requests were aborted"
         );
     }
+}
+
+/// The state of one accepted connection.
+struct Connection {
+    peer: SocketAddr,
+    router: Router,
+    closing: CancellationToken,
+}
+
+impl Connection {
+    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<()> {
+        let service = service_fn(move |request: Request<Incoming>| {
+            let mut request = discard_on_drop(request);
+            request.extensions_mut().insert(ConnectInfo(self.peer));
+            self.router.clone().oneshot(request)
+        });
+        http::serve(stream, service, HEAD_LIMITS, self.closing)
+            .await
+            .map_err(io::Error::other)
+    }
+
+    async fn serve_tls(mut self, stream: TcpStream, tls: TlsAcceptor) -> io::Result<()> {
+        let mut first = [0];
+        timeout(HEAD_LIMITS.timeout, stream.peek(&mut first)).await??;
+        if first != [TLS_HANDSHAKE] {
+            self.router = refusing(ApiError::new(
+                StatusCode::BAD_REQUEST,
+                "This port serves HTTPS: use https:// instead of http://.",
+            ));
+            return self.serve(stream).await;
+        }
+        let stream = timeout(HEAD_LIMITS.timeout, tls.accept(stream)).await??;
+        self.serve(stream).await
+    }
+}
+
+/// Returns a router that answers any request with `error` and closes the connection.
+fn refusing(error: ApiError) -> Router {
+    Router::new().fallback(([(header::CONNECTION, "close")], error))
 }

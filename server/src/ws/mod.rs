@@ -28,7 +28,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::request::{ApiError, GatewayState};
+use crate::{
+    reach::Grant,
+    request::{ApiError, GatewayState},
+};
 
 /// Maximum size of a message from a browser. A larger message closes the connection.
 const MAX_INCOMING_BYTES: usize = 16 << 10;
@@ -113,14 +116,14 @@ impl Sockets {
             )
         })?;
         let sockets = self.clone();
+        let Upgrade { upgrade, revoked } = upgrade;
         let upgrade = upgrade
-            .0
             .max_message_size(MAX_INCOMING_BYTES)
             .max_frame_size(MAX_INCOMING_BYTES);
         Ok(upgrade.on_upgrade(async move |socket| {
             let closing = sockets.closing.clone();
             // Shutdown waits for the tracked tasks, so that every socket can send its close frame.
-            let pumping = pump::pump(socket, frames, input, closing);
+            let pumping = pump::pump(socket, frames, input, closing, revoked);
             sockets.tasks.track_future(pumping).await;
             drop(slot);
         }))
@@ -128,19 +131,27 @@ impl Sockets {
 }
 
 /// The extractor for a WebSocket upgrade.
-pub(crate) struct Upgrade(WebSocketUpgrade);
+pub(crate) struct Upgrade {
+    upgrade: WebSocketUpgrade,
+    /// Cancelled when the request's token is no longer valid.
+    revoked: CancellationToken,
+}
 
 impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let upgrade = WebSocketUpgrade::from_request_parts(parts, state).await;
-        upgrade.map(Self).map_err(|rejection| {
-            ApiError::new(
-                rejection.status(),
-                format!("This path is for WebSockets only: {}.", rejection.body_text()),
-            )
-        })
+        let grant = parts.extensions.get::<Grant>();
+        let revoked = grant.map(|grant| grant.revoked.clone()).unwrap_or_default();
+        upgrade
+            .map(|upgrade| Self { upgrade, revoked })
+            .map_err(|rejection| {
+                ApiError::new(
+                    rejection.status(),
+                    format!("This path is for WebSockets only: {}.", rejection.body_text()),
+                )
+            })
     }
 }
 

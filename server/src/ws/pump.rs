@@ -23,12 +23,13 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_BATCH: usize = 64;
 
 /// Sends `frames` until they end, the connection is lost, or `closing` is cancelled. Text messages from the browser go
-/// to the channel `input`. If `input` is `None`, they are ignored.
+/// to the channel `input`. If `input` is `None`, they are ignored. Also ends when the user's token is `revoked`.
 pub(super) async fn pump(
     socket: WebSocket,
     frames: impl Stream<Item = Utf8Bytes>,
     input: Option<mpsc::Sender<Utf8Bytes>>,
     closing: CancellationToken,
+    revoked: CancellationToken,
 ) {
     let (mut sink, mut incoming) = socket.split();
     let frames = frames.ready_chunks(MAX_BATCH);
@@ -41,6 +42,7 @@ pub(super) async fn pump(
     let (code, reason) = loop {
         let batch = tokio::select! {
             () = closing.cancelled() => break (close_code::AWAY, "the gateway is shutting down"),
+            () = revoked.cancelled() => break (close_code::POLICY, "the token is no longer valid"),
             permit = reserve(input.as_ref()), if pending.is_some() => {
                 if let (Some(permit), Some(text)) = (permit, pending.take()) {
                     permit.send(text);

@@ -1,6 +1,10 @@
-//! Tests the gateway's access control: requests from other sites and other machines must be rejected on every path.
+//! Tests the gateway's access control: requests from other sites must be rejected on every path.
 
-use std::{io::Write as _, net::UdpSocket, time::Duration};
+use std::{
+    io::Write as _,
+    net::{Shutdown, TcpStream},
+    time::Duration,
+};
 
 use crate::{
     home::Home,
@@ -118,30 +122,6 @@ fn a_foreign_host_name_that_resolves_to_the_gateway_is_rejected() {
 }
 
 #[test]
-fn a_request_from_another_machine_is_rejected() {
-    let home = Home::new(1);
-    // The test connects to this machine's external address, so the request looks like one from another machine.
-    let Some(own) = own_address() else { return };
-    let mut stream = std::net::TcpStream::connect((own.as_str(), home.port)).unwrap();
-    stream
-        .write_all(b"GET /cluster/nodes HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-        .unwrap();
-    let mut text = String::new();
-    std::io::Read::read_to_string(&mut stream, &mut text).unwrap();
-    assert!(text.starts_with("HTTP/1.1 403"), "{text}");
-    assert!(text.contains("own machine only") && text.contains(&own), "{text}");
-}
-
-/// Returns the external address of this machine, if it has one. Connecting a UDP socket reveals this address and sends
-/// nothing.
-fn own_address() -> Option<String> {
-    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.connect("192.0.2.1:9").ok()?;
-    let address = socket.local_addr().ok()?.ip();
-    (!address.is_loopback() && !address.is_unspecified()).then(|| address.to_string())
-}
-
-#[test]
 fn every_answer_has_the_security_headers() {
     let home = Home::new(1);
     let is_guarded = |answer: &Answer| {
@@ -183,6 +163,13 @@ fn every_answer_has_the_security_headers() {
     is_guarded(&ask(home.port, "GET", "/", &[("host", "evil.example")], ""));
 }
 
+/// Waits for the answer to an incomplete request. Then stops sending, so that the gateway closes the connection at once.
+fn early_answer(stream: &mut TcpStream) -> Answer {
+    stream.peek(&mut [0]).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    read_answer(stream)
+}
+
 #[test]
 fn the_size_of_a_body_is_limited() {
     let home = Home::new(1);
@@ -193,7 +180,7 @@ fn the_size_of_a_body_is_limited() {
             .write_all(format!("{head}content-length: 5000000\r\n\r\n").as_bytes())
             .unwrap();
         assert_eq!(
-            read_answer(&mut announced).refusal(413),
+            early_answer(&mut announced).refusal(413),
             "The request body is larger than 4194304 bytes."
         );
 
@@ -207,8 +194,7 @@ fn the_size_of_a_body_is_limited() {
         }
         // This chunk makes the body one byte larger than the limit.
         in_chunks.write_all(b"1\r\nx\r\n").unwrap();
-        let answer = read_answer(&mut in_chunks);
-        assert!((400..500).contains(&answer.status), "{path}: {answer:?}");
+        assert_eq!(early_answer(&mut in_chunks).status, 413, "{path}");
     }
 }
 

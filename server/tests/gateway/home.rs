@@ -124,6 +124,7 @@ impl Home {
         self.launch(command);
     }
 
+    /// Starts the gateway with this command, whose standard output must be a pipe.
     pub(crate) fn launch(&mut self, mut command: Command) {
         let mut gateway = Process::spawn(&mut command);
         let mut stdout = BufReader::new(gateway.child.stdout.take().unwrap());
@@ -132,7 +133,8 @@ impl Home {
         let port = line
             .trim()
             .strip_prefix("Wiber: http://127.0.0.1:")
-            .and_then(|rest| rest.strip_suffix('/'));
+            .or_else(|| line.strip_prefix("Wiber: https://127.0.0.1:"))
+            .and_then(|rest| Some(rest.split_once('/')?.0));
         self.port = port
             .and_then(|port| port.parse().ok())
             .unwrap_or_else(|| panic!("the first line of output is `{line}`"));

@@ -21,6 +21,7 @@ mod limits;
 mod live;
 mod members;
 mod processes;
+mod reach;
 mod records;
 mod refusals;
 mod rest;

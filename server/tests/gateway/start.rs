@@ -6,7 +6,7 @@ use crate::home::Home;
 
 /// Starts the gateway and checks that the start fails: the exit code is 2, and no data directory was created. Returns
 /// the only line on standard error.
-fn start_error(home: &Home, change: impl FnOnce(&mut std::process::Command)) -> String {
+pub(crate) fn start_error(home: &Home, change: impl FnOnce(&mut std::process::Command)) -> String {
     let mut command = home.command();
     change(&mut command);
     let output = command.stderr(Stdio::piped()).output().unwrap();

@@ -1,0 +1,77 @@
+//! Finds the token of a request in its `Authorization` header or its cookie, and writes the cookie.
+
+use std::time::Duration;
+
+use axum::http::{HeaderMap, header};
+
+use crate::reach::ReachOptions;
+
+/// How long a browser stays logged in.
+const COOKIE_LIFETIME: Duration = Duration::from_hours(30 * 24);
+
+/// The cookie in which a browser keeps its token.
+pub(super) struct Cookie {
+    name: String,
+    attributes: String,
+}
+
+impl Cookie {
+    /// `port` is the port in the browser's address bar. It is part of the name, because all ports of a host share their
+    /// cookies. So two gateways on one host differ in the cookie's name or in its path.
+    pub(super) fn new(reach: &ReachOptions, port: Option<u16>) -> Self {
+        let scheme = reach
+            .public_url
+            .as_ref()
+            .map_or(reach.scheme(), |public| public.url().scheme());
+        let (secure, default_port) = if scheme == "https" {
+            ("; Secure", 443)
+        } else {
+            ("", 80)
+        };
+        let path = if reach.prefix().is_empty() {
+            "/"
+        } else {
+            reach.prefix()
+        };
+        Self {
+            name: format!("wiber-{}", port.unwrap_or(default_port)),
+            attributes: format!("Path={path}; HttpOnly; SameSite=Lax{secure}"),
+        }
+    }
+
+    /// Returns the value of a `Set-Cookie` header that stores a valid `token`.
+    pub(super) fn set(&self, token: &str) -> String {
+        format!(
+            "{}={token}; Max-Age={}; {}",
+            self.name,
+            COOKIE_LIFETIME.as_secs(),
+            self.attributes
+        )
+    }
+
+    /// Returns the value of a `Set-Cookie` header that deletes the cookie.
+    pub(super) fn delete(&self) -> String {
+        format!("{}=; Max-Age=0; {}", self.name, self.attributes)
+    }
+}
+
+/// Returns the bearer token, or else the values of the cookie. A browser sends several values if the path of one
+/// gateway lies within that of another. Other `Authorization` schemes are ignored, because a proxy may use them.
+pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: &Cookie) -> Vec<&'a str> {
+    let authorization = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.split_once(' '));
+    if let Some((scheme, token)) = authorization
+        && scheme.eq_ignore_ascii_case("bearer")
+    {
+        return vec![token.trim()];
+    }
+    // The header is split as bytes, because the cookies of other programs on the host need not be text.
+    headers
+        .get_all(header::COOKIE)
+        .iter()
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
+        .filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='))
+        .filter_map(|(name, value)| (name == cookie.name).then_some(value))
+        .collect()
+}

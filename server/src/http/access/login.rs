@@ -1,0 +1,134 @@
+//! Exchanges a token for a cookie. The token comes from a link with `?token=` or from the form of the login page.
+
+use std::time::Duration;
+
+use axum::{
+    body::to_bytes,
+    extract::Request,
+    http::{Method, StatusCode, Uri, header},
+    response::{IntoResponse as _, Redirect, Response},
+};
+use tokio::time::timeout;
+use url::form_urlencoded;
+use wiber_app::role::UserRole;
+
+use super::{Access, INVALID_TOKEN, credentials::Cookie, login_page::LoginPage, with_challenge};
+
+/// Maximum size of the login form. A larger form gets 413.
+const MAX_FORM_BYTES: usize = 16 << 10;
+/// Timeout for receiving the login form.
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The login state of one request.
+pub(super) struct Login<'a> {
+    pub(super) access: &'a Access,
+    pub(super) cookie: Cookie,
+    /// The role with which the browser is already logged in.
+    pub(super) role: Option<UserRole>,
+}
+
+impl Login<'_> {
+    /// If the request is a link with a valid token, redirects to the same address without the token.
+    pub(super) fn follow_link(&self, request: &Request) -> Option<Response> {
+        if request.method() != Method::GET || request.headers().contains_key(header::UPGRADE) {
+            return None;
+        }
+        self.log_in(&token_of_link(request.uri())?, &without_token(request.uri()))
+    }
+
+    /// Answers the login form. Users may paste a whole link instead of its token.
+    pub(super) async fn submit(&self, request: Request) -> Response {
+        let form = match timeout(FORM_TIMEOUT, to_bytes(request.into_body(), MAX_FORM_BYTES)).await {
+            Ok(Ok(form)) => form,
+            Ok(Err(_)) => {
+                return self.page(
+                    StatusCode::PAYLOAD_TOO_LARGE,
+                    Some("This is too long for a token."),
+                    "/",
+                );
+            }
+            Err(_) => {
+                return self.page(
+                    StatusCode::REQUEST_TIMEOUT,
+                    Some("The form arrived too slowly."),
+                    "/",
+                );
+            }
+        };
+        let next = field(&form, "next").unwrap_or_default();
+        let typed = field(&form, "token").unwrap_or_default();
+        let in_link = typed.trim().parse().ok().and_then(|link| token_of_link(&link));
+        self.log_in(in_link.as_deref().unwrap_or(typed.trim()), &next)
+            .unwrap_or_else(|| self.page(StatusCode::UNAUTHORIZED, Some(INVALID_TOKEN), &next))
+    }
+
+    pub(super) fn log_out(&self) -> Response {
+        self.redirect("/", self.cookie.delete())
+    }
+
+    /// Shows the login page instead of the requested one. A first visit without a token is not shown as an error.
+    pub(super) fn refuse(
+        &self,
+        request: &Request,
+        status: StatusCode,
+        reason: &str,
+        has_token: bool,
+    ) -> Response {
+        let problem = if token_of_link(request.uri()).is_some() {
+            Some(INVALID_TOKEN)
+        } else {
+            (has_token || status != StatusCode::UNAUTHORIZED).then_some(reason)
+        };
+        let next = (request.method() == Method::GET).then(|| without_token(request.uri()));
+        self.page(status, problem, next.as_deref().unwrap_or("/"))
+    }
+
+    pub(super) fn page(&self, status: StatusCode, problem: Option<&str>, next: &str) -> Response {
+        let page = LoginPage {
+            prefix: self.access.reach.prefix(),
+            role: self.role,
+            problem,
+            next,
+        };
+        with_challenge((status, page).into_response())
+    }
+
+    fn log_in(&self, token: &str, next: &str) -> Option<Response> {
+        self.access.keyring.grant(token)?;
+        Some(self.redirect(next, self.cookie.set(token)))
+    }
+
+    fn redirect(&self, next: &str, cookie: String) -> Response {
+        let path = if is_own_path(next) { next } else { "/" };
+        let location = format!("{}{path}", self.access.reach.prefix());
+        ([(header::SET_COOKIE, cookie)], Redirect::to(&location)).into_response()
+    }
+}
+
+/// Returns whether a redirect to `path` stays on this host. Browsers read `//host` and `/\host` as another host.
+fn is_own_path(path: &str) -> bool {
+    path.strip_prefix('/')
+        .is_some_and(|rest| !rest.starts_with(['/', '\\']))
+        && path.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn field(form: &[u8], wanted: &str) -> Option<String> {
+    form_urlencoded::parse(form).find_map(|(name, value)| (name == wanted).then(|| value.into_owned()))
+}
+
+fn token_of_link(link: &Uri) -> Option<String> {
+    field(link.query()?.as_bytes(), "token")
+}
+
+/// Returns the path and the query of a link, without its token.
+fn without_token(link: &Uri) -> String {
+    let pairs = link.query().into_iter().flat_map(|query| query.split('&'));
+    let kept: Vec<&str> = pairs
+        .filter(|pair| field(pair.as_bytes(), "token").is_none())
+        .collect();
+    if kept.is_empty() {
+        link.path().to_owned()
+    } else {
+        format!("{}?{}", link.path(), kept.join("&"))
+    }
+}

@@ -1,0 +1,155 @@
+//! Access control. Every request passes these steps:
+//!
+//! 1. [`source`] rejects requests of other sites' pages, and decides whether the request needs a token.
+//! 2. [`credentials`] finds the token. [`login`] exchanges a token for a cookie.
+//! 3. [`rights`] says which role the route needs.
+//!
+//! Rendering a page calls server functions without a request of their own. [`restricted`] checks those calls.
+
+mod credentials;
+mod login;
+mod login_page;
+mod restricted;
+mod rights;
+mod source;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use axum::{
+    extract::{ConnectInfo, MatchedPath, Request, State},
+    http::{HeaderValue, Method, StatusCode, header, uri::Authority},
+    middleware::Next,
+    response::{IntoResponse as _, Response},
+};
+use wiber_app::role::UserRole;
+
+pub(super) use self::restricted::provide_service;
+use self::{
+    credentials::Cookie,
+    login::Login,
+    source::{Place, Source},
+};
+use crate::{
+    reach::{Grant, Keyring, PublicUrl, ReachOptions},
+    request::ApiError,
+};
+
+const INVALID_TOKEN: &str = "This token is not valid. It may be incomplete, or it was replaced.";
+
+/// The settings of the access control.
+pub(crate) struct Access {
+    pub(crate) reach: ReachOptions,
+    pub(crate) keyring: Arc<Keyring>,
+    /// The port that the gateway listens on.
+    pub(crate) own_port: u16,
+}
+
+/// Answers with 401 or 403 if the access rules reject a request. An accepted request gets its [`UserRole`] as an
+/// extension, and its [`Grant`] if it has a token.
+pub(super) async fn check(
+    State(access): State<Arc<Access>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let source = Source {
+        peer: peer.ip(),
+        method: request.method(),
+        target_host: request.uri().authority().map(Authority::as_str),
+        headers: request.headers(),
+        own_scheme: access.reach.scheme(),
+        own_port: access.own_port,
+        public_url: access.reach.public_url.as_ref().map(PublicUrl::url),
+    };
+    let place = match source.check() {
+        Ok(place) => place,
+        Err(reason) => return refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
+    };
+    let cookie = Cookie::new(&access.reach, source.visible_port());
+    let tokens = credentials::tokens(request.headers(), &cookie);
+    let has_token = !tokens.is_empty();
+    let grant = tokens.into_iter().find_map(|token| access.keyring.grant(token));
+    let login = Login {
+        access: &access,
+        cookie,
+        role: grant.as_ref().map(|grant| grant.role),
+    };
+    if let Some(redirect) = login.follow_link(&request) {
+        return redirect;
+    }
+    match (request.method(), request.uri().path()) {
+        (&Method::GET, "/login") => return login.page(StatusCode::OK, None, "/"),
+        (&Method::POST, "/login") => return login.submit(request).await,
+        (&Method::POST, "/logout") => return login.log_out(),
+        _ => {}
+    }
+    match authorize(&request, &place, grant.as_ref(), has_token) {
+        Ok(role) => {
+            request.extensions_mut().insert(role);
+            if let Some(grant) = grant {
+                request.extensions_mut().insert(grant);
+            }
+            next.run(request).await
+        }
+        Err((status, reason)) if accepts_html(&request) => login.refuse(&request, status, &reason, has_token),
+        Err((status, reason)) => {
+            let mut error = refusal(&request, status, &reason);
+            // The page reads a server function's status from the body. Without the status, it would retry a publish.
+            if request.uri().path().starts_with("/api/fn/") {
+                error = error.with("status", status.as_u16());
+            }
+            with_challenge(error.into_response())
+        }
+    }
+}
+
+/// Returns the role of the request's sender if it is sufficient, and otherwise the status and reason of the refusal.
+fn authorize(
+    request: &Request,
+    place: &Place,
+    grant: Option<&Grant>,
+    has_token: bool,
+) -> Result<UserRole, (StatusCode, String)> {
+    let role = match (grant, place) {
+        (Some(grant), _) => grant.role,
+        (None, Place::Local) => UserRole::Operate,
+        (None, _) if has_token => return Err((StatusCode::UNAUTHORIZED, INVALID_TOKEN.to_owned())),
+        (None, Place::ForeignHost(name)) => {
+            let reason = format!(
+                "`{name}` is not a host name of this gateway that works without a token; use `localhost` or a token."
+            );
+            return Err((StatusCode::FORBIDDEN, reason));
+        }
+        (None, Place::Remote) => {
+            let reason = "This request needs a token: log in, or send `Authorization: Bearer <token>`. \
+                          `wiber-gateway --show-tokens` prints the tokens.";
+            return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
+        }
+    };
+    let route = request.extensions().get().map(MatchedPath::as_str);
+    rights::require(role, rights::needed(request.method(), route))
+        .map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
+    Ok(role)
+}
+
+fn accepts_html(request: &Request) -> bool {
+    let accept = request.headers().get(header::ACCEPT);
+    accept.is_some_and(|accept| accept.to_str().is_ok_and(|accept| accept.contains("text/html")))
+}
+
+/// Logs a refusal and returns its error answer.
+fn refusal(request: &Request, status: StatusCode, reason: &str) -> ApiError {
+    // The query is not logged, because it may contain a token.
+    let path = request.uri().path();
+    tracing::debug!(method = %request.method(), path, reason, "request rejected");
+    ApiError::new(status, reason)
+}
+
+/// Adds the header that RFC 9110 requires of every answer with the status 401.
+fn with_challenge(mut response: Response) -> Response {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Bearer realm=\"Wiber\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
+}

@@ -1,0 +1,68 @@
+//! The role that each route needs. A route that is not listed here needs the role `operate`, so a new route is closed to
+//! the other roles. The table in `docs/remote-access.md` states the same rules, and a test checks each of its cells.
+
+use axum::http::Method;
+use wiber_app::role::UserRole;
+
+/// The routes that show no message and change nothing. The pages leave out messages for the role `look`.
+const LOOK: &[(&str, &str)] = &[
+    ("GET", "/"),
+    ("GET", "/timeline"),
+    ("GET", "/time"),
+    ("GET", "/terminals"),
+    ("GET", "/dm/{convo}"),
+    ("GET", "/cluster/nodes"),
+    ("GET", "/api/cluster"),
+    ("GET", "/api/topics"),
+    ("GET", "/api/groups"),
+    ("GET", "/api/metrics"),
+    ("GET", "/api/healthz"),
+    ("GET", "/api/openapi.json"),
+    ("GET", "/api/docs"),
+    ("GET", "/live/cluster"),
+    ("GET", "/ws/node/{id}/logs"),
+];
+
+/// The routes that publish, read and acknowledge messages.
+const PUBLISH: &[(&str, &str)] = &[
+    ("GET", "/api/topics/{topic}/records"),
+    ("GET", "/api/history/{convo}"),
+    ("GET", "/dm/{convo}/history"),
+    ("GET", "/live/records/{pattern}"),
+    ("GET", "/live/topic/{convo}"),
+    ("GET", "/ws/{convo}"),
+    ("POST", "/api/topics/{topic}/records"),
+    ("POST", "/api/topics/{topic}/request"),
+    ("POST", "/api/groups/{topic}/{group}/ack"),
+    ("POST", "/api/fn/history"),
+    ("POST", "/api/fn/publish"),
+    ("POST", "/dm/{convo}"),
+];
+
+/// Returns the lowest role that may send a request. `route` is the pattern that the router has matched. Without one,
+/// the answer is a file of the page or 404.
+pub(super) fn needed(method: &Method, route: Option<&str>) -> UserRole {
+    let method = if method == Method::HEAD {
+        "GET"
+    } else {
+        method.as_str()
+    };
+    match route {
+        None => UserRole::Look,
+        Some(route) if LOOK.contains(&(method, route)) => UserRole::Look,
+        Some(route) if PUBLISH.contains(&(method, route)) => UserRole::Publish,
+        Some(_) => UserRole::Operate,
+    }
+}
+
+/// Fails with a sentence for the user if `role` is lower than `needed`.
+pub(super) fn require(role: UserRole, needed: UserRole) -> Result<(), String> {
+    if role >= needed {
+        return Ok(());
+    }
+    Err(format!(
+        "The role {} may not do this. Use a token of the role {}.",
+        role.name(),
+        needed.name()
+    ))
+}

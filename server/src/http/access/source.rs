@@ -1,0 +1,181 @@
+//! Decides where a request comes from, and rejects requests of other sites' pages.
+//!
+//! Any web page can make a browser send requests to the gateway, from this machine or with a user's cookie. Two rules
+//! stop such requests:
+//!
+//! - A request counts as local only if its `Host` is a loopback name. So a page that rebinds its DNS name to the
+//!   gateway needs a token, and the browser has no cookie for that name.
+//! - A request from a web page must come from the gateway's own page. Other sites may only link to the gateway.
+//!   Browsers name the page's site in the headers `Origin` and `Sec-Fetch-Site`. Scripts send neither header and are
+//!   accepted.
+//!
+//! See RFC 6454 and the W3C's Fetch Metadata.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, HeaderName, Method, header};
+use url::Url;
+
+const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
+const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
+
+/// The headers with which proxies name their client. Their values are never trusted.
+const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+
+/// The properties of a request and of the gateway that decide where the request comes from.
+pub(super) struct Source<'a> {
+    pub(super) peer: IpAddr,
+    pub(super) method: &'a Method,
+    /// The host in the request line, if the line contains a whole URL. It overrides the `Host` header (RFC 9112,
+    /// section 3.2.2).
+    pub(super) target_host: Option<&'a str>,
+    pub(super) headers: &'a HeaderMap,
+    pub(super) own_scheme: &'a str,
+    pub(super) own_port: u16,
+    pub(super) public_url: Option<&'a Url>,
+}
+
+/// Where a request comes from.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// From this machine, directly or through a forwarded port. Needs no token.
+    Local,
+    /// From this machine, but to this other host name. Needs a token, because it may be DNS rebinding.
+    ForeignHost(String),
+    /// From another machine or through a proxy. Needs a token.
+    Remote,
+}
+
+impl Source<'_> {
+    /// Returns where the request comes from, or the reason why it is rejected even with a token.
+    pub(super) fn check(&self) -> Result<Place, String> {
+        let (name, port) = self.host()?;
+        if let Some(url) = self.public_url
+            && !url
+                .host_str()
+                .is_some_and(|public| public.eq_ignore_ascii_case(name))
+            && !is_loopback_name(name)
+            && ip_address(name).is_none()
+        {
+            return Err(format!(
+                "`{name}` is not a host name of this gateway; use {url}. A proxy must pass on the Host header."
+            ));
+        }
+        let is_upgrade = self.headers.contains_key(header::UPGRADE);
+        let is_read = matches!(*self.method, Method::GET | Method::HEAD | Method::OPTIONS) && !is_upgrade;
+        if !is_read
+            && let Some(origin) = single_header(self.headers, &header::ORIGIN)?
+            && !self.is_own_origin(origin, name, port)
+        {
+            return Err(format!(
+                "Pages of `{origin}` may not change anything here or open a WebSocket. If this is the address of your \
+                 proxy, start the gateway with it as --public-url."
+            ));
+        }
+        let site = single_header(self.headers, &SEC_FETCH_SITE)?;
+        let is_foreign = site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
+        if is_foreign && !(is_read && is_navigation(self.headers)) {
+            return Err("Pages of other sites may not send this request.".to_owned());
+        }
+        let is_proxied =
+            self.public_url.is_some() || PROXY_HEADERS.iter().any(|name| self.headers.contains_key(*name));
+        Ok(if is_proxied || !self.peer.to_canonical().is_loopback() {
+            Place::Remote
+        } else if is_loopback_name(name) {
+            Place::Local
+        } else {
+            Place::ForeignHost(name.to_owned())
+        })
+    }
+
+    /// Returns the port in the browser's address bar, if there is one.
+    pub(super) fn visible_port(&self) -> Option<u16> {
+        self.public_url.map_or_else(|| self.host().ok()?.1, Url::port)
+    }
+
+    fn host(&self) -> Result<(&str, Option<u16>), String> {
+        let host = match self.target_host {
+            Some(host) => host,
+            None => single_header(self.headers, &header::HOST)?.ok_or("The request has no Host header.")?,
+        };
+        split_port(host).ok_or_else(|| format!("`{host}` is not a host name of this gateway."))
+    }
+
+    /// Returns whether `origin` is that of the public URL, or the address to which the request was sent.
+    fn is_own_origin(&self, origin: &str, host: &str, host_port: Option<u16>) -> bool {
+        if let Some(url) = self.public_url {
+            if origin == url.origin().ascii_serialization() {
+                return true;
+            }
+            // A proxy may have removed the port, and port 80 of the same host may be another site.
+            if host_port.is_none() {
+                return false;
+            }
+        }
+        let authority = origin
+            .strip_prefix(self.own_scheme)
+            .and_then(|rest| rest.strip_prefix("://"));
+        let Some((name, port)) = authority.and_then(split_port) else {
+            return false;
+        };
+        let default_port = if self.own_scheme == "https" { 443 } else { 80 };
+        let port = port.unwrap_or(default_port);
+        let is_same = name.eq_ignore_ascii_case(host) && port == host_port.unwrap_or(default_port);
+        // On the gateway's own port, all loopback names mean the gateway.
+        let is_own_port = port == self.own_port && host_port.is_none_or(|host_port| host_port == port);
+        is_same || (is_own_port && is_loopback_name(name) && is_loopback_name(host))
+    }
+}
+
+/// Returns whether the request opens a page in the browser, for example after a click on a link. Other sites may do
+/// this, because they cannot read the opened page.
+fn is_navigation(headers: &HeaderMap) -> bool {
+    let says = |name: &HeaderName, value: &str| headers.get(name).is_some_and(|found| found == value);
+    says(&SEC_FETCH_MODE, "navigate") && says(&SEC_FETCH_DEST, "document")
+}
+
+/// Returns the value of a header. Fails if the header occurs twice, because it would be unclear which value counts.
+fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, String> {
+    let mut values = headers.get_all(name).iter();
+    let first = values.next();
+    if values.next().is_some() {
+        return Err(format!("The header {name} occurs twice."));
+    }
+    first
+        .map(|value| {
+            value
+                .to_str()
+                .map_err(|_| format!("The header {name} is not ASCII."))
+        })
+        .transpose()
+}
+
+/// Returns whether `name` means the client's own machine, whatever DNS says.
+fn is_loopback_name(name: &str) -> bool {
+    name.eq_ignore_ascii_case("localhost")
+        || ip_address(name).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())
+}
+
+fn ip_address(name: &str) -> Option<IpAddr> {
+    name.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Splits `name`, `name:port` or `[v6]:port` into name and port. Returns `None` if the port is invalid.
+fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
+    let name_end = match text.strip_prefix('[') {
+        Some(_) => text.find(']')? + 1,
+        None => text.find(':').unwrap_or(text.len()),
+    };
+    let (name, rest) = text.split_at(name_end);
+    if rest.is_empty() {
+        return Some((name, None));
+    }
+    let digits = rest
+        .strip_prefix(':')
+        .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    Some((name, Some(digits.parse().ok()?)))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,228 @@
+use super::*;
+
+fn ask(
+    public_url: Option<&Url>,
+    peer: &str,
+    method: &Method,
+    lines: &[(&'static str, &'static str)],
+) -> Result<Place, String> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in lines {
+        headers.append(*name, value.parse().unwrap());
+    }
+    Source {
+        peer: peer.parse().unwrap(),
+        method,
+        target_host: None,
+        headers: &headers,
+        own_port: 8080,
+        own_scheme: "http",
+        public_url,
+    }
+    .check()
+}
+
+fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<Place, String> {
+    ask(None, "127.0.0.1", method, lines)
+}
+
+#[test]
+fn another_machine_is_remote_whatever_headers_it_sends() {
+    for peer in ["192.168.1.7", "::ffff:10.0.0.1", "2001:db8::1"] {
+        assert_eq!(
+            ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
+            Ok(Place::Remote)
+        );
+    }
+    for peer in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"] {
+        assert_eq!(
+            ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
+            Ok(Place::Local),
+            "{peer}"
+        );
+    }
+}
+
+#[test]
+fn scripts_are_accepted_under_every_own_name() {
+    for host in [
+        "localhost",
+        "LOCALHOST:8080",
+        "127.0.0.1:8080",
+        "0.0.0.0:8080",
+        "[::1]:8080",
+        "127.0.0.1:9999",
+    ] {
+        assert_eq!(
+            local(&Method::POST, &[("host", host)]),
+            Ok(Place::Local),
+            "{host}"
+        );
+    }
+}
+
+#[test]
+fn a_foreign_host_is_not_local_even_for_reads() {
+    for host in [
+        "evil.example",
+        "evil.example:8080",
+        "localhost.evil.example",
+        "localhost.",
+        "127.0.0.1.evil.example",
+        "localhost:80x",
+        "localhost:8080:1",
+        "localhost@evil.example",
+        "127.0.0.1:99999",
+        "[::1]evil",
+        "",
+    ] {
+        assert_ne!(local(&Method::GET, &[("host", host)]), Ok(Place::Local), "{host}");
+    }
+    assert!(local(&Method::GET, &[]).is_err(), "no host");
+    assert!(
+        local(&Method::GET, &[("host", "localhost"), ("host", "evil.example")]).is_err(),
+        "two hosts"
+    );
+}
+
+#[test]
+fn only_the_own_page_may_change_anything_or_open_a_socket() {
+    let own = [
+        "http://localhost:8080",
+        "http://127.0.0.1:8080",
+        "http://0.0.0.0:8080",
+        "http://[::1]:8080",
+    ];
+    let foreign = [
+        "null",
+        "http://evil.example",
+        "https://localhost:8080",
+        "http://localhost",
+        "http://localhost:3000",
+        "http://localhost:8080.evil.example",
+        "http://evil.example:8080",
+        "http://localhost:8080/",
+        "",
+    ];
+    let upgrade = ("upgrade", "websocket");
+    let host = ("host", "localhost:8080");
+    for origin in own {
+        assert_eq!(
+            local(&Method::POST, &[host, ("origin", origin)]),
+            Ok(Place::Local),
+            "{origin}"
+        );
+        assert_eq!(
+            local(&Method::GET, &[host, upgrade, ("origin", origin)]),
+            Ok(Place::Local),
+            "{origin}"
+        );
+    }
+    for origin in foreign {
+        for method in [Method::POST, Method::PUT, Method::DELETE, Method::PATCH] {
+            assert!(local(&method, &[host, ("origin", origin)]).is_err(), "{origin}");
+        }
+        assert!(
+            local(&Method::GET, &[host, upgrade, ("origin", origin)]).is_err(),
+            "{origin}"
+        );
+        assert_eq!(
+            local(&Method::GET, &[host, ("origin", origin)]),
+            Ok(Place::Local),
+            "reading: {origin}"
+        );
+    }
+    assert_eq!(
+        local(&Method::GET, &[host, upgrade]),
+        Ok(Place::Local),
+        "a script's socket"
+    );
+    let twice = [
+        host,
+        ("origin", "http://localhost:8080"),
+        ("origin", "http://evil.example"),
+    ];
+    assert!(local(&Method::POST, &twice).is_err());
+}
+
+#[test]
+fn other_sites_may_link_to_the_page_and_nothing_else() {
+    let host = ("host", "localhost:8080");
+    for site in ["cross-site", "same-site"] {
+        let site = ("sec-fetch-site", site);
+        assert!(local(&Method::POST, &[host, site]).is_err());
+        assert!(local(&Method::GET, &[host, site]).is_err(), "an image, a script");
+        let link = [
+            host,
+            site,
+            ("sec-fetch-mode", "navigate"),
+            ("sec-fetch-dest", "document"),
+        ];
+        assert_eq!(local(&Method::GET, &link), Ok(Place::Local));
+        assert!(local(&Method::POST, &link).is_err(), "a form");
+        let frame = [
+            host,
+            site,
+            ("sec-fetch-mode", "navigate"),
+            ("sec-fetch-dest", "iframe"),
+        ];
+        assert!(local(&Method::GET, &frame).is_err());
+    }
+    for site in ["same-origin", "none"] {
+        assert_eq!(
+            local(&Method::POST, &[host, ("sec-fetch-site", site)]),
+            Ok(Place::Local)
+        );
+    }
+}
+
+#[test]
+fn the_origin_of_a_forwarded_port_is_compared_with_the_host() {
+    let post = |origin| local(&Method::POST, &[("host", "localhost:9000"), ("origin", origin)]);
+    assert_eq!(post("http://localhost:9000"), Ok(Place::Local));
+    assert!(
+        post("http://localhost:8080").is_err(),
+        "another program on the user's machine"
+    );
+}
+
+#[test]
+fn a_request_that_a_proxy_has_marked_is_remote() {
+    for name in PROXY_HEADERS {
+        assert_eq!(
+            local(&Method::GET, &[("host", "localhost"), (name, "127.0.0.1")]),
+            Ok(Place::Remote)
+        );
+    }
+}
+
+#[test]
+fn a_public_url_decides_hosts_and_origins_and_makes_everybody_remote() {
+    let url = "https://wiber.example/path/".parse().unwrap();
+    let post = |host, origin| {
+        ask(
+            Some(&url),
+            "127.0.0.1",
+            &Method::POST,
+            &[("host", host), ("origin", origin)],
+        )
+    };
+    for host in [
+        "wiber.example",
+        "WIBER.example:443",
+        "127.0.0.1:8080",
+        "10.0.0.1:8080",
+    ] {
+        assert_eq!(post(host, "https://wiber.example"), Ok(Place::Remote));
+        for origin in [
+            "http://wiber.example",
+            "https://wiber.example:444",
+            "https://a.wiber.example",
+            "null",
+        ] {
+            assert!(post(host, origin).is_err(), "{host} {origin}");
+        }
+    }
+    assert_eq!(post("localhost:9000", "http://localhost:9000"), Ok(Place::Remote));
+    assert!(post("evil.example:8080", "http://evil.example:8080").is_err());
+}

@@ -1,0 +1,109 @@
+//! The tokens that a running gateway accepts. They follow the token files, so that replacing a token needs no restart,
+//! which would stop the nodes.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use constant_time_eq::constant_time_eq;
+use parking_lot::RwLock;
+use tokio_util::sync::CancellationToken;
+use wiber_app::role::UserRole;
+
+use super::token_file::{TokenError, TokenFile};
+
+/// The interval at which the token files are read again.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The permission that a valid token gives.
+#[derive(Clone)]
+pub(crate) struct Grant {
+    pub(crate) role: UserRole,
+    /// Cancelled when the token is replaced or deleted.
+    pub(crate) revoked: CancellationToken,
+}
+
+struct Key {
+    token: String,
+    grant: Grant,
+}
+
+/// The valid token of each role.
+pub(crate) struct Keyring {
+    data_root: PathBuf,
+    keys: RwLock<BTreeMap<UserRole, Key>>,
+}
+
+impl Keyring {
+    /// Creates a keyring without tokens.
+    pub(crate) fn new(data_root: PathBuf) -> Self {
+        Self {
+            data_root,
+            keys: RwLock::default(),
+        }
+    }
+
+    /// Reads the token files, and creates the missing ones. Returns the new tokens.
+    pub(crate) fn load_or_create(&self) -> Result<Vec<(UserRole, String)>, TokenError> {
+        let mut created = Vec::new();
+        for role in UserRole::ALL {
+            let file = TokenFile::new(&self.data_root, role);
+            if !file.exists() {
+                file.write_new()?;
+                created.push((role, file.read()?));
+            }
+            self.set(role, Some(file.read()?));
+        }
+        Ok(created)
+    }
+
+    /// Returns what `token` permits. The time of a comparison does not depend on how many characters are right.
+    pub(crate) fn grant(&self, token: &str) -> Option<Grant> {
+        let keys = self.keys.read();
+        let key = keys
+            .values()
+            .find(|key| constant_time_eq(key.token.as_bytes(), token.as_bytes()))?;
+        Some(key.grant.clone())
+    }
+
+    /// Applies changes of the token files. Never returns.
+    pub(crate) async fn follow_files(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            let keyring = Arc::clone(&self);
+            if let Err(error) = tokio::task::spawn_blocking(move || keyring.reload()).await {
+                tracing::debug!(%error, "reading the token files was interrupted");
+            }
+        }
+    }
+
+    /// Reads the files again. A role without a readable file has no token.
+    fn reload(&self) {
+        for role in UserRole::ALL {
+            let read = TokenFile::new(&self.data_root, role).read();
+            if self.set(role, read.as_ref().ok().cloned()) {
+                match read {
+                    Ok(_) => tracing::info!("the role {} has a new token", role.name()),
+                    Err(error) => tracing::warn!("nobody can log in with the role {}: {error}", role.name()),
+                }
+            }
+        }
+    }
+
+    /// Sets the token of a role and revokes the previous one. Returns whether the token changed.
+    fn set(&self, role: UserRole, token: Option<String>) -> bool {
+        let mut keys = self.keys.write();
+        if keys.get(&role).map(|key| &key.token) == token.as_ref() {
+            return false;
+        }
+        if let Some(old) = keys.remove(&role) {
+            old.grant.revoked.cancel();
+        }
+        if let Some(token) = token {
+            let grant = Grant {
+                role,
+                revoked: CancellationToken::new(),
+            };
+            keys.insert(role, Key { token, grant });
+        }
+        true
+    }
+}

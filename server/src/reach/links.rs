@@ -1,0 +1,112 @@
+//! Prints tokens as login links: once at the first start, and for `--show-tokens` and `--replace-token`.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    net::SocketAddr,
+    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
+    path::Path,
+    process::Command,
+};
+
+use wiber_app::role::UserRole;
+
+use super::{
+    ReachOptions,
+    token_file::{TokenError, TokenFile},
+};
+
+/// The command-line options that manage the tokens instead of running the gateway.
+#[derive(Clone, Debug, clap::Args)]
+pub struct TokenCommand {
+    /// Print the login link of each role and exit
+    #[arg(long)]
+    show_tokens: bool,
+    /// Make a new token for a role, print its link and exit; a running gateway then refuses the old token
+    #[arg(long, value_name = "ROLE", value_parser = ["look", "publish", "operate", "all"])]
+    replace_token: Option<String>,
+}
+
+impl TokenCommand {
+    /// Runs the command and returns its output. Returns `None` if no command was given.
+    pub fn run(
+        &self,
+        data_root: &Path,
+        reach: &ReachOptions,
+        port: u16,
+    ) -> Result<Option<String>, TokenError> {
+        let mut tokens = Vec::new();
+        for role in UserRole::ALL {
+            let file = TokenFile::new(data_root, role);
+            let replaces = self
+                .replace_token
+                .as_ref()
+                .is_some_and(|name| name == "all" || name == role.name());
+            // A missing file stays an error. With a wrong `--data-root`, the old token would remain valid unnoticed.
+            if replaces && file.exists() {
+                file.write_new()?;
+            }
+            if replaces || self.show_tokens {
+                tokens.push((role, file.read()?));
+            }
+        }
+        Ok(reach.login_links(reach.listen_address(port), &tokens))
+    }
+}
+
+impl ReachOptions {
+    /// Returns a line with role and link for each token, or `None` if there is no token. The gateway listens on
+    /// `address`.
+    pub(crate) fn login_links(&self, address: SocketAddr, tokens: &[(UserRole, String)]) -> Option<String> {
+        if tokens.is_empty() {
+            return None;
+        }
+        let url = if let Some(public) = &self.public_url {
+            public.url().to_string()
+        } else if address.ip().is_unspecified()
+            && let Some(name) = host_name()
+        {
+            format!("{}://{name}:{}/", self.scheme(), address.port())
+        } else {
+            self.local_url(address)
+        };
+        let lines = tokens
+            .iter()
+            .map(|(role, token)| format!("{:<8} {url}?token={token}", role.name()));
+        Some(lines.collect::<Vec<_>>().join("\n"))
+    }
+}
+
+fn host_name() -> Option<String> {
+    let output = Command::new("uname").arg("-n").output().ok()?;
+    let name = String::from_utf8(output.stdout).ok()?;
+    Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+/// Prints the links of new tokens to standard error. If a program collects this stream as a log, says only how to get
+/// the links. This is assumed for systemd's journal and if `logs_json` is true.
+pub fn announce_tokens(links: &str, logs_json: bool) {
+    if logs_json || stderr_is_journal() {
+        tracing::info!(
+            "created login tokens; `wiber-gateway --show-tokens` with the same --data-root prints them"
+        );
+    } else {
+        // An error is ignored, because standard error may be closed.
+        let _ = writeln!(
+            io::stderr(),
+            "Login links for other machines, one for each role (--show-tokens prints them again):\n{links}"
+        );
+    }
+}
+
+/// Compares standard error with the stream that systemd names. The variable alone proves nothing, because terminals of
+/// a desktop inherit it.
+fn stderr_is_journal() -> bool {
+    let stream = io::stderr()
+        .as_fd()
+        .try_clone_to_owned()
+        .and_then(|stream| fs::File::from(stream).metadata());
+    stream.is_ok_and(|stream| {
+        std::env::var("JOURNAL_STREAM") == Ok(format!("{}:{}", stream.dev(), stream.ino()))
+    })
+}

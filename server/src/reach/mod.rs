@@ -1,0 +1,81 @@
+//! How other machines reach the gateway: its address, its public URL, its certificate and its tokens.
+//! `http/access/` applies these settings to requests.
+
+mod address;
+mod keyring;
+mod links;
+mod token_file;
+
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::PathBuf,
+};
+
+use tokio_rustls::TlsAcceptor;
+use wiber_net::tls::{TlsError, server_config};
+
+use self::address::Bind;
+pub(crate) use self::{
+    address::PublicUrl,
+    keyring::{Grant, Keyring},
+};
+pub use self::{
+    links::{TokenCommand, announce_tokens},
+    token_file::TokenError,
+};
+
+/// The command-line options that say how the gateway is reached.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ReachOptions {
+    /// IP address to listen on, with or without a port [default: 0.0.0.0, all IPv4 addresses]
+    #[arg(long, env = "WIBER_BIND", value_name = "ADDRESS")]
+    bind: Option<Bind>,
+    /// URL under which users reach the gateway; required behind a proxy. Every request then needs a token
+    #[arg(long, env = "WIBER_PUBLIC_URL", value_name = "URL")]
+    pub(crate) public_url: Option<PublicUrl>,
+    /// Serve HTTPS with this certificate chain (PEM)
+    #[arg(long, env = "WIBER_TLS_CERT", value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// Private key of the certificate (PEM)
+    #[arg(long, env = "WIBER_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+}
+
+impl ReachOptions {
+    /// Returns the address to listen on. `port` is used if `--bind` names none.
+    pub(crate) fn listen_address(&self, port: u16) -> SocketAddr {
+        match self.bind {
+            Some(bind) => (bind.ip, bind.port.unwrap_or(port)).into(),
+            None => (Ipv4Addr::UNSPECIFIED, port).into(),
+        }
+    }
+
+    /// Reads the certificate and its key. Returns `None` for plain HTTP.
+    pub(crate) fn tls(&self) -> Result<Option<TlsAcceptor>, TlsError> {
+        let files = self.tls_cert.as_ref().zip(self.tls_key.as_ref());
+        files
+            .map(|(cert, key)| server_config(cert, key).map(TlsAcceptor::from))
+            .transpose()
+    }
+
+    /// Returns the scheme of the gateway's own port. A proxy may use another one.
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.tls_cert.is_some() { "https" } else { "http" }
+    }
+
+    /// Returns the path prefix without a final slash. It is empty by default.
+    pub(crate) fn prefix(&self) -> &str {
+        self.public_url.as_ref().map_or("", PublicUrl::prefix)
+    }
+
+    /// Returns the URL under which this machine reaches a gateway that listens on `address`.
+    pub(crate) fn local_url(&self, mut address: SocketAddr) -> String {
+        if address.ip().is_unspecified() {
+            address.set_ip(match address {
+                SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+                SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+            });
+        }
+        format!("{}://{address}{}/", self.scheme(), self.prefix())
+    }
+}

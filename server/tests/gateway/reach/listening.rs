@@ -1,0 +1,92 @@
+//! Tests `--bind` and HTTPS.
+
+use std::{
+    fs,
+    net::TcpStream,
+    process::{Command, Stdio},
+};
+
+use wiber_testkit::{TIMEOUT, wait_for, with_open_files};
+
+use super::{output_of, token, works};
+use crate::{home::Home, http::connect, start::start_error};
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
+fn the_gateway_listens_only_on_the_bind_address() {
+    let mut home = Home::without_gateway(1);
+    home.start_gateway_with(&["--bind", "localhost"]);
+    assert_eq!(home.get("/api/cluster").status, 200);
+    assert!(TcpStream::connect(("127.0.0.2", home.port)).is_err());
+}
+
+#[test]
+fn invalid_options_are_reported_before_anything_is_written() {
+    let home = Home::without_gateway(1);
+    for (options, expected) in [
+        ("--bind nowhere", "expected an IP address"),
+        ("--public-url example.org", "https://"),
+        ("--tls-cert cert.pem", "--tls-key"),
+        ("--tls-cert missing.pem --tls-key missing.pem", "missing.pem"),
+    ] {
+        let text = start_error(&home, |command| {
+            command.args(options.split(' '));
+        });
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn https_has_a_secure_cookie_and_readable_refusals() {
+    if !works("curl --version") {
+        return;
+    }
+    let mut home = Home::without_gateway(1);
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let (cert, key) = (home.path("cert.pem"), home.path("key.pem"));
+    fs::write(&cert, made.cert.pem()).unwrap();
+    fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    // This limit allows 21 connections.
+    let mut command = with_open_files(256, &home.command());
+    command
+        .env("WIBER_TLS_CERT", &cert)
+        .env("WIBER_TLS_KEY", &key)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
+    home.launch(command);
+    let origin = format!("https://127.0.0.1:{}", home.port);
+    let curl = |method: &str, path: &str| {
+        let options = [
+            "-sSi",
+            "--noproxy",
+            "*",
+            "-X",
+            method,
+            "-H",
+            &format!("origin: {origin}"),
+            "--cacert",
+        ];
+        output_of(
+            Command::new("curl")
+                .args(options)
+                .arg(&cert)
+                .arg(format!("{origin}{path}")),
+        )
+    };
+    assert!(curl("POST", "/api/fn/stop_cluster").starts_with("HTTP/1.1 200"));
+    assert!(curl("GET", &format!("/?token={}", token(&home, "look"))).contains("; Secure"));
+    assert!(
+        home.get("/").json()["detail"]
+            .as_str()
+            .unwrap()
+            .contains("https://")
+    );
+
+    let mut idle: Vec<_> = (0..20).map(|_| connect(home.port)).collect();
+    wait_for("503", TIMEOUT, || {
+        idle.push(connect(home.port));
+        curl("GET", "/api/cluster")
+            .starts_with("HTTP/1.1 503")
+            .then_some(())
+    });
+}

@@ -1,0 +1,172 @@
+//! Tests the roles, with the table "Who may do what" of the manual.
+
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::{ask_as, bearer, public, token};
+use crate::{home::Home, http::ask, socket::upgrade};
+
+const DOCUMENT: &str = include_str!("../../../../docs/remote-access.md");
+const COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("operate")];
+/// Valid arguments for every server function.
+const ARGUMENTS: &str = r#"{"convo":"t","message":"m","count":1,"node":"n1","id":"n1","action":"stop"}"#;
+
+/// Returns each request of the table with its method, its path, and whether each column may send it.
+fn table() -> Vec<(&'static str, String, Vec<bool>)> {
+    let mut lines = DOCUMENT.lines().skip_while(|line| !line.starts_with("| what |"));
+    assert!(
+        lines
+            .next()
+            .unwrap()
+            .ends_with("| no token | look | publish | operate |")
+    );
+    let mut requests = Vec::new();
+    for row in lines.skip(1).take_while(|line| !line.is_empty()) {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        for request in cells[2].split(", ") {
+            let (method, path) = request.trim_matches('`').split_once(' ').unwrap();
+            let path = path
+                .replace("{id}", "n1")
+                .replace("{action}", "stop")
+                .replace(['{', '}'], "");
+            requests.push((
+                method,
+                path,
+                cells[3..7].iter().map(|cell| *cell == "yes").collect(),
+            ));
+        }
+    }
+    requests
+}
+
+fn status_of(home: &Home, method: &str, path: &str, lines: &[(&str, &str)]) -> u16 {
+    match method {
+        "WS" => upgrade(home.port, path, lines).0,
+        "POST" => ask(home.port, method, path, lines, ARGUMENTS).status,
+        _ => ask(home.port, method, path, lines, "").status,
+    }
+}
+
+#[test]
+fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
+    let home = public("http://wiber.example");
+    for (method, path, cells) in table() {
+        for (role, is_allowed) in COLUMNS.into_iter().zip(cells) {
+            let token = role.map_or("0".repeat(32), |role| token(&home, role));
+            let (bearer, cookie) = (format!("Bearer {token}"), format!("wiber-80={token}"));
+            let mut ways = vec![vec![("authorization", &*bearer)], vec![("cookie", &*cookie)]];
+            ways.extend(role.is_none().then(Vec::new));
+            for lines in ways {
+                // For most requests no node runs, so a permitted request may still fail in its handler.
+                let expected: &[u16] = match (is_allowed, role) {
+                    (true, _) if method == "WS" => &[101],
+                    (true, _) => &[200, 400, 422, 503],
+                    (false, None) => &[401],
+                    (false, Some(_)) => &[403],
+                };
+                let status = status_of(&home, method, &path, &lines);
+                assert!(
+                    expected.contains(&status),
+                    "{method} {path} as {role:?} with {lines:?}: {status}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_table_names_every_server_function() {
+    let table = table();
+    let endpoints: Vec<_> = include_str!("../../../../app/src/api.rs")
+        .split("endpoint = \"")
+        .skip(1)
+        .collect();
+    assert!(!endpoints.is_empty());
+    for rest in endpoints {
+        let path = format!("/api/fn/{}", rest.split('"').next().unwrap());
+        assert!(table.iter().any(|(_, known, _)| *known == path), "{path}");
+    }
+}
+
+#[test]
+fn no_change_is_made_by_get_or_by_a_foreign_page_with_the_cookie() {
+    let home = public("http://wiber.example");
+    let cookie = format!("wiber-80={}", token(&home, "operate"));
+    let table = table();
+    for (method, path, _) in table.iter().filter(|(method, ..)| *method != "GET") {
+        let foreign = [("cookie", &*cookie), ("origin", "http://wiber.example:81")];
+        assert_eq!(status_of(&home, method, path, &foreign), 403, "{method} {path}");
+        let is_readable = table
+            .iter()
+            .any(|(method, other, _)| matches!(*method, "GET" | "WS") && other == path);
+        if !is_readable {
+            assert_eq!(
+                status_of(&home, "GET", path, &[("cookie", &cookie)]),
+                405,
+                "{path}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_role_look_gets_no_message_text_and_others_get_it_escaped() {
+    let home = public("http://wiber.example");
+    home.use_real_nodes();
+    ask_as(&home, "operate", "POST", "/cluster/start", "");
+    let message = r#"{"message":"</script><img src=x>swordfish","message_id":"m"}"#;
+    wait_for("the message is stored", TIMEOUT, || {
+        (ask_as(&home, "publish", "POST", "/dm/topic", message).status == 200).then_some(())
+    });
+    for path in ["/?convo=topic", "/dm/topic"] {
+        let page = ask_as(&home, "publish", "GET", path, "");
+        assert!(page.text().contains("&lt;img src=x&gt;swordfish") && !page.text().contains("<img"));
+        let page = ask_as(&home, "look", "GET", path, "");
+        assert!(page.text().contains("Messages are hidden") && !page.text().contains("swordfish"));
+    }
+    for (_, path, _) in table().iter().filter(|(method, ..)| *method == "GET") {
+        assert!(
+            !ask_as(&home, "look", "GET", path, "")
+                .text()
+                .contains("swordfish"),
+            "{path}"
+        );
+    }
+    let (_, mut socket) = upgrade(
+        home.port,
+        "/live/cluster",
+        &[("authorization", &bearer(&home, "look"))],
+    );
+    assert!(!socket.json_where(|_| true).to_string().contains("swordfish"));
+    let log = std::fs::read_to_string(home.node_folder("n1").join("logs/console.log")).unwrap();
+    assert!(!log.contains("swordfish"));
+}
+
+#[test]
+fn text_in_an_address_never_becomes_markup() {
+    let home = Home::new(1);
+    let text = "%22%3E%3C%2Ftitle%3E%3C%2Fscript%3E%3Cimg%3E";
+    for path in [
+        "/dm/",
+        "/dm/t?convo=",
+        "/?convo=",
+        "/?as=",
+        "/timeline?event=",
+        "/terminals?node=",
+        "/",
+    ] {
+        let page = ask(
+            home.port,
+            "GET",
+            &format!("{path}{text}"),
+            &[("accept", "text/html")],
+            "",
+        );
+        assert!(
+            page.text().contains("<main") && !page.text().contains("<img"),
+            "{path}: {}",
+            page.text()
+        );
+    }
+    let login = home.post("/login", &format!("next=/{text}"));
+    assert!(login.text().contains("&lt;img") && !login.text().contains("<img"));
+}

@@ -1,0 +1,115 @@
+//! Tests how tokens are made, shown and replaced.
+
+use std::{fs, os::unix::fs::MetadataExt as _};
+
+use rustix::process::Signal;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::{ask_as, bearer, output_of, public, token};
+use crate::{
+    home::Home,
+    http::ask,
+    socket::{Frame, upgrade},
+    start::start_error,
+};
+
+/// Runs a gateway, sends it an accepted and a refused link, and returns its standard error.
+fn errors_of_a_run(home: &mut Home, is_journal: bool) -> String {
+    let log = fs::File::create(home.path("log")).unwrap();
+    let mut command = home.command();
+    if is_journal {
+        let stream = log.metadata().unwrap();
+        command.env("JOURNAL_STREAM", format!("{}:{}", stream.dev(), stream.ino()));
+    }
+    command.env("RUST_LOG", "trace").stderr(log);
+    home.launch(command);
+    let link = format!("/?token={}", token(home, "look"));
+    assert_eq!(home.get(&link).status, 303);
+    assert_eq!(
+        ask(home.port, "GET", &link, &[("sec-fetch-site", "cross-site")], "").status,
+        403
+    );
+    home.end_gateway(Signal::TERM);
+    fs::read_to_string(home.path("log")).unwrap()
+}
+
+#[test]
+fn tokens_are_private_and_printed_only_at_the_first_start_or_on_request() {
+    let mut home = Home::without_gateway(1);
+    let (first, second) = (
+        errors_of_a_run(&mut home, false),
+        errors_of_a_run(&mut home, false),
+    );
+    let shown = output_of(
+        home.command()
+            .args(["--show-tokens", "--public-url", "https://h/w"]),
+    );
+    for role in ["look", "publish", "operate"] {
+        let token = token(&home, role);
+        assert_eq!(
+            (first.matches(&token).count(), second.matches(&token).count()),
+            (1, 0)
+        );
+        assert!(
+            shown.contains(&format!("{role:<8} https://h/w/?token={token}\n")),
+            "{shown}"
+        );
+        assert_eq!(
+            fs::metadata(home.path(&format!("data/{role}.token")))
+                .unwrap()
+                .mode()
+                & 0o777,
+            0o600
+        );
+    }
+}
+
+#[test]
+fn the_journal_gets_no_token() {
+    let mut home = Home::without_gateway(1);
+    let log = errors_of_a_run(&mut home, true);
+    assert!(
+        log.contains("--show-tokens") && !log.contains(&token(&home, "look")),
+        "{log}"
+    );
+}
+
+#[test]
+fn a_replaced_token_stops_working_and_its_sockets_close() {
+    let home = public("http://wiber.example");
+    let (old, other) = (bearer(&home, "look"), token(&home, "operate"));
+    let lines = [("authorization", &*old)];
+    let (_, mut socket) = upgrade(home.port, "/live/cluster", &lines);
+    let shown = output_of(home.command().args(["--replace-token", "look"]));
+    assert!(shown.contains(&token(&home, "look")));
+    wait_for("the socket closes", TIMEOUT, || {
+        (socket.frame() == Frame::Close(1008)).then_some(())
+    });
+    assert_eq!(ask(home.port, "GET", "/api/cluster", &lines, "").status, 401);
+    assert_eq!(ask_as(&home, "look", "GET", "/api/cluster", "").status, 200);
+    assert_eq!(token(&home, "operate"), other);
+}
+
+#[test]
+fn replacing_a_token_in_the_wrong_folder_is_an_error() {
+    let text = start_error(&Home::without_gateway(1), |command| {
+        command.args(["--replace-token", "all"]);
+    });
+    assert!(text.contains("check --data-root"), "{text}");
+}
+
+#[test]
+fn an_empty_token_file_admits_nobody_and_leaves_local_use_working() {
+    let mut home = Home::without_gateway(1);
+    fs::create_dir(home.path("data")).unwrap();
+    fs::write(home.path("data/operate.token"), "\n").unwrap();
+    home.start_gateway();
+    assert_eq!(home.get("/api/cluster").status, 200);
+    assert_eq!(home.post("/login", "token=").status, 401);
+    let public = home
+        .command()
+        .env("WIBER_PUBLIC_URL", "http://h")
+        .status()
+        .unwrap();
+    assert_eq!(public.code(), Some(2));
+}
