@@ -9,6 +9,7 @@ use wiber_protocol::status::MemberStatus;
 
 /// The result of starting the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct StartReport {
     pub status: StartStatus,
     pub started: Vec<String>,
@@ -17,6 +18,7 @@ pub struct StartReport {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum StartStatus {
     /// Every node is running.
@@ -28,6 +30,7 @@ pub enum StartStatus {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct StartError {
     pub node: String,
     pub error: String,
@@ -35,14 +38,16 @@ pub struct StartError {
 
 /// The result of an action on one node: `{"status":"ok","node":"n2","action":"killed"}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct ActionReport {
-    /// Always `ok`. If the action fails, the answer is a [`ServiceError`] instead.
+    /// Always `ok`. If the action fails, the answer is an error instead.
     pub status: String,
     pub node: String,
     pub action: ActionDone,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ActionDone {
     Killed,
@@ -52,6 +57,7 @@ pub enum ActionDone {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum NodeAction {
     Start,
@@ -82,6 +88,7 @@ pub enum MemberChange {
 
 /// The members of the cluster after a change, as a node reports them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct MembersReport {
     pub leader: Option<String>,
     pub membership_index: u64,
@@ -90,16 +97,21 @@ pub struct MembersReport {
 
 /// The body of `POST /dm/{convo}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct PublishRequest {
+    /// One line of text, not empty.
     pub message: String,
+    /// With a sender, the stored text is `<sender>: <message>`.
     #[serde(default)]
     pub sender: Option<String>,
+    /// A message is stored once per id.
     #[serde(default)]
     pub message_id: Option<String>,
 }
 
 /// The answer to [`PublishRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct PublishReport {
     /// The node's answer line, for example `OK published <id> <offset> <logical_time>`.
     pub status: String,
@@ -108,6 +120,7 @@ pub struct PublishReport {
 
 /// A record of a topic, as the REST history and the WebSockets return it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct MessageView {
     /// `HISTORY` for a record from the history, `MSG` for a record from a subscription.
     pub kind: String,
@@ -128,6 +141,7 @@ pub struct MessageView {
 
 /// The newest messages of a conversation, and whether they come from a strong or a local read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
 pub struct HistoryPage {
     pub messages: Vec<MessageView>,
     pub consistency: Consistency,

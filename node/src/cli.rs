@@ -18,6 +18,7 @@ use wiber_protocol::{
     lock::StartedBy,
     status::ClockFault,
 };
+use wiber_telemetry::log::LogFormat;
 
 use crate::telemetry::logging::{self, ConsoleError};
 
@@ -65,6 +66,15 @@ pub struct Args {
     /// What to log, for example `debug` or `info,raft=debug` (default: `RUST_LOG`, else `info`)
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
+    /// Format of the log, on standard output and in console.log
+    #[arg(
+        long,
+        env = "WIBER_LOG_FORMAT",
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
+    pub log_format: LogFormat,
     /// The starter of this process. A gateway that exits stops only the nodes that a gateway started
     #[arg(long, hide = true, default_value_t = StartedBy::Hand, value_parser = started_by())]
     pub started_by: StartedBy,

@@ -100,7 +100,13 @@ fn prepare(args: &Args) -> anyhow::Result<(Start, Ports, DataDir, ConsoleGuard)>
     let mut rng = rand::rng();
     let mut identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
     let lamport = Arc::new(Lamport::open(&folder.lamport_path(), OsFiles)?);
-    let console = logging::install(&folder.console_path(), args.log.as_deref(), clock.clone())?;
+    let console = logging::install(
+        &folder.console_path(),
+        &args.id,
+        args.log_format,
+        args.log.as_deref(),
+        clock.clone(),
+    )?;
     tracing::info!(
         target: "node",
         pid = std::process::id(),

@@ -3,13 +3,14 @@
 mod clock;
 mod groups;
 mod members;
-mod page;
+mod times;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use wiber_protocol::status::{NodeStatus, PeerStatus, Role};
+use wiber_telemetry::metrics::{Histogram, Kind, Page};
 
-use self::page::{Kind, Page};
+pub use self::times::render_older;
 
 /// A leader that no majority has answered for longer than this does not count as a leader, in milliseconds. It is longer
 /// than the lease of any network.
@@ -43,6 +44,11 @@ pub struct Counters {
     pub leader_changes: AtomicU64,
     /// How often this node suspected a silent leader to have failed, before the election timeout had passed.
     pub leaders_suspected: AtomicU64,
+    /// For each record of this node's clients, the time until it was committed or timed out.
+    pub publish_times: Histogram,
+    /// For each batch that this node proposed, the time until it was applied.
+    pub commit_times: Histogram,
+    pub flush_times: Histogram,
 }
 
 pub fn count(counter: &AtomicU64) {
@@ -58,9 +64,9 @@ pub fn uncount(counter: &AtomicU64) {
     counter.fetch_sub(1, Relaxed);
 }
 
-/// Returns the text of `/metrics`. `rpcs_left_out` is the number of RPCs that are missing in the trace because of
+/// Returns the node's metrics. `rpcs_left_out` is the number of RPCs that are missing in the trace because of
 /// sampling.
-pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> String {
+pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> Page {
     let mut page = Page::default();
     identity(&mut page, status);
     positions(&mut page, status);
@@ -71,7 +77,8 @@ pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> S
     storage(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
-    page.text
+    times::render(&mut page, status, counters);
+    page
 }
 
 fn identity(page: &mut Page, status: &NodeStatus) {
@@ -104,18 +111,6 @@ fn identity(page: &mut Page, status: &NodeStatus) {
         has_leader,
     );
     page.single(Kind::Gauge, "wiber_term", "The current Raft term.", status.term);
-    page.single(
-        Kind::Gauge,
-        "wiber_uptime_ms",
-        "Time since the process started, in milliseconds.",
-        status.uptime_ms,
-    );
-    page.single(
-        Kind::Counter,
-        "wiber_lamport_time",
-        "The node's Lamport time.",
-        status.clock.lamport,
-    );
 }
 
 fn positions(page: &mut Page, status: &NodeStatus) {
@@ -177,20 +172,6 @@ fn peers(page: &mut Page, peers: &[PeerStatus]) {
     for (peer, index) in peers.iter().filter_map(|peer| Some((peer, peer.match_index?))) {
         page.sample("wiber_peer_match_index", &[("peer", &peer.id)], index);
     }
-    page.gauge(
-        "wiber_peer_last_ack_ms",
-        "Time since the peer last acknowledged an append or a heartbeat, in milliseconds (leader only).",
-    );
-    for (peer, age_ms) in peers.iter().filter_map(|peer| Some((peer, peer.last_ack_ms?))) {
-        page.sample("wiber_peer_last_ack_ms", &[("peer", &peer.id)], age_ms);
-    }
-    page.gauge(
-        "wiber_peer_rtt_ms",
-        "Median round trip of recent heartbeats and votes, in milliseconds.",
-    );
-    for (peer, rtt_ms) in peers.iter().filter_map(|peer| Some((peer, peer.rtt_ms?))) {
-        page.sample("wiber_peer_rtt_ms", &[("peer", &peer.id)], rtt_ms);
-    }
 }
 
 fn topics(page: &mut Page, status: &NodeStatus) {
@@ -202,7 +183,7 @@ fn topics(page: &mut Page, status: &NodeStatus) {
     );
     page.gauge(
         "wiber_topic_high_watermark",
-        "Offset of the newest record. Only for the topics written last.",
+        "Offset of the newest record. Only for recent topics, unless ?topics=all.",
     );
     for topic in &status.topics {
         page.sample(
@@ -213,7 +194,7 @@ fn topics(page: &mut Page, status: &NodeStatus) {
     }
     page.gauge(
         "wiber_topic_log_start_offset",
-        "Oldest stored offset. Only for the topics written last.",
+        "Oldest stored offset. Only for recent topics, unless ?topics=all.",
     );
     for topic in &status.topics {
         page.sample(
@@ -224,7 +205,7 @@ fn topics(page: &mut Page, status: &NodeStatus) {
     }
     page.gauge(
         "wiber_topic_bytes",
-        "Size of the stored message bodies, in bytes. Only for the topics written last.",
+        "Size of the stored message bodies, in bytes. Only for recent topics, unless ?topics=all.",
     );
     for topic in &status.topics {
         page.sample("wiber_topic_bytes", &[("topic", &topic.name)], topic.bytes);
@@ -257,21 +238,6 @@ fn storage(page: &mut Page, status: &NodeStatus) {
         "Flushes of the log to disk.",
         storage.fsync_count,
     );
-    page.gauge(
-        "wiber_fsync_us",
-        "Duration of the last 1,024 flushes in microseconds, by quantile.",
-    );
-    let quantiles = [
-        ("0.5", storage.fsync_p50_us),
-        ("0.99", storage.fsync_p99_us),
-        ("1", storage.fsync_max_us),
-    ];
-    for (quantile, us) in quantiles
-        .into_iter()
-        .filter_map(|(quantile, us)| Some((quantile, us?)))
-    {
-        page.sample("wiber_fsync_us", &[("quantile", quantile)], us);
-    }
 }
 
 fn local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u64) {
@@ -357,85 +323,4 @@ fn local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u64) {
 }
 
 #[cfg(test)]
-mod tests {
-    use wiber_protocol::{
-        ids::{ClusterId, RaftId},
-        status::{GroupStatus, TopicStatus},
-    };
-
-    use super::*;
-
-    #[test]
-    fn a_leader_without_a_majority_does_not_count() {
-        let has_leader = |quorum_ack_ms| {
-            let status = NodeStatus {
-                leader: Some("n1".into()),
-                quorum_ack_ms,
-                ..NodeStatus::default()
-            };
-            render(&status, &Counters::default(), 0).contains("\nwiber_has_leader 1\n")
-        };
-        assert!(has_leader(None) && has_leader(Some(150)));
-        assert!(!has_leader(Some(5_001)));
-    }
-
-    #[test]
-    fn every_sample_follows_the_type_line_of_its_metric() {
-        let peer = PeerStatus {
-            id: "n2".into(),
-            match_index: Some(4),
-            rtt_ms: Some(0.25),
-            ..PeerStatus::default()
-        };
-        let topic = TopicStatus {
-            name: "a\"b\\c\nd".into(),
-            high_watermark: 3,
-            ..TopicStatus::default()
-        };
-        let group = GroupStatus {
-            topic: "t".into(),
-            group: "g".into(),
-            lag: 5,
-            ..GroupStatus::default()
-        };
-        let status = NodeStatus {
-            id: "n1".into(),
-            raft_id: RaftId(255),
-            cluster_id: Some(ClusterId(1)),
-            role: Role::Leader,
-            commit_index: 9,
-            peers: vec![peer],
-            topics: vec![topic],
-            groups: vec![group],
-            ..NodeStatus::default()
-        };
-        let counters = Counters::default();
-        counters.publishes.store(7, Relaxed);
-        let text = render(&status, &counters, 5);
-        let mut described = Vec::new();
-        for line in text.lines() {
-            match line.strip_prefix("# TYPE ") {
-                Some(rest) => described.push(rest.split(' ').next().unwrap()),
-                None if line.starts_with("# HELP ") => {}
-                None => {
-                    let name = line.split(['{', ' ']).next().unwrap();
-                    assert_eq!(described.last(), Some(&name), "{line}");
-                    assert!(line.rsplit(' ').next().unwrap().parse::<f64>().is_ok(), "{line}");
-                }
-            }
-        }
-        for expected in [
-            "wiber_role{role=\"leader\"} 1\n",
-            "wiber_role{role=\"follower\"} 0\n",
-            "wiber_commit_index 9\n",
-            "wiber_peer_rtt_ms{peer=\"n2\"} 0.25\n",
-            "wiber_topic_high_watermark{topic=\"a\\\"b\\\\c\\nd\"} 3\n",
-            "wiber_group_lag{topic=\"t\",group=\"g\"} 5\n",
-            "wiber_group_dead_letters_total{topic=\"t\",group=\"g\"} 0\n",
-            "wiber_publishes_total 7\n",
-            "wiber_trace_rpcs_left_out_total 5\n",
-        ] {
-            assert!(text.contains(expected), "{expected} not in\n{text}");
-        }
-    }
-}
+mod tests;

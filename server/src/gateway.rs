@@ -11,6 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile, NodeSpec};
+use wiber_telemetry::log::LogFormat;
 
 use crate::{
     cluster::Cluster,
@@ -42,6 +43,8 @@ pub struct GatewayOptions {
     /// The `wiber-node` executable. `None` means the one next to the gateway's own executable, or else the one in
     /// `PATH`.
     pub node_binary: Option<PathBuf>,
+    /// The format of the nodes' logs.
+    pub log_format: LogFormat,
     /// Whether nodes are started with `--allow-faults`, which permits clock faults.
     pub allow_faults: bool,
     /// How many files and connections this process may open.
@@ -96,6 +99,7 @@ impl Gateway {
             port,
             reach,
             node_binary,
+            log_format,
             allow_faults,
             open_files,
         } = options;
@@ -113,6 +117,7 @@ impl Gateway {
             binary: Launcher::find_binary(node_binary),
             config: absolute(path)?,
             data_root: absolute(data_root)?,
+            log_format,
             allow_faults,
         };
         let tls = reach.tls().map_err(StartError::Https)?;

@@ -14,6 +14,8 @@
 //! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
 //! | [`request`] | what these routes share: handler state, parameters, error answers |
 //! | [`connection_limits`] | limits the open connections and WebSockets |
+//! | [`openapi`] | registers routes together with their description, and makes the API reference of them |
+//! | [`logging`] | the gateway's own log |
 //! | [`tail`] | follows the log file of a node |
 //! | [`faults`] | injects clock faults into a node |
 //! | [`members`] | changes the members of the cluster |
@@ -27,9 +29,11 @@ mod faults;
 pub mod gateway;
 mod http;
 pub mod lifetime;
+pub mod logging;
 mod members;
 mod messages;
 mod node_events;
+mod openapi;
 pub mod reach;
 mod request;
 mod service;

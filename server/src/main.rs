@@ -1,19 +1,15 @@
 //! The `wiber-gateway` binary: parses the command line and runs the gateway.
 
-use std::{
-    io::{IsTerminal as _, Write as _},
-    path::PathBuf,
-    process::ExitCode,
-};
+use std::{io::Write as _, path::PathBuf, process::ExitCode};
 
 use clap::Parser;
-use tracing_subscriber::EnvFilter;
 use wiber_gateway::{
     gateway::{Gateway, GatewayOptions},
     lifetime::{Lifetime, LifetimeOptions},
     reach::{ReachOptions, TokenCommand, announce_tokens},
 };
 use wiber_net::open_files;
+use wiber_telemetry::log::LogFormat;
 
 /// The exit code when the gateway cannot start because of invalid arguments, an invalid configuration or a port that is
 /// in use. Nothing on disk has changed.
@@ -44,6 +40,15 @@ struct Args {
     /// The wiber-node executable [default: the one next to this executable, else the one in PATH]
     #[arg(long, env = "WIBER_NODE_BIN", value_name = "FILE")]
     node_binary: Option<PathBuf>,
+    /// Format of the gateway's log, and of the logs of the nodes that it starts
+    #[arg(
+        long,
+        env = "WIBER_LOG_FORMAT",
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
+    log_format: LogFormat,
     /// Start the nodes with --allow-faults, so that clock faults can be injected to test how the cluster detects them
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
@@ -64,14 +69,7 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         Err(help) => help.exit(),
     };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        // Reporting a failed write would panic if the terminal is closed.
-        .log_internal_errors(false)
-        .init();
+    wiber_gateway::logging::install(args.log_format);
     match args.tokens.run(&args.data_root, &args.reach, args.port) {
         Ok(None) => {}
         Ok(Some(links)) => {
@@ -97,6 +95,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         port: args.port,
         reach: args.reach,
         node_binary: args.node_binary,
+        log_format: args.log_format,
         allow_faults: args.allow_faults,
         open_files: open_files::raise_limit(),
     };
@@ -111,7 +110,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     // An error is ignored, because standard output may be closed.
     let _ = writeln!(std::io::stdout(), "Wiber: {}", gateway.local_url());
     if let Some(links) = gateway.new_login_links() {
-        announce_tokens(links, false);
+        announce_tokens(links, args.log_format == LogFormat::Json);
     }
     lifetime.run(gateway, args.lifetime).await
 }

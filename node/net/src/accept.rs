@@ -163,7 +163,8 @@ mod tests {
                 AtLimit::Http,
                 "GET / HTTP/1.1\r\n\r\n",
                 "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/json\r\nconnection: close\r\n\
-                 content-length: 63\r\n\r\n{\"detail\":\"Too many connections: 1 are open. Try again later.\"}",
+                 content-length: 84\r\n\r\n\
+                 {\"code\":\"unavailable\",\"detail\":\"Too many connections: 1 are open. Try again later.\"}",
             ),
         ] {
             let (mut acceptor, address, _open) = full(at_limit).await;

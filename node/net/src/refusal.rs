@@ -76,7 +76,7 @@ impl AtLimit {
             }
             Self::Http => {
                 let detail = format!("Too many connections: {limit} are open. Try again later.");
-                let body = serde_json::json!({ "detail": detail }).to_string();
+                let body = serde_json::json!({ "code": "unavailable", "detail": detail }).to_string();
                 let head =
                     "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/json\r\nconnection: close";
                 answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes();

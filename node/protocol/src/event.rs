@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of a [`TraceEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
     /// This node sent an RPC message to `peer`.
@@ -35,6 +36,7 @@ pub enum EventKind {
 
 /// The kind of an RPC in the trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RpcKind {
     /// Discovery: a node looks for other nodes and for an existing cluster.
@@ -61,6 +63,7 @@ pub enum RpcKind {
 
 /// The direction of an RPC message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Leg {
     Request,
@@ -69,6 +72,7 @@ pub enum Leg {
 
 /// Identifies an RPC message. The value is the same in the sender's event and in the receiver's event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RpcMessage {
     pub kind: RpcKind,
     /// The RPC's id, unique in the cluster: 16 hexadecimal digits.
@@ -78,6 +82,7 @@ pub struct RpcMessage {
 
 /// One event in a node's trace.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TraceEvent {
     /// The name of the node that recorded the event.
     pub node: String,

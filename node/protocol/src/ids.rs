@@ -14,12 +14,14 @@ pub struct GroupId(pub u32);
 ///
 /// The text form has 16 hexadecimal digits, because JSON numbers are exact only up to 2^53.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RaftId(pub u64);
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RaftId(#[cfg_attr(feature = "schema", schemars(with = "String"))] pub u64);
 
 /// The random id of a cluster. Its text form has 32 hexadecimal digits. Nodes reject requests from another cluster,
 /// except discovery and join requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClusterId(pub u128);
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ClusterId(#[cfg_attr(feature = "schema", schemars(with = "String"))] pub u128);
 
 /// The error for an id that does not have the expected number of hexadecimal digits.
 #[derive(Debug, thiserror::Error)]

@@ -66,6 +66,7 @@ pub const HEADER_CORRELATION_ID: &str = "correlation-id";
 
 /// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
     /// The read includes every record that was acknowledged before the read began. It needs a majority of the nodes.

@@ -17,6 +17,7 @@ use crate::ids::{ClusterId, RaftId};
 
 /// The Raft role of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// The leader: accepts publishes, appends entries and decides what is committed.
@@ -43,6 +44,7 @@ impl Role {
 
 /// The progress of a node from an empty data folder to a cluster member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "lowercase", from = "FlatFormation")]
 pub enum Formation {
     /// The node tries to form a cluster. The nodes in `missing` have not answered yet.
@@ -84,6 +86,7 @@ impl From<FlatFormation> for Formation {
 
 /// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeStatus {
     /// The node's name in `cluster.yaml`.
     pub id: String,
@@ -160,6 +163,7 @@ pub const STATUS_GROUPS: usize = 64;
 
 /// An entry in the dashboard's picture of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EntryMark {
     pub index: u64,
     pub term: u64,
@@ -170,6 +174,7 @@ pub struct EntryMark {
 
 /// A member of the cluster, as the replicated membership describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberStatus {
     pub id: String,
     pub raft_id: RaftId,
@@ -181,6 +186,7 @@ pub struct MemberStatus {
 
 /// A node's view of another cluster member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PeerStatus {
     pub id: String,
     pub raft_id: RaftId,
@@ -203,6 +209,7 @@ pub struct PeerStatus {
 
 /// The status of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicStatus {
     pub name: String,
     /// The offset of the newest record.
@@ -215,6 +222,7 @@ pub struct TopicStatus {
 
 /// The status of a consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupStatus {
     pub topic: String,
     pub group: String,
@@ -232,6 +240,7 @@ pub struct GroupStatus {
 
 /// The size of a node's log on disk, and the duration of its flushes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StorageStatus {
     pub segments: u64,
     pub bytes: u64,

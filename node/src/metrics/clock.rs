@@ -1,35 +1,15 @@
 //! The clock metrics of `/metrics`.
 
 use wiber_protocol::status::{ClockPeer, ClockState, ClockStatus};
-
-use super::page::{Kind, Page};
+use wiber_telemetry::metrics::{Kind, Page};
 
 pub(super) fn clock(page: &mut Page, clock: &ClockStatus) {
     let synchronised = u8::from(clock.state == ClockState::Synchronised);
     let help = "1 while a majority of clocks agrees, so that cluster time has a valid error bound.";
     page.single(Kind::Gauge, "wiber_clock_synchronised", help, synchronised);
-    let optional = [
-        (
-            "wiber_clock_offset_ms",
-            "This machine's clock minus cluster time, in milliseconds.",
-            clock.offset_ms,
-        ),
-        (
-            "wiber_clock_error_bound_ms",
-            "Largest difference between this node's cluster time and that of a majority of nodes, in milliseconds.",
-            clock.error_bound_ms,
-        ),
-        (
-            "wiber_clock_drift_ppm",
-            "Rate of this machine's clock relative to cluster time, in parts per million. Positive if this clock is faster.",
-            clock.drift_ppm,
-        ),
-    ];
-    for (name, help, value) in optional
-        .into_iter()
-        .filter_map(|(name, help, value)| Some((name, help, value?)))
-    {
-        page.single(Kind::Gauge, name, help, value);
+    if let Some(drift_ppm) = clock.drift_ppm {
+        let help = "Rate of this machine's clock relative to cluster time, in parts per million. Positive if this clock is faster.";
+        page.single(Kind::Gauge, "wiber_clock_drift_ppm", help, drift_ppm);
     }
     let falsetickers = clock.falsetickers.len();
     let help = "Number of clocks that contradict a majority of clocks.";
@@ -61,22 +41,7 @@ type Value = fn(&ClockPeer) -> Option<f64>;
 type Count = fn(&ClockPeer) -> u64;
 
 fn peers(page: &mut Page, peers: &[ClockPeer]) {
-    let gauges: [(&str, &str, Value); 5] = [
-        (
-            "wiber_clock_peer_offset_ms",
-            "The peer's clock minus this machine's clock, in milliseconds.",
-            |peer| peer.offset_ms,
-        ),
-        (
-            "wiber_clock_peer_error_bound_ms",
-            "Error bound of wiber_clock_peer_offset_ms, in milliseconds.",
-            |peer| peer.error_bound_ms,
-        ),
-        (
-            "wiber_clock_peer_delay_ms",
-            "Round trip of the best recent clock probe, in milliseconds.",
-            |peer| peer.delay_ms,
-        ),
+    let gauges: [(&str, &str, Value); 2] = [
         (
             "wiber_clock_peer_drift_ppm",
             "Rate of the peer's clock relative to this machine's, in parts per million. Positive if the peer's is faster.",

@@ -1,8 +1,7 @@
-//! The consumer-group metrics of `/metrics`, for the groups with the greatest lag.
+//! The consumer-group metrics of `/metrics`.
 
 use wiber_protocol::status::{GroupStatus, NodeStatus};
-
-use super::page::{Kind, Page};
+use wiber_telemetry::metrics::{Kind, Page};
 
 /// A function that returns the value of one metric for a consumer group.
 type Figure = fn(&GroupStatus) -> u64;
@@ -11,7 +10,7 @@ const FIGURES: [(Kind, &str, &str, Figure); 4] = [
     (
         Kind::Gauge,
         "wiber_group_lag",
-        "Records that the consumer group has not acknowledged. Only for the groups with the greatest lag.",
+        "Records that the consumer group has not acknowledged. Only for the greatest lags, unless ?topics=all.",
         |group| group.lag,
     ),
     (

@@ -1,8 +1,7 @@
 //! The membership metrics of `/metrics`.
 
 use wiber_protocol::status::NodeStatus;
-
-use super::page::{Kind, Page};
+use wiber_telemetry::metrics::{Kind, Page};
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     let own = status

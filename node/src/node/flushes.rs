@@ -34,6 +34,9 @@ impl wiber_storage::Observer for FlushObserver {
         }
         self.newest.send_replace(last_index);
         // `bytes` is 0 if entries were only removed from the log. That is not a flush.
+        if bytes > 0 {
+            local.counters.flush_times.record(elapsed);
+        }
         if let Some(index) = last_index
             && bytes > 0
             && local.trace.allow_local(EventKind::Flush)

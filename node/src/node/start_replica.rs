@@ -153,11 +153,8 @@ impl Node {
         let purging = retention::purge(raft.clone(), histories.clone(), cuts, backups.subscribe());
         runtime::spawn(ended.clone().run_until_cancelled_owned(async move {
             if let Err(error) = purging.await {
-                drop(
-                    fatal
-                        .send(format!("cannot delete old log entries: {error}"))
-                        .await,
-                );
+                let reason = format!("cannot delete old log entries: {error}");
+                drop(fatal.send(reason).await);
             }
         }));
         let (publisher, queues) = Publisher::new();
@@ -167,6 +164,7 @@ impl Node {
             log: store.log().clone(),
             clock: leader_clock.clone(),
             trace: self.local.trace.clone(),
+            counters: self.local.counters.clone(),
             flushed,
         };
         let forwarder = Forwarder {

@@ -5,13 +5,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::{
+    sync::{Semaphore, mpsc, watch},
+    time::Instant,
+};
 use wiber_protocol::{entry::EntryKind, event::EventKind};
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
 use super::{BATCHES_IN_FLIGHT, PendingBatch, PublishResult, Submission};
 use crate::{
     leader_clock::LeaderClock,
+    metrics::Counters,
     raft::{Decision, EngineStopped, Proposal, Proposed, Raft},
     trace::Trace,
 };
@@ -25,6 +29,7 @@ pub struct Batcher {
     pub log: Log,
     pub clock: Arc<LeaderClock>,
     pub trace: Trace,
+    pub counters: Arc<Counters>,
     /// The index of the newest flushed log entry.
     pub flushed: watch::Receiver<Option<u64>>,
 }
@@ -112,6 +117,7 @@ impl Batcher {
                 payload: batch.encode(clock_ms),
                 trace: (self.trace.next_rpc_id(), traced),
             };
+            let (proposed_at, counters) = (Instant::now(), self.counters.clone());
             let proposed = loop {
                 match self.raft.propose(proposal.clone(), term).await {
                     Ok(Proposed::Decided(Decision::NoLease)) if !batch.is_abandoned() => {
@@ -126,7 +132,10 @@ impl Batcher {
             };
             crate::platform::runtime::spawn(async move {
                 match proposed.decision().await {
-                    Decision::Applied(outcomes) => batch.finish_each(outcomes, PublishResult::Committed),
+                    Decision::Applied(outcomes) => {
+                        counters.commit_times.record(proposed_at.elapsed());
+                        batch.finish_each(outcomes, PublishResult::Committed);
+                    }
                     Decision::NotLeader | Decision::NoLease => batch.finish(&PublishResult::NotLeader),
                     Decision::Unknown => batch.finish(&PublishResult::Unknown),
                 }

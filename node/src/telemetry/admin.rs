@@ -20,6 +20,7 @@ mod faults;
 mod http;
 mod members;
 mod post;
+mod prometheus;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +29,7 @@ use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
 use axum::{
     Json, Router,
     extract::State,
-    http::{StatusCode, header},
+    http::StatusCode,
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -39,16 +40,15 @@ use tokio_util::sync::CancellationToken;
 use wiber_protocol::status::{ClockFault, InjectedFault, NodeStatus, Role};
 
 use self::events::Events;
-use crate::{
-    clock::FaultError,
-    membership::operator::Operator,
-    metrics::{self, Counters},
-    trace::Trace,
-};
+use crate::{clock::FaultError, membership::operator::Operator, metrics::Counters, trace::Trace};
 
 /// The functions of a node that the admin port uses.
 pub trait StatusSource: Send + Sync + 'static {
     fn status(&self) -> NodeStatus;
+    /// Returns the status with every topic and every consumer group.
+    fn status_with_all_topics(&self) -> NodeStatus {
+        self.status()
+    }
     /// Returns the role and the term. It is called on every change of the status, so it should be faster than
     /// [`Self::status`].
     fn role_and_term(&self) -> (Role, u64) {
@@ -110,7 +110,7 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/readyz", get(readyz))
         .route("/status", get(status))
         .route("/events", get(events::handle))
-        .route("/metrics", get(prometheus))
+        .route("/metrics", get(prometheus::handle))
         .route("/members", get(members::get).post(members::post))
         .route("/backup", get(backup::handle))
         .route("/faults/clock", post(faults::clock))
@@ -133,13 +133,4 @@ async fn readyz(State(admin): State<Admin>) -> Response {
 
 async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
     Json(admin.source.status())
-}
-
-async fn prometheus(State(admin): State<Admin>) -> impl IntoResponse {
-    let left_out = admin.source.trace().rpcs_left_out();
-    let text = metrics::render(&admin.source.status(), admin.source.counters(), left_out);
-    (
-        [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
-        text,
-    )
 }

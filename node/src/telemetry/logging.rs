@@ -8,21 +8,21 @@
 //! after a peer has failed.
 
 mod file;
-mod format;
 mod layer;
 mod output;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    io::{self, IsTerminal},
-    path::Path,
-    sync::Arc,
-};
+use std::{io, path::Path, sync::Arc};
 
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
+use wiber_telemetry::log::{LogFormat, colours_allowed, shows_colours};
 
-use self::{file::RotatingFile, layer::LogLayer, output::Output};
+use self::{
+    file::RotatingFile,
+    layer::LogLayer,
+    output::{Output, Style},
+};
 use crate::clock::Clock;
 
 /// The log filter if neither `--log` nor `RUST_LOG` is given.
@@ -54,6 +54,8 @@ pub struct ConsoleGuard {
 /// precedence over `RUST_LOG`, which takes precedence over the default.
 pub fn install(
     path: &Path,
+    node: &str,
+    format: LogFormat,
     filter: Option<&str>,
     clock: Arc<dyn Clock>,
 ) -> Result<ConsoleGuard, ConsoleError> {
@@ -65,11 +67,15 @@ pub fn install(
         .or(environment)
         .unwrap_or_else(|| DEFAULT_FILTER.to_owned());
     let filter = parse_filter(&filter)?;
-    let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let coloured = io::stdout().is_terminal() && !no_color;
+    let style = |coloured| match format {
+        LogFormat::Text => Style::Text { coloured },
+        LogFormat::Json => Style::Json {
+            node: node.to_owned(),
+        },
+    };
     let outputs = vec![
-        Output::start("log-file", RotatingFile::open(path)?, true)?,
-        Output::start("log-stdout", io::stdout(), coloured)?,
+        Output::start("log-file", RotatingFile::open(path)?, style(colours_allowed()))?,
+        Output::start("log-stdout", io::stdout(), style(shows_colours(&io::stdout())))?,
     ];
     let queues = outputs.iter().map(Output::queue).collect();
     tracing_subscriber::registry()

@@ -1,5 +1,7 @@
 //! The `/status` document of the node.
 
+mod topics;
+
 use std::{
     future::Future,
     pin::Pin,
@@ -17,11 +19,12 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        ClockFault, ClockStatus, Formation, GroupStatus, InjectedFault, NodeStatus, PeerStatus, Role,
-        STATUS_GROUPS, STATUS_TOPICS, StorageStatus, TopicStatus,
+        ClockFault, ClockStatus, Formation, InjectedFault, NodeStatus, PeerStatus, Role, STATUS_GROUPS,
+        STATUS_TOPICS, StorageStatus,
     },
 };
 
+use self::topics::{lagging_groups, recent_topics};
 use crate::{
     backup,
     clock::FaultError,
@@ -30,7 +33,6 @@ use crate::{
     raft::RaftState,
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links, names::Names},
-    state::{GroupState, State},
     telemetry::{
         admin::{BackupParts, StatusSource},
         slowness,
@@ -166,24 +168,9 @@ impl StatusBoard {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         status.record_count = state.record_count;
         status.topic_count = state.topics.len() as u64;
-        let mut topics: Vec<_> = state.topics.iter().collect();
-        let newest_first = |(name, topic): &(&str, &crate::state::Topic)| {
-            (std::cmp::Reverse(topic.last_log_index), (*name).to_owned())
-        };
-        if topics.len() > STATUS_TOPICS {
-            topics.select_nth_unstable_by_key(STATUS_TOPICS, newest_first);
-            topics.truncate(STATUS_TOPICS);
-        }
-        topics.sort_by_cached_key(newest_first);
-        let shown = topics.into_iter().map(|(name, topic)| TopicStatus {
-            name: name.to_owned(),
-            high_watermark: topic.high_watermark,
-            log_start_offset: topic.log_start_offset,
-            bytes: topic.bytes,
-        });
-        status.topics = shown.collect();
+        status.topics = recent_topics(&state, STATUS_TOPICS);
         status.group_count = state.groups.len() as u64;
-        status.groups = lagging_groups(&state);
+        status.groups = lagging_groups(&state, STATUS_GROUPS);
     }
 
     fn peers(&self, state: RaftState<'_>) -> Vec<PeerStatus> {
@@ -303,6 +290,16 @@ impl StatusSource for StatusBoard {
         status
     }
 
+    fn status_with_all_topics(&self) -> NodeStatus {
+        let mut status = self.status();
+        if let Some(replica) = self.replica.get() {
+            let state = replica.state.read();
+            status.topics = recent_topics(&state, usize::MAX);
+            status.groups = lagging_groups(&state, usize::MAX);
+        }
+        status
+    }
+
     fn role_and_term(&self) -> (Role, u64) {
         self.replica.get().map_or((Role::default(), 0), |replica| {
             replica.raft.state(|state| (state.role(), state.term()))
@@ -373,34 +370,6 @@ impl StatusSource for StatusBoard {
     fn counters(&self) -> &Counters {
         &self.local.counters
     }
-}
-
-/// Returns the consumer groups with the largest lag, sorted from the largest lag down.
-fn lagging_groups(state: &State) -> Vec<GroupStatus> {
-    let lag = |topic: &str, group: &GroupState| {
-        let (start, end) = (
-            state.topics.log_start_offset(topic),
-            state.topics.high_watermark(topic),
-        );
-        group.lag(start, end)
-    };
-    let all = state.groups.iter();
-    let mut groups: Vec<_> = all.map(|of| (std::cmp::Reverse(lag(of.0, of.2)), of)).collect();
-    // The sort is stable, so groups with the same lag remain sorted by name.
-    groups.sort_by_key(|(lag, _)| *lag);
-    groups.truncate(STATUS_GROUPS);
-    let shown = groups
-        .into_iter()
-        .map(|(lag, (topic, group, state))| GroupStatus {
-            topic: topic.to_owned(),
-            group: group.to_owned(),
-            next_offset: state.next_offset(),
-            lag: lag.0,
-            outstanding: state.outstanding(),
-            redelivered: state.redelivered(),
-            dead_letters: state.dead_letters(),
-        });
-    shown.collect()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -16,9 +16,14 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use schemars::JsonSchema;
+use serde_json::json;
 use tower_http::timeout::TimeoutBody;
 
-use crate::request::{ApiError, FromParams, Params};
+use crate::{
+    openapi::{Describe, Operation},
+    request::{ApiError, FromParams, Params},
+};
 
 /// Maximum size of a request's body. The largest message (1 MiB) fits, even if JSON escapes triple its size, as in
 /// `\u00e9` for `é`.
@@ -81,5 +86,21 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
         Params::read_json(&bytes).map(Self)
+    }
+}
+
+impl Describe for RawBody {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.body(
+            "application/octet-stream",
+            &json!({"type": "string", "format": "binary"}),
+        );
+    }
+}
+
+impl<T: FromParams + JsonSchema> Describe for JsonBody<T> {
+    fn describe(operation: &mut Operation<'_>) {
+        let schema = operation.params::<T>();
+        operation.body("application/json", &schema);
     }
 }

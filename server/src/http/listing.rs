@@ -1,11 +1,8 @@
 //! The routes `/api/topics` and `/api/groups`, which list topics and consumer groups, and the routes that change a
 //! group.
 
-use axum::{
-    Json, Router,
-    extract::State,
-    routing::{delete, get, post},
-};
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{GroupLine, TopicLine};
 use wiber_protocol::line::{MAX_LISTED, check_pattern, check_topic};
@@ -13,21 +10,53 @@ use wiber_protocol::line::{MAX_LISTED, check_pattern, check_topic};
 use super::body::JsonBody;
 use crate::{
     messages::CHANGE_TIMEOUT,
+    openapi::{Route, Routes, Section, schemas::TopicName},
     request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
 };
 
-pub(super) fn routes() -> Router<GatewayState> {
-    Router::new()
-        .route("/api/topics", get(topics))
-        .route("/api/groups", get(groups))
-        .route("/api/groups/{topic}/{group}", delete(delete_group))
-        .route("/api/groups/{topic}/{group}/seek", post(seek))
-        .route("/api/groups/{topic}/{group}/ack", post(ack))
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            topics,
+            Route::get("/api/topics", "list_topics").summary(Section::Messages, "List topics"),
+        )
+        .add(
+            groups,
+            Route::get("/api/groups", "list_groups")
+                .summary(Section::Groups, "List groups")
+                .details("A group is created by its first member, on `/live/records/{pattern}`."),
+        )
+        .add(
+            ack,
+            Route::post("/api/groups/{topic}/{group}/ack", "ack")
+                .summary(Section::Groups, "Acknowledge records")
+                .details("Repeating an acknowledgement is harmless.")
+                .errors(&[409, 504]),
+        )
+        .add(
+            seek,
+            Route::post("/api/groups/{topic}/{group}/seek", "seek_group")
+                .summary(Section::Groups, "Move a group")
+                .errors(&[504]),
+        )
+        .add(
+            delete_group,
+            Route::delete("/api/groups/{topic}/{group}", "delete_group")
+                .summary(Section::Groups, "Delete a group")
+                .errors(&[504]),
+        )
 }
 
+#[derive(JsonSchema)]
 struct TopicsQuery {
+    /// Lists only the topics that match this pattern.
+    #[schemars(with = "Option<TopicName>")]
     pattern: Option<String>,
+    /// Lists only the topics whose names sort after this one.
+    #[schemars(with = "Option<TopicName>")]
     after: Option<String>,
+    /// Maximum number of topics. An answer never has more than 1,000.
+    #[schemars(range(min = 1))]
     limit: u64,
 }
 
@@ -44,7 +73,7 @@ impl FromParams for TopicsQuery {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Topics {
     topics: Vec<TopicLine>,
     /// The value of `after` in the request for the next page. `null` on the last page.
@@ -64,7 +93,10 @@ async fn topics(
     Ok(Json(Topics { topics, next_after }))
 }
 
+#[derive(JsonSchema)]
 struct GroupsQuery {
+    /// Lists only the groups of the topics that match this pattern.
+    #[schemars(with = "Option<TopicName>")]
     pattern: Option<String>,
 }
 
@@ -78,7 +110,7 @@ impl FromParams for GroupsQuery {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Groups {
     groups: Vec<GroupLine>,
 }
@@ -96,10 +128,11 @@ async fn groups(
 }
 
 /// The answer to a successful change of a group.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Changed {
     topic: String,
     group: String,
+    /// `acked`, `moved` or `deleted`.
     action: &'static str,
     /// After a seek, the next offset that the group delivers. After an acknowledgement, the last acknowledged offset.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,7 +156,9 @@ async fn delete_group(
     }))
 }
 
+#[derive(JsonSchema)]
 struct Seek {
+    /// The offset at which the group continues.
     next_offset: u64,
 }
 
@@ -155,7 +190,9 @@ async fn seek(
     }))
 }
 
+#[derive(JsonSchema)]
 struct Ack {
+    /// The offset to acknowledge.
     offset: u64,
     /// If set, every offset from `offset` to this one is acknowledged, both included. Otherwise only `offset` is
     /// acknowledged.

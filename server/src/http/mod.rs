@@ -1,13 +1,16 @@
 //! The HTTP server of the gateway: the HTTP API, the WebSocket routes, and the web page with its files.
 //!
-//! Every request passes three middlewares, in this order: [`headers`] sets the security headers of the response,
+//! Every request passes these middlewares, in this order: [`headers`] sets the security headers of the response,
+//! [`monitoring`] counts the request, [`error_codes`] adds the code of an error,
 //! [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
 
 mod access;
 mod body;
+mod error_codes;
 mod headers;
 mod listing;
 mod message_headers;
+mod monitoring;
 mod page;
 mod prefix;
 mod records;
@@ -26,6 +29,7 @@ use axum::{
 
 pub(crate) use self::{access::Access, page::options as leptos_options, serve::serve, site::page_files};
 use crate::{
+    openapi,
     request::GatewayState,
     ws::{self, Sockets},
 };
@@ -33,17 +37,22 @@ use crate::{
 /// Returns the router with all routes and middlewares.
 pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) -> Router {
     let prefix = access.reach.prefix().to_owned();
-    let routes = page::routes(&gateway)
-        .merge(rest::routes())
-        .merge(records::routes())
+    let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone());
+    let api = records::routes()
         .merge(listing::routes())
+        .merge(rest::routes())
         .merge(ws::routes(gateway.clone(), sockets))
+        .merge(monitoring::routes(metrics.clone()));
+    let routes = page::routes(&gateway)
+        .merge(openapi::with_description(api, &access.security()))
         .method_not_allowed_fallback(rest::wrong_method)
         // Turns off axum's own limit of 2 MB, which is too small for a large message in JSON. `body::limit` sets a
         // higher one.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(body::limit))
         .layer(from_fn_with_state(Arc::new(access), access::check))
+        .layer(from_fn(error_codes::add))
+        .layer(from_fn_with_state(metrics, monitoring::count))
         .layer(from_fn(headers::set))
         .with_state(gateway);
     prefix::mount(routes, &prefix)

@@ -3,12 +3,8 @@
 
 use std::time::Duration;
 
-use axum::{
-    Json, Router,
-    extract::State,
-    http::HeaderMap,
-    routing::{get, post},
-};
+use axum::{Json, extract::State, http::HeaderMap};
+use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{Consistency, Publish, Read, ReadFrom, ReadPage, RecordLine};
 use wiber_protocol::{
@@ -19,6 +15,7 @@ use wiber_protocol::{
 use super::{body::RawBody, message_headers};
 use crate::{
     messages::CHANGE_TIMEOUT,
+    openapi::{Route, Routes, Section, schemas::MessageId},
     request::{self, ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
 };
 
@@ -27,13 +24,39 @@ const DEFAULT_REPLY_TIMEOUT_MS: u64 = 5_000;
 /// Maximum value of `timeout_ms`. The limit exists because a waiting request occupies one of the gateway's connections.
 const MAX_REPLY_TIMEOUT_MS: u64 = 60_000;
 
-pub(super) fn routes() -> Router<GatewayState> {
-    Router::new()
-        .route("/api/topics/{topic}/records", get(read).post(publish))
-        .route("/api/topics/{topic}/request", post(request))
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            publish,
+            Route::post("/api/topics/{topic}/records", "publish")
+                .summary(Section::Messages, "Publish a message")
+                .details(
+                    "The body is the message: any bytes, whatever the content type. An HTTP header \
+                     `wiber-header-<key>` becomes a header of the message. The answer 200 means that the \
+                     message is on the disks of a majority.",
+                )
+                .errors(&[409, 504, 507]),
+        )
+        .add(
+            read,
+            Route::get("/api/topics/{topic}/records", "read_records")
+                .summary(Section::Messages, "Read records")
+                .details("An unknown topic returns no records. A pattern is refused.")
+                .errors(&[410]),
+        )
+        .add(
+            request,
+            Route::post("/api/topics/{topic}/request", "request_reply")
+                .summary(Section::Messages, "Ask for a reply")
+                .details("Publishes the body as a request, and returns the record that replies.")
+                .errors(&[504, 507]),
+        )
 }
 
+#[derive(JsonSchema)]
 struct PublishQuery {
+    /// A message is stored once per id within ten minutes. Without an id, the gateway makes one.
+    #[schemars(with = "Option<MessageId>")]
     id: Option<String>,
     /// If set, the message is published only if the newest record of the topic has this offset.
     expect: Option<u64>,
@@ -51,12 +74,15 @@ impl FromParams for PublishQuery {
 }
 
 /// The answer to a successful publish.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Published {
+    /// The id of the message.
     id: String,
+    /// The position of the record in its topic, from 1.
     offset: Option<u64>,
     /// The Lamport time of the record. `null` for a duplicate.
     logical_time: Option<u64>,
+    /// Whether the message was already stored under this id.
     duplicate: bool,
 }
 
@@ -89,18 +115,24 @@ async fn publish(
     }))
 }
 
+#[derive(JsonSchema)]
 struct ReadQuery {
     /// How many of the topic's newest records to read. Only one of `last`, `from` and `since` is allowed. If all are
-    /// missing, `last` is [`DEFAULT_READ_RECORDS`].
+    /// missing, `last` is 50.
     last: Option<u64>,
     /// The first offset to read.
     from: Option<u64>,
     /// The time of the first record to read, in microseconds since the Unix epoch.
+    #[schemars(
+        with = "Option<f64>",
+        description = "The time of the first record, in Unix seconds."
+    )]
     since: Option<i64>,
     /// Maximum number of records in the answer.
     limit: Option<u64>,
     /// Maximum size of all records in the answer, in bytes. The first record is returned even if it is larger.
     bytes: Option<u64>,
+    /// `strong`, the default, needs a majority. `local` reads what one node has.
     consistency: Option<Consistency>,
 }
 
@@ -143,12 +175,16 @@ impl ReadQuery {
     }
 }
 
-/// The JSON form of a [`ReadPage`].
-#[derive(Serialize)]
+/// A page of the records of one topic.
+#[derive(Serialize, JsonSchema)]
 struct Page {
+    /// The records, oldest first.
     records: Vec<RecordLine>,
+    /// The offset of the newest record of the topic.
     high_watermark: u64,
+    /// The offset of the oldest stored record.
     log_start_offset: u64,
+    /// The value of `from` in the request for the next page.
     next_offset: u64,
     consistency: Consistency,
 }
@@ -183,7 +219,10 @@ async fn read(
     }))
 }
 
+#[derive(JsonSchema)]
 struct RequestQuery {
+    /// How long to wait for the reply, in milliseconds. The default is 5,000.
+    #[schemars(range(min = 1, max = "MAX_REPLY_TIMEOUT_MS"))]
     timeout_ms: u64,
 }
 

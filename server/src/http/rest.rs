@@ -2,38 +2,81 @@
 //! `/api/`. The older ones under `/cluster/` and `/dm/` are kept for existing scripts.
 
 use axum::{
-    Json, Router,
+    Json,
     extract::State,
     http::{HeaderName, StatusCode},
-    response::IntoResponse,
-    routing::{get, post},
 };
+use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_app::{
     service::{
-        ActionReport, HistoryPage, MessageView, NodeAction, PublishReport, PublishRequest, StartReport,
+        ActionReport, Consistency, HistoryPage, MessageView, NodeAction, PublishReport, PublishRequest,
+        StartReport,
     },
     view::{ClusterView, ProcessState},
 };
 use wiber_protocol::status::{Role, Standing};
 
 use super::body::JsonBody;
-use crate::request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf};
+use crate::{
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
+};
 
 /// The response header that says whether a conversation's history comes from a `strong` or a `local` read.
 pub(super) const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
 
-pub(super) fn routes() -> Router<GatewayState> {
-    Router::new()
-        .route("/cluster/start", post(start_cluster))
-        .route("/cluster/node/{id}/kill", post(kill))
-        .route("/cluster/node/{id}/restart", post(restart))
-        .route("/cluster/nodes", get(nodes))
-        .route("/dm/{convo}", post(publish))
-        .route("/dm/{convo}/history", get(history))
-        .route("/api/cluster", get(cluster))
-        .route("/api/nodes/{id}/{action}", post(act_without_params))
-        .route("/api/history/{convo}", get(history_page::<true>))
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            cluster,
+            Route::get("/api/cluster", "get_cluster").summary(Section::Cluster, "Get the whole state"),
+        )
+        .add(
+            nodes,
+            Route::get("/cluster/nodes", "list_nodes").summary(Section::Cluster, "List the nodes"),
+        )
+        .add(
+            start_cluster,
+            Route::post("/cluster/start", "start_cluster").summary(Section::Cluster, "Start all nodes"),
+        )
+        .add(
+            act_without_params,
+            Route::post("/api/nodes/{id}/{action}", "act_on_node")
+                .summary(Section::Cluster, "Start or stop a node")
+                .errors(&[400]),
+        )
+        .add(
+            publish,
+            Route::post("/dm/{convo}", "publish_line")
+                .summary(Section::Older, "Publish a line")
+                .errors(&[409]),
+        )
+        .add(
+            history,
+            Route::get("/dm/{convo}/history", "read_lines")
+                .summary(Section::Older, "Read the last lines")
+                .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
+                .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str())),
+        )
+        .add(
+            history_page::<true>,
+            Route::get("/api/history/{convo}", "read_history")
+                .summary(Section::Older, "Read a conversation")
+                .details("Without a majority, returns what one node has."),
+        )
+        .add(
+            kill,
+            Route::post("/cluster/node/{id}/kill", "kill_node")
+                .summary(Section::Older, "Kill a node")
+                .errors(&[400]),
+        )
+        .add(
+            restart,
+            Route::post("/cluster/node/{id}/restart", "restart_node")
+                .summary(Section::Older, "Restart a node")
+                .errors(&[400]),
+        )
 }
 
 async fn start_cluster(State(gateway): State<GatewayState>) -> Result<Json<StartReport>, ApiError> {
@@ -80,7 +123,7 @@ async fn act(
 }
 
 /// One node in the answer of `GET /cluster/nodes`. Existing scripts use the first four fields.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct NodeLine {
     id: String,
     host: String,
@@ -143,6 +186,7 @@ const DEFAULT_COUNT: u64 = 50;
 
 /// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true. The
 /// older route ignores them.
+#[derive(JsonSchema)]
 struct HistoryQuery<const STRICT: bool> {
     /// How many of the conversation's newest records to return, at most [`wiber_app::api::HISTORY_LIMIT`].
     count: u64,
@@ -163,12 +207,9 @@ async fn history(
     gateway: State<GatewayState>,
     convo: PathOf<String>,
     query: QueryOf<HistoryQuery<false>>,
-) -> Result<impl IntoResponse, ApiError> {
+) -> Result<([(HeaderName, &'static str); 1], Json<Vec<MessageView>>), ApiError> {
     let Json(page) = history_page(gateway, convo, query).await?;
-    Ok((
-        [(CONSISTENCY, page.consistency.as_str())],
-        Json::<Vec<MessageView>>(page.messages),
-    ))
+    Ok(([(CONSISTENCY, page.consistency.as_str())], Json(page.messages)))
 }
 
 async fn history_page<const STRICT: bool>(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{
-    Json,
+    Extension, Json,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -12,6 +12,7 @@ use serde_json::Value;
 use wiber_app::service::ServiceError;
 use wiber_client::{AckError, LineError, PublishError, ReadError, RequestError};
 
+use super::ErrorCode;
 use crate::messages::{PublishFailure, outcome_unknown};
 
 /// An error answer: an HTTP status and the JSON object `{"detail": text}`. Some errors add more keys for scripts, such
@@ -20,6 +21,7 @@ use crate::messages::{PublishFailure, outcome_unknown};
 pub(crate) struct ApiError {
     status: StatusCode,
     detail: String,
+    code: Option<ErrorCode>,
     /// The keys of the JSON object besides `detail`.
     fields: BTreeMap<&'static str, Value>,
 }
@@ -29,8 +31,15 @@ impl ApiError {
         Self {
             status,
             detail: detail.into(),
+            code: None,
             fields: BTreeMap::new(),
         }
+    }
+
+    /// Sets a more specific `code` than that of the status. Only answers under `/api/` show it.
+    fn code(mut self, code: &'static str) -> Self {
+        self.code = Some(ErrorCode(code));
+        self
     }
 
     /// Adds a key to the JSON object of the answer.
@@ -60,9 +69,10 @@ impl IntoResponse for ApiError {
         let Self {
             status,
             detail,
+            code,
             fields,
         } = self;
-        (status, Json(Body { detail, fields })).into_response()
+        (status, code.map(Extension), Json(Body { detail, fields })).into_response()
     }
 }
 
@@ -77,10 +87,11 @@ impl From<ServiceError> for ApiError {
 pub(crate) fn publish_error(error: PublishError, id: &str) -> ApiError {
     let detail = format!("Not published: {error}.");
     match error {
-        PublishError::IdConflict { .. } | PublishError::IdExpired { .. } => {
-            ApiError::new(StatusCode::CONFLICT, detail)
-        }
-        PublishError::OffsetMismatch { end } => ApiError::new(StatusCode::CONFLICT, detail).with("end", end),
+        PublishError::IdConflict { .. } => ApiError::new(StatusCode::CONFLICT, detail).code("id_conflict"),
+        PublishError::IdExpired { .. } => ApiError::new(StatusCode::CONFLICT, detail).code("id_expired"),
+        PublishError::OffsetMismatch { end } => ApiError::new(StatusCode::CONFLICT, detail)
+            .code("offset_mismatch")
+            .with("end", end),
         PublishError::TooLarge { max_bytes } => {
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, detail).with("max_bytes", max_bytes)
         }
@@ -154,10 +165,10 @@ impl From<AckError> for ApiError {
     fn from(error: AckError) -> Self {
         let detail = format!("Not done: {error}.");
         match error {
-            AckError::NotDelivered { offset } => {
-                Self::new(StatusCode::CONFLICT, detail).with("offset", offset)
-            }
-            AckError::NoSuchGroup => Self::new(StatusCode::NOT_FOUND, detail),
+            AckError::NotDelivered { offset } => Self::new(StatusCode::CONFLICT, detail)
+                .code("not_delivered")
+                .with("offset", offset),
+            AckError::NoSuchGroup => Self::new(StatusCode::NOT_FOUND, detail).code("no_such_group"),
             AckError::Rejected(reason) => Self::invalid(with_parameter_names(&reason)),
             AckError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
             AckError::Unknown(reason) => {
@@ -176,7 +187,8 @@ impl From<RequestError> for ApiError {
             RequestError::NoReply => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "No reply came in time; the request may still be answered.",
-            ),
+            )
+            .code("no_reply"),
             RequestError::NoInbox(_) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("Not published: {detail}"),

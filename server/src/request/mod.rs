@@ -2,6 +2,7 @@
 //! handlers, the parameters of a request, and the error answers.
 
 mod error;
+mod error_kind;
 mod extract;
 mod params;
 
@@ -13,6 +14,7 @@ use wiber_app::{PageFiles, service::ClusterService};
 
 pub(crate) use self::{
     error::{ApiError, publish_error},
+    error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
     params::{FromParams, NoParams, Params},
 };

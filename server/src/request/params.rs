@@ -3,6 +3,7 @@
 
 use std::{fmt, ops::RangeInclusive};
 
+use schemars::JsonSchema;
 use serde::{
     Deserialize,
     de::{Deserializer, MapAccess, Visitor},
@@ -26,6 +27,7 @@ pub(crate) trait FromParams: Sized {
 }
 
 /// For routes without parameters: any parameter is an error.
+#[derive(JsonSchema)]
 pub(crate) struct NoParams;
 
 impl FromParams for NoParams {

@@ -14,6 +14,7 @@ use std::{
 };
 
 use tokio::process::{Child, Command};
+use wiber_telemetry::log::LogFormat;
 
 /// How many bytes at the end of `start.err` are read to find its last line.
 const MAX_ERROR_BYTES: u64 = 4096;
@@ -27,6 +28,7 @@ pub(crate) struct Launcher {
     pub(crate) config: PathBuf,
     /// The absolute path of the directory that contains the data directory of each node.
     pub(crate) data_root: PathBuf,
+    pub(crate) log_format: LogFormat,
     /// Whether nodes are started with `--allow-faults`, which permits clock faults.
     pub(crate) allow_faults: bool,
 }
@@ -49,6 +51,10 @@ impl Launcher {
         let errors = self.error_file(id);
         let stderr = create_with_parents(&errors)
             .map_err(|error| format!("cannot write {}: {error}", errors.display()))?;
+        let log_format = match self.log_format {
+            LogFormat::Text => "text",
+            LogFormat::Json => "json",
+        };
         Command::new(&self.binary)
             .args(["--id", id])
             .arg("--config")
@@ -57,6 +63,8 @@ impl Launcher {
             .arg(&self.data_root)
             .args(["--started-by", "gateway"])
             .args(self.allow_faults.then_some("--allow-faults"))
+            // A node of an older version ignores the variable, but would refuse the option.
+            .env("WIBER_LOG_FORMAT", log_format)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(stderr)

@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_stream::stream;
 use axum::{extract::State, response::Response};
 use futures_util::StreamExt as _;
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use wiber_app::service::MessageView;
@@ -24,9 +25,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for reconnecting to a node after the connection was lost.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
-enum Frame {
+#[schemars(rename = "ConversationFrame")]
+pub(super) enum Frame {
     Connected,
     Message { payload: Box<MessageView> },
     Error { detail: String },

@@ -5,8 +5,10 @@ use std::{io, time::Duration};
 
 use async_stream::stream;
 use axum::{extract::State, response::Response};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::{task::spawn_blocking, time::sleep};
+use wiber_telemetry::log::{Line, colours_allowed};
 
 use super::{LiveState, Upgrade, json};
 use crate::{
@@ -20,6 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The default of `tail`: the number of existing lines that are sent before new ones.
 const DEFAULT_TAIL: u64 = 200;
 
+#[derive(JsonSchema)]
 pub(super) struct LogsQuery {
     /// The number of existing lines that are sent before new ones, at most [`crate::tail::MAX_TAIL_LINES`].
     tail: usize,
@@ -37,9 +40,10 @@ impl FromParams for LogsQuery {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "lowercase")]
-enum Frame {
+#[schemars(rename = "LogFrame")]
+pub(super) enum Frame {
     Log { line: String },
     Info { detail: String },
     Error { detail: String },
@@ -83,7 +87,7 @@ pub(super) async fn open(
             yield json(&Frame::Info { detail: format!("{id} has not printed anything yet.") });
         }
         for line in last {
-            yield json(&Frame::Log { line });
+            yield json(&Frame::Log { line: readable(line) });
         }
         loop {
             let polled = blocking(move || tail.poll().map(|new| (tail, new))).await;
@@ -98,7 +102,7 @@ pub(super) async fn open(
                 }
             };
             for line in lines {
-                yield json(&Frame::Log { line });
+                yield json(&Frame::Log { line: readable(line) });
             }
             if !has_more {
                 sleep(POLL_INTERVAL).await;
@@ -106,6 +110,16 @@ pub(super) async fn open(
         }
     };
     sockets.accept(upgrade, frames)
+}
+
+/// Converts a line of `--log-format json` to text. Returns other lines unchanged.
+fn readable(line: String) -> String {
+    let Some(parsed) = Line::parse_json(&line) else {
+        return line;
+    };
+    let mut text = String::new();
+    parsed.render(colours_allowed(), &mut text);
+    text.trim_end().to_owned()
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

@@ -14,11 +14,9 @@ mod topic;
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Router,
     extract::{FromRequestParts, WebSocketUpgrade, ws::Utf8Bytes},
     http::{StatusCode, request::Parts},
     response::Response,
-    routing::get,
 };
 use futures_util::Stream;
 use serde::Serialize;
@@ -27,8 +25,10 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use wiber_app::view::LiveFrame;
 
 use crate::{
+    openapi::{Describe, Operation, Route, Routes, Section},
     reach::Grant,
     request::{ApiError, GatewayState},
 };
@@ -44,13 +44,42 @@ struct LiveState {
 }
 
 /// Returns the WebSocket routes, which already contain their state.
-pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Router<S> {
-    Router::new()
-        .route("/ws/{convo}", get(convo::open))
-        .route("/ws/node/{id}/logs", get(logs::open))
-        .route("/live/cluster", get(cluster::open))
-        .route("/live/topic/{convo}", get(topic::open))
-        .route("/live/records/{pattern}", get(records::open))
+pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
+    Routes::new()
+        .add(
+            records::open,
+            Route::get("/live/records/{pattern}", "follow_records")
+                .summary(Section::Sockets, "Follow records")
+                .details(
+                    "Delivers records as they are committed. A member of a group answers with \
+                     `{\"ack\":7}` or `{\"nack\":7}`.",
+                )
+                .frames::<records::Frame>(),
+        )
+        .add(
+            cluster::open,
+            Route::get("/live/cluster", "follow_cluster")
+                .summary(Section::Sockets, "Follow the cluster")
+                .frames::<LiveFrame>(),
+        )
+        .add(
+            logs::open,
+            Route::get("/ws/node/{id}/logs", "follow_log")
+                .summary(Section::Sockets, "Follow a node's log")
+                .frames::<logs::Frame>(),
+        )
+        .add(
+            topic::open,
+            Route::get("/live/topic/{convo}", "follow_conversation")
+                .summary(Section::Sockets, "Follow a conversation")
+                .frames::<topic::Frame>(),
+        )
+        .add(
+            convo::open,
+            Route::get("/ws/{convo}", "follow_lines")
+                .summary(Section::Older, "Follow new lines")
+                .frames::<convo::Frame>(),
+        )
         .with_state(LiveState { gateway, sockets })
 }
 
@@ -74,6 +103,11 @@ impl Sockets {
             tasks: TaskTracker::new(),
             closing,
         }
+    }
+
+    /// Returns the number of open WebSockets and its limit.
+    pub(crate) fn open_and_limit(&self) -> (usize, usize) {
+        (self.limit - self.slots.available_permits(), self.limit)
     }
 
     /// Waits up to one second until every socket has sent its close frame.
@@ -152,6 +186,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
                     format!("This path is for WebSockets only: {}.", rejection.body_text()),
                 )
             })
+    }
+}
+
+impl Describe for Upgrade {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.errors(&[400]);
     }
 }
 

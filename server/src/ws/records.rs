@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::{extract::State, response::Response};
 use futures_util::StreamExt as _;
+use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{GroupOptions, RecordLine, Subscribe, SubscribeStart, SubscriptionEvent};
 use wiber_protocol::line::{MAX_ORDER_MS, check_group};
@@ -12,6 +13,7 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 use super::{LiveState, Upgrade, json, member};
 use crate::request::{ApiError, FromParams, Params, PathOf, QueryOf};
 
+#[derive(JsonSchema)]
 pub(super) struct RecordsQuery {
     /// The first offset to deliver. Only one of `from`, `start`, `since` and `after` is allowed. If all are missing,
     /// delivery starts with the next record that is published.
@@ -19,18 +21,27 @@ pub(super) struct RecordsQuery {
     /// Whether to start with the oldest record.
     start: bool,
     /// The time of the first record to deliver, in microseconds since the Unix epoch.
+    #[schemars(
+        with = "Option<f64>",
+        description = "The time of the first record, in Unix seconds."
+    )]
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
     /// Sorts the records by publish time. The node holds each record back for up to this many milliseconds, so that
     /// earlier ones can still arrive.
+    #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
     order: Option<u64>,
+    /// Subscribes as a member of this consumer group.
     group: Option<String>,
     /// Timeout for a member to acknowledge a record, in milliseconds. After the timeout, the group redelivers the
     /// record. This and the next three parameters are allowed only together with `group`.
     ack_timeout: Option<u64>,
+    /// After this many delivery attempts, a record becomes a dead letter.
     max_deliveries: Option<u32>,
+    /// Maximum number of unacknowledged records that this member holds.
     max_in_flight: Option<u32>,
+    /// Maximum number of records that this member receives in all.
     limit: Option<u64>,
 }
 
@@ -116,8 +127,9 @@ impl RecordsQuery {
 }
 
 /// A frame of a socket that delivers records.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
+#[schemars(rename = "RecordFrame")]
 pub(super) enum Frame {
     /// The gateway is connected to a node. For a single topic, delivery continues at `next_offset`. For a pattern, it
     /// continues after the Lamport time `logical_time`.

@@ -3,6 +3,7 @@
 
 use axum::{extract::State, response::Response};
 use futures_util::StreamExt as _;
+use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_app::service::MessageView;
 
@@ -12,6 +13,7 @@ use crate::{
     request::{ApiError, FromParams, Params, PathOf, QueryOf},
 };
 
+#[derive(JsonSchema)]
 pub(super) struct TopicQuery {
     /// The offset of the first message to send. If it is missing, the socket sends the last fifty existing messages and
     /// then the new ones.
@@ -28,9 +30,10 @@ impl FromParams for TopicQuery {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "lowercase")]
-enum Frame {
+#[schemars(rename = "TopicFrame")]
+pub(super) enum Frame {
     Connected { next_offset: u64 },
     Message { payload: Box<MessageView> },
     Disconnected { detail: String },

@@ -40,11 +40,12 @@ impl Answer {
         detail
     }
 
-    /// Returns the `detail` of an error answer, and its other keys. Panics if the answer has another status.
+    /// Returns the `detail` of an error answer, and its other keys but `code`. Panics if the answer has another status.
     pub(crate) fn refusal_with_more(&self, status: u16) -> (String, Value) {
         assert_eq!(self.status, status, "{}", self.text());
         assert_eq!(self.header("content-type"), Some("application/json"));
         let mut body = self.json();
+        body.as_object_mut().unwrap().remove("code");
         let detail = body.as_object_mut().unwrap().remove("detail").unwrap();
         (detail.as_str().unwrap().to_owned(), body)
     }

@@ -6,6 +6,8 @@ use super::{RecordLineError, push_fmt};
 
 /// A `TOPIC` line, which describes one topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Topic", description = "A topic."))]
 pub struct TopicLine {
     pub topic: String,
     /// The offset of the newest record, or 0 for a topic without records.
@@ -33,6 +35,11 @@ fn to_hundredths<S: Serializer>(per_s: &f64, serializer: S) -> Result<S::Ok, S::
 
 /// A `GROUP` line, which describes one consumer group of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(
+    feature = "schema",
+    schemars(rename = "Group", description = "A consumer group of a topic.")
+)]
 pub struct GroupLine {
     pub topic: String,
     pub group: String,

@@ -172,6 +172,11 @@ impl fmt::Display for Seconds {
 
 /// A parsed `RECORD` line. Unknown keys are ignored, because later versions may add some.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(
+    feature = "schema",
+    schemars(rename = "Record", description = "A stored message.")
+)]
 pub struct RecordLine {
     pub topic: String,
     pub id: String,
@@ -179,10 +184,24 @@ pub struct RecordLine {
     /// The publish time by the clock of the node that received the record, in microseconds since the Unix epoch. The
     /// JSON document has this time in seconds.
     #[serde(rename = "ts", with = "seconds")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(
+            with = "f64",
+            description = "The publish time by the node's clock, in Unix seconds."
+        )
+    )]
     pub ts_us: i64,
     /// The publish time in cluster time, in microseconds since the Unix epoch. The JSON document has this time in
     /// seconds.
     #[serde(rename = "corrected_ts", with = "seconds")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(
+            with = "f64",
+            description = "The publish time in cluster time, in Unix seconds."
+        )
+    )]
     pub corrected_us: i64,
     pub logical_time: u64,
     pub clock_type: String,
@@ -196,6 +215,13 @@ pub struct RecordLine {
         default,
         skip_serializing_if = "Option::is_none",
         with = "maybe_seconds"
+    )]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(
+            with = "Option<f64>",
+            description = "The error bound of `corrected_ts`, in seconds."
+        )
     )]
     pub bound_us: Option<i64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The state of a node's clocks at the status's `at_us`. A measured value differs from the true value by at most its
 /// error bound.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClockStatus {
     pub lamport: u64,
     /// How many messages were received at a Lamport time that was not later than their sending time. This happens
@@ -56,6 +57,7 @@ pub struct ClockStatus {
 
 /// Whether cluster time is reliable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ClockState {
     /// Cluster time has no error bound. It is this machine's own clock or an old estimate.
@@ -76,6 +78,7 @@ impl ClockState {
 
 /// A clock that contradicts the majority.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Falseticker {
     pub id: String,
     /// How far this clock is ahead of the middle of the agreeing clocks, in milliseconds.
@@ -86,6 +89,7 @@ pub struct Falseticker {
 
 /// A range of clock offsets in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OffsetRange {
     pub from_ms: f64,
     pub to_ms: f64,
@@ -93,6 +97,7 @@ pub struct OffsetRange {
 
 /// A node's measurements of another node's clock.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClockPeer {
     pub id: String,
     pub state: ProbeState,
@@ -133,6 +138,7 @@ pub struct ClockPeer {
 
 /// The state of the measurements of a peer's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ProbeState {
     /// The peer has not answered yet.
@@ -159,6 +165,7 @@ impl ProbeState {
 
 /// The injected error of a node's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InjectedFault {
     pub skew_ms: f64,
     pub drift_ppm: f64,

@@ -9,6 +9,7 @@ use super::{Formation, MemberStatus, NodeStatus, Role};
 
 /// The place of a running node in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
     /// The node belongs to no cluster yet, or no node reports a membership.

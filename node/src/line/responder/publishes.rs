@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     metrics::{count, count_many},
-    publish::PublishResult,
+    publish::{COMMIT_TIMEOUT, PublishResult},
     state::{MAX_GROUPS, MAX_TOPICS},
 };
 
@@ -48,6 +48,15 @@ impl Responder {
                 Some(delivery) = deliveries.recv() => self.deliver(&delivery)?,
             }
         };
+        // Refusals are left out: they are fast, and would make an outage look like low latency.
+        if matches!(
+            result,
+            PublishResult::Committed(_) | PublishResult::Forwarded(_) | PublishResult::Unknown
+        ) {
+            let submitted_at = deadline - COMMIT_TIMEOUT;
+            let times = &self.clients.counters.publish_times;
+            times.record_many(submitted_at.elapsed(), named.len() as u64);
+        }
         self.answer_publishes(&named, result);
         Ok(())
     }

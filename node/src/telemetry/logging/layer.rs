@@ -1,22 +1,17 @@
 //! Converts `tracing` events to log lines and queues them for every output.
 
-use std::{
-    collections::HashMap,
-    fmt::{Debug, Display},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
-use tracing::{Event, Metadata, Subscriber, callsite::Identifier, field::Field};
+use tracing::{Event, Metadata, Subscriber, callsite::Identifier};
 use tracing_subscriber::layer::{Context, Layer};
+use wiber_telemetry::log::Line;
 
-use super::{format::Line, output::Queue};
+use super::output::Queue;
 use crate::clock::Clock;
 
 /// Minimum time between two logged events from the same log statement of a library. Events in between are omitted.
 const LIBRARY_INTERVAL_US: u64 = 5_000_000;
-/// The name of the event field that highlights a line: `emphasis = true`.
-const EMPHASIS_FIELD: &str = "emphasis";
 
 pub(super) struct LogLayer {
     queues: Vec<Arc<Queue>>,
@@ -75,17 +70,10 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         let Some(omitted) = self.admit(metadata) else {
             return;
         };
-        let mut line = Line {
-            at_us: self.clock.wall_us(),
-            level: *metadata.level(),
-            target: short(metadata.target()).to_owned(),
-            message: String::new(),
-            fields: Vec::new(),
-            emphasis: false,
+        let line = Arc::new(Line {
             omitted,
-        };
-        event.record(&mut Fields(&mut line));
-        let line = Arc::new(line);
+            ..Line::of_event(event, self.clock.wall_us())
+        });
         for queue in &self.queues {
             queue.push(Arc::clone(&line));
         }
@@ -96,41 +84,4 @@ impl<S: Subscriber> Layer<S> for LogLayer {
 /// a Wiber crate.
 fn is_ours(target: &str) -> bool {
     !target.contains("::") && target != "openraft" || target.starts_with("wiber_")
-}
-
-/// Shortens a module path to the name of its crate. Returns a single word unchanged.
-fn short(target: &str) -> &str {
-    target.split("::").next().unwrap_or(target)
-}
-
-struct Fields<'a>(&'a mut Line);
-
-impl Fields<'_> {
-    fn put(&mut self, field: &Field, value: impl Display) {
-        match field.name() {
-            "message" => self.0.message = value.to_string(),
-            name => self.0.fields.push((name, value.to_string())),
-        }
-    }
-}
-
-impl tracing::field::Visit for Fields<'_> {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.put(field, format_args!("{value:?}"));
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.put(field, value);
-    }
-
-    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        self.put(field, value);
-    }
-
-    fn record_bool(&mut self, field: &Field, value: bool) {
-        match field.name() {
-            EMPHASIS_FIELD => self.0.emphasis = value,
-            _ => self.put(field, value),
-        }
-    }
 }

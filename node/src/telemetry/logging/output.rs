@@ -9,14 +9,24 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 use tracing::Level;
-
-use super::format::{Line, date, render_date};
+use wiber_telemetry::log::{Line, date, render_date};
 
 /// Maximum number of lines that wait for one output. At this limit, new lines are dropped and counted.
 pub(super) const MAX_QUEUED_LINES: usize = 4_096;
 /// Timeout for an output to write its queued lines at the end of the process. Lines that are not written by then are
 /// lost.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The form in which an output writes its lines.
+pub(super) enum Style {
+    Text {
+        coloured: bool,
+    },
+    /// JSON objects that name this node.
+    Json {
+        node: String,
+    },
+}
 
 /// The lines that wait for one output.
 #[derive(Debug, Default)]
@@ -95,12 +105,12 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn start(name: &str, writer: impl Write + Send + 'static, coloured: bool) -> io::Result<Self> {
+    pub(super) fn start(name: &str, writer: impl Write + Send + 'static, style: Style) -> io::Result<Self> {
         let queue = Arc::new(Queue::default());
         let thread = std::thread::Builder::new().name(name.to_owned());
         thread.spawn({
             let queue = Arc::clone(&queue);
-            move || write_all(&queue, writer, coloured)
+            move || write_all(&queue, writer, &style)
         })?;
         Ok(Self { queue })
     }
@@ -126,21 +136,27 @@ impl Drop for Output {
 
 /// Writes the lines of one output until the output stops. If a write fails (full disk, closed pipe), the lines of that
 /// write are lost and counted, and the output continues with the next lines.
-fn write_all(queue: &Queue, mut writer: impl Write, coloured: bool) {
+fn write_all(queue: &Queue, mut writer: impl Write, style: &Style) {
     let mut text = String::new();
     let mut day = String::new();
     while let Some((lines, dropped)) = queue.take() {
         text.clear();
-        for line in &lines {
-            let today = date(line.at_us);
-            if today != day {
-                render_date(&today, coloured, &mut text);
-                day = today;
+        let report = lines
+            .back()
+            .filter(|_| dropped > 0)
+            .map(|last| dropped_line(last.at_us, dropped));
+        for line in lines.iter().map(Arc::as_ref).chain(&report) {
+            match style {
+                Style::Json { node } => line.render_json(Some(node), &mut text),
+                Style::Text { coloured } => {
+                    let today = date(line.at_us);
+                    if today != day {
+                        render_date(&today, *coloured, &mut text);
+                        day = today;
+                    }
+                    line.render(*coloured, &mut text);
+                }
             }
-            line.render(coloured, &mut text);
-        }
-        if let (Some(last), 1..) = (lines.back(), dropped) {
-            dropped_line(last.at_us, dropped).render(coloured, &mut text);
         }
         if writer
             .write_all(text.as_bytes())
@@ -158,7 +174,7 @@ fn dropped_line(at_us: i64, dropped: u64) -> Line {
         level: Level::WARN,
         target: "logging".to_owned(),
         message: "log lines were dropped because this output was too slow or failed".to_owned(),
-        fields: vec![("lines", dropped.to_string())],
+        fields: vec![("lines".into(), dropped.into())],
         emphasis: false,
         omitted: 0,
     }

@@ -69,7 +69,7 @@ fn printing(queue: Arc<Queue>, clock: Arc<ManualClock>, filter: &str, events: im
 fn printed(filter: &str, events: impl FnOnce(&ManualClock)) -> Vec<String> {
     let written = Written::default();
     let clock = Arc::new(ManualClock::new(0));
-    let output = Output::start("test", written.clone(), false).unwrap();
+    let output = Output::start("test", written.clone(), Style::Text { coloured: false }).unwrap();
     printing(output.queue(), Arc::clone(&clock), filter, || events(&clock));
     drop(output);
     written.lines()
@@ -141,7 +141,7 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
             written: written.clone(),
             fails: 0,
         },
-        false,
+        Style::Text { coloured: false },
     )
     .unwrap();
     let queue = output.queue();
@@ -175,7 +175,7 @@ fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
             written: written.clone(),
             fails: 1,
         },
-        false,
+        Style::Text { coloured: false },
     )
     .unwrap();
     let queue = output.queue();
@@ -205,7 +205,7 @@ fn the_end_of_the_process_does_not_wait_for_a_blocked_output() {
             written: Written::default(),
             fails: 0,
         },
-        false,
+        Style::Text { coloured: false },
     )
     .unwrap();
     printing(

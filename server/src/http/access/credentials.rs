@@ -11,7 +11,7 @@ const COOKIE_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
 /// The cookie in which a browser keeps its token.
 pub(super) struct Cookie {
-    name: String,
+    pub(super) name: String,
     attributes: String,
 }
 

@@ -30,6 +30,7 @@ use self::{
     source::{Place, Source},
 };
 use crate::{
+    openapi::Security,
     reach::{Grant, Keyring, PublicUrl, ReachOptions},
     request::ApiError,
 };
@@ -42,6 +43,25 @@ pub(crate) struct Access {
     pub(crate) keyring: Arc<Keyring>,
     /// The port that the gateway listens on.
     pub(crate) own_port: u16,
+}
+
+impl Access {
+    /// Returns these rules for the description of the API.
+    pub(super) fn security(&self) -> Security<'_> {
+        let public = self.reach.public_url.as_ref();
+        let port = public.map_or(Some(self.own_port), |public| public.url().port());
+        Security {
+            prefix: self.reach.prefix(),
+            cookie_name: Cookie::new(&self.reach, port).name,
+            trusts_loopback: public.is_none(),
+            needed_role: rights::needed,
+        }
+    }
+}
+
+/// Answers a method that a path of the login does not support.
+async fn only(methods: &'static str) -> Response {
+    ([(header::ALLOW, methods)], super::rest::wrong_method().await).into_response()
 }
 
 /// Answers with 401 or 403 if the access rules reject a request. An accepted request gets its [`UserRole`] as an
@@ -81,6 +101,8 @@ pub(super) async fn check(
         (&Method::GET, "/login") => return login.page(StatusCode::OK, None, "/"),
         (&Method::POST, "/login") => return login.submit(request).await,
         (&Method::POST, "/logout") => return login.log_out(),
+        (_, "/login") => return only("GET,POST").await,
+        (_, "/logout") => return only("POST").await,
         _ => {}
     }
     match authorize(&request, &place, grant.as_ref(), has_token) {

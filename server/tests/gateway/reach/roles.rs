@@ -24,10 +24,7 @@ fn table() -> Vec<(&'static str, String, Vec<bool>)> {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         for request in cells[2].split(", ") {
             let (method, path) = request.trim_matches('`').split_once(' ').unwrap();
-            let path = path
-                .replace("{id}", "n1")
-                .replace("{action}", "stop")
-                .replace(['{', '}'], "");
+            let path = filled(path);
             requests.push((
                 method,
                 path,
@@ -36,6 +33,13 @@ fn table() -> Vec<(&'static str, String, Vec<bool>)> {
         }
     }
     requests
+}
+
+/// Replaces the variables of a path with values.
+fn filled(path: &str) -> String {
+    path.replace("{id}", "n1")
+        .replace("{action}", "stop")
+        .replace(['{', '}'], "")
 }
 
 fn status_of(home: &Home, method: &str, path: &str, lines: &[(&str, &str)]) -> u16 {
@@ -69,6 +73,37 @@ fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
                     "{method} {path} as {role:?} with {lines:?}: {status}"
                 );
             }
+        }
+    }
+}
+
+#[test]
+fn the_openapi_document_has_the_prefix_and_the_roles_of_the_table() {
+    let home = public("https://wiber.example/wiber");
+    assert_eq!(home.get("/wiber/api/openapi.json").json()["code"], "unauthorized");
+    let document = ask_as(&home, "look", "GET", "/wiber/api/openapi.json", "").json();
+    assert_eq!(document["servers"][0]["url"], "/wiber");
+    assert_eq!(
+        document["components"]["securitySchemes"]["cookie"]["name"],
+        "wiber-443"
+    );
+    let table = table();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        let path = filled(&path.replace("{convo}", "topic").replace("{pattern}", "topic"));
+        for (method, operation) in methods.as_object().unwrap() {
+            let Some(role) = operation["security"][0]["bearer"][0].as_str() else {
+                assert!(path == "/login" || path == "/logout", "{path}");
+                continue;
+            };
+            let row = table
+                .iter()
+                .find(|row| row.0.replace("WS", "GET") == method.to_uppercase() && row.1 == path);
+            let (.., cells) = row.unwrap_or_else(|| panic!("the table lacks {method} {path}"));
+            assert_eq!(
+                COLUMNS[cells.iter().position(|yes| *yes).unwrap()],
+                Some(role),
+                "{path}"
+            );
         }
     }
 }

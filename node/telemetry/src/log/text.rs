@@ -1,36 +1,20 @@
-//! The format of a log line.
+//! A log line as text, for people.
 
 use std::fmt::Write;
 
 use chrono::{DateTime, Local};
 use tracing::Level;
 
-/// Maximum number of characters of a log message or a field's value. A longer text is cut and ends in an ellipsis.
-const MAX_TEXT_CHARS: usize = 1_000;
+use super::{Line, MAX_TEXT_CHARS};
 
 const RESET: &str = "\x1b[0m";
 const DIM: &str = "\x1b[2m";
 const EMPHASIS: &str = "\x1b[1;33m";
 const FAILURE: &str = "\x1b[1;31m";
 
-/// The contents of a log line before they are formatted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Line {
-    pub at_us: i64,
-    pub level: Level,
-    pub target: String,
-    pub message: String,
-    /// The names and values of the event's fields, in their original order.
-    pub fields: Vec<(&'static str, String)>,
-    /// Whether the line is highlighted because it is important, such as the line about a new leader.
-    pub emphasis: bool,
-    /// The number of events that were omitted since the last logged event from the same place in the code.
-    pub omitted: u64,
-}
-
 impl Line {
     /// Appends the formatted line and a line end to `out`.
-    pub(super) fn render(&self, coloured: bool, out: &mut String) {
+    pub fn render(&self, coloured: bool, out: &mut String) {
         let paint = |style: &'static str| if coloured { style } else { "" };
         let (dim, reset) = (paint(DIM), paint(RESET));
         let level = match self.level {
@@ -62,7 +46,10 @@ impl Line {
         for (key, value) in &self.fields {
             let style = if text.is_empty() { dim } else { text };
             let _ = write!(out, " {style}{key}={}", if text.is_empty() { reset } else { "" });
-            push_value(out, value);
+            match value.as_str() {
+                Some(text) => push_value(out, text),
+                None => push_value(out, &value.to_string()),
+            }
             out.push_str(if text.is_empty() { "" } else { reset });
         }
         if self.omitted > 0 {
@@ -73,11 +60,11 @@ impl Line {
 }
 
 /// Returns the local date at the time `at_us`. The log shows the date before the first line of each day.
-pub(super) fn date(at_us: i64) -> String {
+pub fn date(at_us: i64) -> String {
     local(at_us).format("%Y-%m-%d").to_string()
 }
 
-pub(super) fn render_date(date: &str, coloured: bool, out: &mut String) {
+pub fn render_date(date: &str, coloured: bool, out: &mut String) {
     let (dim, reset) = if coloured { (DIM, RESET) } else { ("", "") };
     let _ = writeln!(out, "{dim}{date}{reset}");
 }
@@ -128,7 +115,7 @@ mod tests {
             level: Level::INFO,
             target: "raft".into(),
             message: "follower".into(),
-            fields: vec![("term", "7".into()), ("leader", "n2".into())],
+            fields: vec![("term".into(), 7.into()), ("leader".into(), "n2".into())],
             emphasis: false,
             omitted: 0,
         }
@@ -188,7 +175,7 @@ mod tests {
     fn text_from_a_client_cannot_control_the_terminal() {
         let line = Line {
             message: "a\nb\x1b[2J\u{9b}c".into(),
-            fields: vec![("topic", "x y".into())],
+            fields: vec![("topic".into(), "x y".into())],
             ..line()
         };
         assert_eq!(

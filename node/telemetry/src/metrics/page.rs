@@ -3,40 +3,42 @@
 use std::fmt::{Display, Write};
 
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub enum Kind {
     Gauge,
     Counter,
+    Histogram,
 }
 
 /// The text of `/metrics` so far.
 #[derive(Default)]
-pub(super) struct Page {
-    pub(super) text: String,
+pub struct Page {
+    pub text: String,
 }
 
 impl Page {
-    pub(super) fn gauge(&mut self, name: &str, help: &str) {
+    pub fn gauge(&mut self, name: &str, help: &str) {
         self.head(Kind::Gauge, name, help);
     }
 
-    pub(super) fn counter(&mut self, name: &str, help: &str) {
+    pub fn counter(&mut self, name: &str, help: &str) {
         self.head(Kind::Counter, name, help);
     }
 
-    pub(super) fn single(&mut self, kind: Kind, name: &str, help: &str, value: impl Display) {
+    pub fn single(&mut self, kind: Kind, name: &str, help: &str, value: impl Display) {
         self.head(kind, name, help);
         self.sample(name, &[], value);
     }
 
-    pub(super) fn head(&mut self, kind: Kind, name: &str, help: &str) {
+    pub fn head(&mut self, kind: Kind, name: &str, help: &str) {
         let kind = match kind {
             Kind::Gauge => "gauge",
             Kind::Counter => "counter",
+            Kind::Histogram => "histogram",
         };
         let _ = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
 
-    pub(super) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(name);
         for (i, (label, text)) in labels.iter().enumerate() {
             let text = text

@@ -1,0 +1,166 @@
+# Run with `promtool test rules alerts.test.yml`. Each alert must fire for the job wiber-bad, and not for wiber-good.
+rule_files:
+  - alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="wiber-bad"}', values: "0x40" }
+      - { series: 'up{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberDown",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_has_leader{job="wiber-bad"}', values: "0x40" }
+      - { series: 'wiber_has_leader{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberNoLeader",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="wiber-bad"}', values: "0x40" }
+      - { series: 'up{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberAllDown",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_voters{job="wiber-bad"}', values: "3x40" }
+      - { series: 'wiber_voters_connected{job="wiber-bad"}', values: "2x40" }
+      - { series: 'wiber_role{job="wiber-bad",role="leader"}', values: "1x40" }
+      - { series: 'wiber_voters{job="wiber-good"}', values: "3x40" }
+      - { series: 'wiber_voters_connected{job="wiber-good"}', values: "2x40" }
+      - { series: 'wiber_role{job="wiber-good",role="leader"}', values: "0x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberVoterLost",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_member{job="wiber-bad"}', values: "0x40" }
+      - { series: 'wiber_member{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberNotMember",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_leader_changes_total{job="wiber-bad"}', values: "0+1x40" }
+      - { series: 'wiber_leader_changes_total{job="wiber-good"}', values: "9x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberFrequentElections",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_disk_full{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_disk_full{job="wiber-good"}', values: "0x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberDiskFull",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-bad",le="0.1"}', values: "0x40" }
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-bad",le="5"}', values: "0+60x40" }
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-bad",le="+Inf"}', values: "0+60x40" }
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-good",le="0.1"}', values: "0+60x40" }
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-good",le="5"}', values: "0+60x40" }
+      - { series: 'wiber_flush_duration_seconds_bucket{job="wiber-good",le="+Inf"}', values: "0+60x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberSlowDisk",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-bad",le="1"}', values: "0x40" }
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-bad",le="5"}', values: "0+60x40" }
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-bad",le="+Inf"}', values: "0+60x40" }
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-good",le="1"}', values: "0+60x40" }
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-good",le="5"}', values: "0+60x40" }
+      - { series: 'wiber_publish_duration_seconds_bucket{job="wiber-good",le="+Inf"}', values: "0+60x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberSlowPublishes",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_timeouts_total{job="wiber-bad"}', values: "0+1x40" }
+      - { series: 'wiber_timeouts_total{job="wiber-good"}', values: "0x26 5x13" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberPublishTimeouts",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_commit_index{job="wiber-bad"}', values: "5000x40" }
+      - { series: 'wiber_applied_index{job="wiber-bad"}', values: "10x40" }
+      - { series: 'wiber_commit_index{job="wiber-good"}', values: "5000x40" }
+      - { series: 'wiber_applied_index{job="wiber-good"}', values: "4990x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberApplyLag",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_group_lag{job="wiber-bad",topic="t",group="g"}', values: "20000x40" }
+      - { series: 'wiber_group_lag{job="wiber-good",topic="t",group="g"}', values: "50x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberGroupLag",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_group_dead_letters_total{job="wiber-bad",topic="t",group="g"}', values: "0+1x40" }
+      - { series: 'wiber_group_dead_letters_total{job="wiber-good",topic="t",group="g"}', values: "3x25 1 3x13" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberDeadLetters",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_clock_synchronised{job="wiber-bad"}', values: "0x40" }
+      - { series: 'wiber_clock_synchronised{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberClockNotSynchronised",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'process_open_fds{job="wiber-bad"}', values: "900x40" }
+      - { series: 'process_max_fds{job="wiber-bad"}', values: "1024x40" }
+      - { series: 'process_open_fds{job="wiber-good"}', values: "90x40" }
+      - { series: 'process_max_fds{job="wiber-good"}', values: "1024x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberOpenFiles",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_gateway_requests_total{job="wiber-bad",status="503"}', values: "0+20x40" }
+      - { series: 'wiber_gateway_requests_total{job="wiber-bad",status="200"}', values: "0+99x40" }
+      - { series: 'wiber_gateway_requests_total{job="wiber-good",status="503"}', values: "0+1x40" }
+      - { series: 'wiber_gateway_requests_total{job="wiber-good",status="200"}', values: "0+99x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberGatewayErrors",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

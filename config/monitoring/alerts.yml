@@ -1,0 +1,148 @@
+# Alert rules for Prometheus. Adjust the thresholds to your load. `alerts.test.yml` tests the rules.
+groups:
+  - name: wiber
+    rules:
+      - alert: WiberDown
+        expr: up{job=~"wiber.*"} == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus."
+          description: "Start the process, or check the network and the credentials."
+
+      - alert: WiberNoLeader
+        expr: max by (job) (wiber_has_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no leader and takes no messages."
+          description: "Bring a majority of the nodes back. `wiber status` shows which are missing."
+
+      - alert: WiberAllDown
+        expr: max by (job) (up{job=~"wiber.*",job!~".*gateway.*"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of the cluster {{ $labels.job }} answers Prometheus."
+          description: "Start the nodes, or check the network and the credentials."
+
+      - alert: WiberVoterLost
+        expr: wiber_voters - wiber_voters_connected > 0 and on (job, instance) wiber_role{role="leader"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader {{ $labels.instance }} does not reach all voters."
+          description: "Fewer other nodes may fail now. Start or replace the member that `wiber status` names."
+
+      - alert: WiberNotMember
+        expr: wiber_member == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} runs but takes no part in the cluster."
+          description: "Run `wiber status`, which says why and what to do."
+
+      - alert: WiberFrequentElections
+        expr: max by (job) (increase(wiber_leader_changes_total[15m])) > 4
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader of {{ $labels.job }} changes often."
+          description: "Look for a slow disk, a busy machine or a slow network."
+
+      - alert: WiberDiskFull
+        expr: wiber_disk_full == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, so the node takes no messages."
+          description: "Free disk space. The node continues by itself."
+
+      - alert: WiberSlowDisk
+        expr: histogram_quantile(0.99, rate(wiber_flush_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Over 1% of the flushes of {{ $labels.instance }} take more than 100 ms."
+          description: "Look for other programs that use the disk."
+
+      - alert: WiberSlowPublishes
+        expr: histogram_quantile(0.99, rate(wiber_publish_duration_seconds_bucket[5m])) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Over 1% of the publishes on {{ $labels.instance }} take more than a second."
+          description: "If commits are fast, the cluster is overloaded. Otherwise check disks and network."
+
+      - alert: WiberPublishTimeouts
+        expr: rate(wiber_timeouts_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Publishes on {{ $labels.instance }} keep ending with an unknown result."
+          description: "Look for elections, slow disks and overload."
+
+      - alert: WiberApplyLag
+        expr: wiber_commit_index - wiber_applied_index > 1000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} applies committed entries too slowly."
+          description: "Its subscribers get records late. Check its processor and disk."
+
+      - alert: WiberGroupLag
+        expr: min by (job, topic, group) (wiber_group_lag) > 10000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The group {{ $labels.group }} of {{ $labels.topic }} is more than 10,000 records behind."
+          description: "Start more consumers, or find out why they are slow."
+
+      - alert: WiberDeadLetters
+        # Not `increase`: the count falls and rises again while a restarted node replays its log.
+        expr: min by (job, topic, group) (delta(wiber_group_dead_letters_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The group {{ $labels.group }} of {{ $labels.topic }} gave up on records."
+          description: "Read its dead-letter topic to see which records fail."
+
+      - alert: WiberClockNotSynchronised
+        expr: wiber_clock_synchronised == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not know cluster time."
+          description: "Run `wiber clock`, and check that the time ports are open for UDP."
+
+      - alert: WiberOpenFiles
+        expr: process_open_fds{job=~"wiber.*"} / process_max_fds > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80% of its limit of open files."
+          description: "Close unused connections, or raise the limit."
+
+      - alert: WiberGatewayErrors
+        expr: |
+          sum by (job, instance) (rate(wiber_gateway_requests_total{status=~"5.."}[5m]))
+            / sum by (job, instance) (rate(wiber_gateway_requests_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway {{ $labels.instance }} fails over 5% of its requests."
+          description: "Check that it reaches the nodes."

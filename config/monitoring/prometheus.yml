@@ -1,0 +1,20 @@
+# Prometheus for the cluster of cluster.yaml and its gateway. See docs/monitoring.md.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+# The alerts and the dashboard expect one job for each cluster, and job names that start with "wiber".
+scrape_configs:
+  - job_name: wiber
+    params:
+      names: [current]
+    static_configs:
+      - targets: ["127.0.0.1:9201", "127.0.0.1:9202", "127.0.0.1:9203"]
+
+  - job_name: wiber-gateway
+    metrics_path: /api/metrics
+    static_configs:
+      - targets: ["127.0.0.1:8080"]

@@ -1,0 +1,4 @@
+//! The formats in which the node and the gateway report to operators: Prometheus metrics and log lines.
+
+pub mod log;
+pub mod metrics;

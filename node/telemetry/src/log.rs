@@ -1,0 +1,48 @@
+//! Log lines: their contents, and their forms as text and as JSON.
+
+mod event;
+mod json;
+mod text;
+
+use std::{borrow::Cow, env, io::IsTerminal};
+
+use serde_json::Value;
+use tracing::Level;
+
+pub use self::text::{date, render_date};
+
+/// Maximum number of characters of a log message or a field's value. A longer text is cut and ends in an ellipsis.
+const MAX_TEXT_CHARS: usize = 1_000;
+
+/// The value of `--log-format`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+/// The contents of a log line before they are formatted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    pub at_us: i64,
+    pub level: Level,
+    pub target: String,
+    pub message: String,
+    /// The names and values of the event's fields, in their original order.
+    pub fields: Vec<(Cow<'static, str>, Value)>,
+    /// Whether the line is highlighted because it is important, such as the line about a new leader.
+    pub emphasis: bool,
+    /// The number of events that were omitted since the last logged event from the same place in the code.
+    pub omitted: u64,
+}
+
+/// Returns false if the user has turned colours off with `NO_COLOR`.
+pub fn colours_allowed() -> bool {
+    env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Returns whether colours are allowed and `output` is a terminal that can show them.
+pub fn shows_colours(output: &impl IsTerminal) -> bool {
+    colours_allowed() && output.is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb")
+}

@@ -1,0 +1,72 @@
+//! Converts a `tracing` event to a log line.
+
+use std::fmt::Debug;
+
+use serde_json::Value;
+use tracing::{
+    Event,
+    field::{Field, Visit},
+};
+
+use super::Line;
+
+impl Line {
+    /// Returns the line for an event. A target that is a module path is shortened to the name of its crate. The field
+    /// `emphasis = true` highlights the line.
+    pub fn of_event(event: &Event<'_>, at_us: i64) -> Self {
+        let target = event.metadata().target();
+        let mut line = Self {
+            at_us,
+            level: *event.metadata().level(),
+            target: target.split("::").next().unwrap_or(target).to_owned(),
+            message: String::new(),
+            fields: Vec::new(),
+            emphasis: false,
+            omitted: 0,
+        };
+        event.record(&mut Fields(&mut line));
+        line
+    }
+}
+
+struct Fields<'a>(&'a mut Line);
+
+impl Fields<'_> {
+    fn put(&mut self, field: &Field, value: impl Into<Value>) {
+        match (field.name(), value.into()) {
+            ("message", Value::String(text)) => self.0.message = text,
+            ("emphasis", Value::Bool(emphasis)) => self.0.emphasis = emphasis,
+            (name, value) => self.0.fields.push((name.into(), value)),
+        }
+    }
+}
+
+impl Visit for Fields<'_> {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.put(field, format!("{value:?}"));
+    }
+
+    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
+        self.put(field, value.to_string());
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.put(field, value);
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.put(field, value);
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.put(field, value);
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.put(field, value);
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.put(field, value);
+    }
+}

@@ -1,0 +1,14 @@
+//! Metrics in the text format of Prometheus.
+
+mod histogram;
+mod page;
+mod process;
+
+pub use self::{
+    histogram::Histogram,
+    page::{Kind, Page},
+    process::render_process,
+};
+
+/// The `Content-Type` of a [`Page`].
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -1,0 +1,39 @@
+//! Adds `code` to every JSON error under `/api/`. This is a middleware, because errors come from handlers, from server
+//! functions and from other middlewares, and because the older routes share handlers but must keep their form.
+
+use axum::{
+    body::{Body, to_bytes},
+    extract::Request,
+    http::header,
+    middleware::Next,
+    response::Response,
+};
+
+use crate::request::{ErrorCode, ErrorKind};
+
+pub(super) async fn add(request: Request, next: Next) -> Response {
+    let is_api = request.uri().path().starts_with("/api/");
+    let response = next.run(request).await;
+    let status = response.status().as_u16();
+    let is_json = response
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind == "application/json");
+    if !is_api || status < 400 || !is_json {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    let code = head
+        .extensions
+        .get()
+        .map_or(ErrorKind::of(status).code, |ErrorCode(code)| code);
+    // The body of an error is already in memory, so reading it needs no limit and cannot fail.
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    // Appending keeps the order of the other keys. There is always one, `detail`. The answer to a HEAD has no body.
+    let body = match body.strip_suffix(b"}") {
+        Some(keys) => Body::from([keys, format!(r#","code":"{code}"}}"#).as_bytes()].concat()),
+        None => Body::from(body),
+    };
+    head.headers.remove(header::CONTENT_LENGTH);
+    Response::from_parts(head, body)
+}

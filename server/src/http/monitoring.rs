@@ -1,0 +1,169 @@
+//! The routes `/api/healthz` and `/api/metrics`, and the middleware that counts requests.
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use axum::{
+    Json,
+    extract::{MatchedPath, Request, State},
+    http::{StatusCode, header},
+    middleware::Next,
+    response::{IntoResponse as _, Response},
+};
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::json;
+use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_process};
+
+use crate::{
+    cluster::Cluster,
+    openapi::{Route, Routes, Section},
+    request::ApiError,
+    ws::Sockets,
+};
+
+/// The label for all unknown paths and methods, so that clients cannot create new series.
+const OTHER: &str = "other";
+
+/// The sources of the gateway's metrics.
+pub(super) struct Metrics {
+    cluster: Cluster,
+    sockets: Sockets,
+    /// The answered requests by route and method.
+    requests: Mutex<BTreeMap<(String, &'static str), Requests>>,
+}
+
+#[derive(Default)]
+struct Requests {
+    by_status: BTreeMap<StatusCode, u64>,
+    times: Histogram,
+}
+
+pub(super) fn routes<S>(metrics: Arc<Metrics>) -> Routes<S> {
+    Routes::new()
+        .add(
+            health,
+            Route::get("/api/healthz", "get_health")
+                .summary(Section::Gateway, "Check the gateway")
+                .details("Answers 200 while the gateway runs, even if no node does."),
+        )
+        .add(
+            prometheus,
+            Route::get("/api/metrics", "get_metrics")
+                .summary(Section::Gateway, "Get the metrics")
+                .details("The gateway's own metrics, for Prometheus. Each node has its own `/metrics`.")
+                .with(|operation| operation.answer("text/plain", &json!({"type": "string"}))),
+        )
+        .with_state(metrics)
+}
+
+/// The answer of a running gateway.
+#[derive(Serialize, JsonSchema)]
+struct Health {
+    /// Always `ok`.
+    status: &'static str,
+}
+
+async fn health() -> Json<Health> {
+    Json(Health { status: "ok" })
+}
+
+async fn prometheus(State(metrics): State<Arc<Metrics>>) -> Result<Response, ApiError> {
+    let text = tokio::task::spawn_blocking(move || metrics.render())
+        .await
+        .map_err(|error| {
+            ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("Cannot collect the metrics: {error}."),
+            )
+        })?;
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response())
+}
+
+/// Counts a request, and measures the time until the head of its answer is ready.
+pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {
+    let route = request
+        .extensions()
+        .get()
+        .map_or(OTHER, MatchedPath::as_str)
+        .to_owned();
+    let method = ["GET", "HEAD", "POST", "DELETE"]
+        .into_iter()
+        .find(|known| request.method() == *known);
+    let started = Instant::now();
+    let response = next.run(request).await;
+    let mut all = metrics.requests.lock();
+    let requests = all.entry((route, method.unwrap_or(OTHER))).or_default();
+    *requests.by_status.entry(response.status()).or_default() += 1;
+    requests.times.record(started.elapsed());
+    response
+}
+
+impl Metrics {
+    pub(super) fn new(cluster: Cluster, sockets: Sockets) -> Arc<Self> {
+        Arc::new(Self {
+            cluster,
+            sockets,
+            requests: Mutex::default(),
+        })
+    }
+
+    fn render(&self) -> String {
+        let mut page = Page::default();
+        page.gauge("wiber_gateway_info", "Always 1. The label names the version.");
+        page.sample("wiber_gateway_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
+        let view = self.cluster.view();
+        page.gauge(
+            "wiber_gateway_node_up",
+            "1 while the gateway receives the node's events.",
+        );
+        for node in &view.nodes {
+            page.sample(
+                "wiber_gateway_node_up",
+                &[("node", &node.id)],
+                u8::from(node.live),
+            );
+        }
+        let (open, limit) = self.sockets.open_and_limit();
+        for (name, help, value) in [
+            (
+                "wiber_gateway_has_leader",
+                "1 if the gateway sees a leader.",
+                usize::from(view.leader().is_some()),
+            ),
+            ("wiber_gateway_websockets_open", "Open WebSockets.", open),
+            ("wiber_gateway_websockets_max", "Limit of open WebSockets.", limit),
+        ] {
+            page.single(Kind::Gauge, name, help, value);
+        }
+        self.render_requests(&mut page);
+        render_process(&mut page);
+        page.text
+    }
+
+    fn render_requests(&self, page: &mut Page) {
+        let all = self.requests.lock();
+        let name = "wiber_gateway_requests_total";
+        page.counter(name, "Answered HTTP requests.");
+        for ((route, method), requests) in &*all {
+            for (status, count) in &requests.by_status {
+                page.sample(
+                    name,
+                    &[("route", route), ("method", method), ("status", status.as_str())],
+                    count,
+                );
+            }
+        }
+        let name = "wiber_gateway_request_duration_seconds";
+        page.head(
+            Kind::Histogram,
+            name,
+            "Time until the answer to an HTTP request begins.",
+        );
+        for ((route, method), requests) in &*all {
+            requests
+                .times
+                .render(page, name, &[("route", route), ("method", method)]);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The gateway's own log, on standard error.
+
+use std::{fmt, io::stderr, time::UNIX_EPOCH};
+
+use tracing::{Event, Subscriber};
+use tracing_subscriber::{
+    EnvFilter,
+    fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
+    registry::LookupSpan,
+};
+use wiber_telemetry::log::{Line, LogFormat, shows_colours};
+
+/// Starts the log of this process. `RUST_LOG` says what is logged.
+pub fn install(format: LogFormat) {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(stderr)
+        // Reporting a failed write would panic if the terminal is closed.
+        .log_internal_errors(false);
+    match format {
+        LogFormat::Text => builder.with_ansi(shows_colours(&stderr())).init(),
+        LogFormat::Json => builder.event_format(JsonLines).init(),
+    }
+}
+
+/// Formats events as the same JSON objects that nodes write.
+struct JsonLines;
+
+impl<S, N> FormatEvent<S, N> for JsonLines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let line = Line::of_event(event, i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
+        let mut text = String::new();
+        line.render_json(None, &mut text);
+        writer.write_str(&text)
+    }
+}

@@ -1,0 +1,70 @@
+//! Assembles the OpenAPI document.
+
+use schemars::r#gen::SchemaSettings;
+use serde_json::{Value, json};
+use wiber_app::{api::HISTORY_LIMIT, view};
+use wiber_protocol::status;
+
+use super::{Operation, Route, Section, Security, schemas};
+
+const INTRODUCTION: &str = "Publish and read messages, and control the nodes of a Wiber cluster. \
+    From another machine or through a proxy, send a token as `Authorization: Bearer <token>`. \
+    The role `operate` includes `publish`, which includes `look`. \
+    A name is one part of a path, so write `/` as `%2F`. The length of a name is counted in bytes of UTF-8.";
+
+/// The constants that the comments of described types link to. The document shows their values instead.
+const CONSTANTS: [(&str, usize); 8] = [
+    ("crate::tail::MAX_TAIL_LINES", crate::tail::MAX_TAIL_LINES),
+    ("wiber_app::api::HISTORY_LIMIT", HISTORY_LIMIT),
+    ("MAX_CLUSTER_EVENTS", view::MAX_CLUSTER_EVENTS),
+    ("TRACE_EVENTS", view::TRACE_EVENTS),
+    ("TRACE_BEATS", view::TRACE_BEATS),
+    ("TAIL_ENTRIES", status::TAIL_ENTRIES),
+    ("STATUS_TOPICS", status::STATUS_TOPICS),
+    ("STATUS_GROUPS", status::STATUS_GROUPS),
+];
+
+/// Returns the document for `routes`.
+pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
+    let mut settings = SchemaSettings::draft2019_09();
+    schemas::LOCATION.clone_into(&mut settings.definitions_path);
+    let mut generator = settings.into_generator();
+    let mut paths = json!({});
+    for route in routes {
+        let mut operation = Operation::build(route, &mut generator);
+        operation["security"] = security.requirements(route).into();
+        paths[&route.path][route.method.as_str().to_lowercase()] = operation;
+    }
+    let mut named = json!(generator.take_definitions());
+    named["Error"] = schemas::error();
+    named["PlainError"] = schemas::plain_error();
+    let mut document = json!({
+        "openapi": "3.1.0",
+        "info": {"title": "Wiber", "version": env!("CARGO_PKG_VERSION"), "description": INTRODUCTION},
+        // Without a host, the URL is also right behind a proxy or a forwarded port.
+        "servers": [{"url": if security.prefix.is_empty() { "/" } else { security.prefix }}],
+        "tags": Section::ALL.map(|section| json!({"name": section.title()})),
+        "paths": paths,
+        "components": {"schemas": named, "securitySchemes": security.schemes()},
+    });
+    resolve_links(&mut document);
+    document
+}
+
+/// Replaces the rustdoc links in all texts: a constant by its value, another item by its name.
+fn resolve_links(value: &mut Value) {
+    match value {
+        Value::String(text) if text.contains("[`") => {
+            for (name, number) in CONSTANTS {
+                *text = text.replace(&format!("[`{name}`]"), &number.to_string());
+            }
+            *text = text
+                .replace("[`Self::", "`")
+                .replace("[`", "`")
+                .replace("`]", "`");
+        }
+        Value::Array(values) => values.iter_mut().for_each(resolve_links),
+        Value::Object(values) => values.values_mut().for_each(resolve_links),
+        _ => {}
+    }
+}

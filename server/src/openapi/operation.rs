@@ -1,0 +1,169 @@
+//! Builds the description of one route from the types of its handler.
+
+use axum::{
+    Extension, Json,
+    extract::State,
+    http::HeaderMap,
+    response::{Html, Response},
+};
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Value, json};
+
+use super::{Route, schemas};
+use crate::request::{ApiError, ErrorKind, FromParams, PathOf, QueryOf};
+
+/// The errors that any request can get, from the access check and from the limit of connections.
+const COMMON_ERRORS: [u16; 3] = [401, 403, 503];
+
+/// An argument or a result of a handler. By default it adds nothing to the description.
+pub(crate) trait Describe {
+    fn describe(_: &mut Operation<'_>) {}
+}
+
+/// The description of one route while it is being built.
+pub(crate) struct Operation<'a> {
+    route: &'a Route,
+    generator: &'a mut SchemaGenerator,
+    pub(super) parameters: Vec<Value>,
+    json: Value,
+}
+
+impl<'a> Operation<'a> {
+    /// Returns the operation object of `route`. `generator` collects the schemas that it refers to.
+    pub(super) fn build(route: &'a Route, generator: &'a mut SchemaGenerator) -> Value {
+        let variables = route
+            .path
+            .split('/')
+            .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        let mut operation = Self {
+            route,
+            parameters: variables
+                .map(|name| schemas::path_variable(name, generator))
+                .collect(),
+            generator,
+            json: json!({"operationId": route.id, "tags": [route.section.title()], "summary": route.summary}),
+        };
+        if !route.details.is_empty() {
+            operation.json["description"] = route.details.into();
+        }
+        operation.errors(&COMMON_ERRORS);
+        operation.errors(route.errors);
+        for part in &route.parts {
+            part(&mut operation);
+        }
+        operation.json["parameters"] = operation.parameters.into();
+        operation.json
+    }
+
+    pub(crate) fn errors(&mut self, statuses: &[u16]) {
+        let name = if self.route.path.starts_with("/api/") {
+            "Error"
+        } else {
+            "PlainError"
+        };
+        for status in statuses {
+            self.json["responses"][status.to_string()] = json!({
+                "description": ErrorKind::of(*status).meaning,
+                "content": {"application/json": {"schema": {"$ref": format!("{}{name}", schemas::LOCATION)}}},
+            });
+        }
+    }
+
+    pub(super) fn schema<T: JsonSchema>(&mut self) -> Value {
+        json!(self.generator.subschema_for::<T>())
+    }
+
+    /// Returns the schema of an object with the parameters that `T` reads.
+    pub(crate) fn params<T: FromParams + JsonSchema>(&mut self) -> Value {
+        let mut schema = json!(T::json_schema(self.generator));
+        let described = schemas::entries(&schema["properties"]).count();
+        debug_assert!(
+            described == T::NAMES.len() && T::NAMES.iter().all(|name| schema["properties"][name].is_object()),
+            "the fields of {} differ from its parameters",
+            T::schema_name()
+        );
+        schema["additionalProperties"] = T::IGNORES_UNKNOWN.into();
+        schema
+    }
+
+    pub(crate) fn body(&mut self, media_type: &str, schema: &Value) {
+        let required = schema.get("required").is_some();
+        self.json["requestBody"] = json!({"required": required, "content": {media_type: {"schema": schema}}});
+        self.errors(&[400, 413, 422]);
+    }
+
+    pub(crate) fn answer(&mut self, media_type: &str, schema: &Value) {
+        let answer = &mut self.json["responses"]["200"];
+        answer["description"] = "Success.".into();
+        answer["content"] = json!({media_type: {"schema": schema}});
+    }
+
+    /// Describes an answer whose body is not meant for programs.
+    pub(super) fn status(&mut self, status: u16, description: &str) {
+        self.json["responses"][status.to_string()] = json!({"description": description});
+    }
+
+    pub(crate) fn answer_header<T: JsonSchema>(&mut self, name: &str) {
+        self.json["responses"]["200"]["headers"][name] =
+            json!({"required": true, "schema": self.schema::<T>()});
+    }
+
+    /// OpenAPI has no field for the frames of a WebSocket, so they are an extension.
+    pub(super) fn frames(&mut self, schema: &Value) {
+        self.json["responses"]["101"] = json!({"description": "The WebSocket is open.", "x-frames": schema});
+    }
+}
+
+impl<T: FromParams + JsonSchema> Describe for QueryOf<T> {
+    fn describe(operation: &mut Operation<'_>) {
+        let mut object = operation.params::<T>();
+        for name in T::NAMES {
+            let mut field = object["properties"][name].take();
+            let description = field
+                .as_object_mut()
+                .and_then(|field| field.remove("description"));
+            let schema = schemas::without_null(field);
+            operation
+                .parameters
+                .push(json!({"name": name, "in": "query", "description": description, "schema": schema}));
+        }
+        operation.errors(&[422]);
+    }
+}
+
+impl<T> Describe for PathOf<T> {
+    fn describe(operation: &mut Operation<'_>) {
+        // A path with an empty variable is unknown.
+        operation.errors(&[404, 422]);
+    }
+}
+
+impl<T: JsonSchema> Describe for Json<T> {
+    fn describe(operation: &mut Operation<'_>) {
+        let schema = operation.schema::<T>();
+        operation.answer("application/json", &schema);
+    }
+}
+
+impl Describe for Html<String> {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.answer("text/html", &json!({"type": "string"}));
+    }
+}
+
+impl<T: Describe> Describe for Result<T, ApiError> {
+    fn describe(operation: &mut Operation<'_>) {
+        T::describe(operation);
+    }
+}
+
+impl<Header, T: Describe> Describe for ([Header; 1], T) {
+    fn describe(operation: &mut Operation<'_>) {
+        T::describe(operation);
+    }
+}
+
+impl<T> Describe for State<T> {}
+impl<T> Describe for Extension<T> {}
+impl Describe for HeaderMap {}
+impl Describe for Response {}

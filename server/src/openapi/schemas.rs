@@ -1,0 +1,119 @@
+//! The schemas that no Rust type describes: names, path variables and errors.
+
+use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use serde_json::{Value, json};
+use wiber_app::service::NodeAction;
+use wiber_protocol::{
+    group_op::MAX_GROUP_BYTES,
+    record::{MAX_ID_BYTES, MAX_TOPIC_BYTES},
+};
+
+/// The place of named schemas in the document.
+pub(super) const LOCATION: &str = "#/components/schemas/";
+
+/// The schema of a name of at most `MAX_BYTES`, without white space and control characters.
+pub(crate) struct Word<const MAX_BYTES: usize>;
+pub(crate) type TopicName = Word<MAX_TOPIC_BYTES>;
+pub(crate) type GroupName = Word<MAX_GROUP_BYTES>;
+pub(crate) type MessageId = Word<MAX_ID_BYTES>;
+
+impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
+    fn is_referenceable() -> bool {
+        false
+    }
+
+    fn schema_name() -> String {
+        format!("Word{MAX_BYTES}")
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        // `\s` matches different characters in different languages.
+        let pattern = r"^[^\u0000-\u0020\u007f-\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+$";
+        let schema = json!({"type": "string", "minLength": 1, "maxLength": MAX_BYTES, "pattern": pattern});
+        serde_json::from_value(schema).expect("this is a schema")
+    }
+}
+
+/// Returns the parameter object for a variable of a path. A name means the same in all paths.
+pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Value {
+    let topic = TopicName::json_schema(generator);
+    let (schema, example, description) = match name {
+        "topic" => (topic, "lobby", "The name of the topic."),
+        "convo" => (topic, "lobby", "The topic of the conversation."),
+        "pattern" => (
+            topic,
+            "orders.*",
+            "A topic or a pattern. `*` matches one part between dots, `>` all the rest.",
+        ),
+        "group" => (
+            GroupName::json_schema(generator),
+            "billing",
+            "The name of the consumer group.",
+        ),
+        "id" => (
+            String::json_schema(generator),
+            "n1",
+            "The name of the node in `cluster.yaml`.",
+        ),
+        "action" => (
+            generator.subschema_for::<NodeAction>(),
+            "start",
+            "What to do with the node.",
+        ),
+        _ => unreachable!("the path variable `{name}` needs a description here"),
+    };
+    json!({"name": name, "in": "path", "required": true, "description": description, "schema": schema, "example": example})
+}
+
+/// Returns the schema of an error under `/api/`.
+pub(super) fn error() -> Value {
+    let text = |description: &str| json!({"type": "string", "description": description});
+    let number = |description: &str| json!({"type": "integer", "description": description});
+    json!({
+        "type": "object",
+        "description": "An error of a path under `/api/`.",
+        "required": ["code", "detail"],
+        "properties": {
+            "code": text("The kind of the error, for programs. Later versions may add codes."),
+            "detail": text("What went wrong, for people."),
+            "unknown": {"type": "boolean", "description": "With `outcome_unknown`: true."},
+            "id": text("With `outcome_unknown`: the id with which to send the message again."),
+            "start": number("With `offset_out_of_range`: the oldest offset of the topic."),
+            "end": number("With `offset_out_of_range` and `offset_mismatch`: the newest offset of the topic."),
+            "offset": number("With `not_delivered`: the offset that the group never delivered."),
+            "max_bytes": number("With `too_large`: the maximum size of a message."),
+            "max": number("With `too_many_topics`: the maximum number of topics."),
+            "status": number("Under `/api/fn/`: the HTTP status."),
+        },
+    })
+}
+
+/// Returns the schema of an error of any other path.
+pub(super) fn plain_error() -> Value {
+    json!({
+        "type": "object",
+        "description": "An error of a path outside `/api/`.",
+        "required": ["detail"],
+        "properties": {
+            "detail": {"type": "string", "description": "What went wrong, for people."},
+            "unknown": {"type": "boolean", "description": "True if the message may have been stored."},
+            "message_id": {"type": "string", "description": "The id with which to send the message again."},
+        },
+    })
+}
+
+/// Converts the schema of an `Option<T>` to that of `T`. A query cannot contain `null`.
+pub(super) fn without_null(mut schema: Value) -> Value {
+    if schema["anyOf"][1]["type"] == "null" {
+        return schema["anyOf"][0].take();
+    }
+    if schema["type"][1] == "null" {
+        schema["type"] = schema["type"][0].take();
+    }
+    schema
+}
+
+/// Returns the entries of an object. Any other value has none.
+pub(super) fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}

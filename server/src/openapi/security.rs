@@ -1,0 +1,69 @@
+//! Describes tokens, roles and the login.
+
+use axum::{http::Method, response::Html};
+use serde_json::{Value, json};
+use wiber_app::role::UserRole;
+
+use super::{Describe, Route, Section};
+
+/// The facts about access control that the description needs.
+pub(crate) struct Security<'a> {
+    /// The path under which clients reach the gateway, or empty.
+    pub(crate) prefix: &'a str,
+    pub(crate) cookie_name: String,
+    /// Whether requests from the gateway's own machine need no token.
+    pub(crate) trusts_loopback: bool,
+    /// Returns the lowest role that may use a route.
+    pub(crate) needed_role: fn(&Method, Option<&str>) -> UserRole,
+}
+
+impl Security<'_> {
+    pub(super) fn schemes(&self) -> Value {
+        json!({
+            "bearer": {"type": "http", "scheme": "bearer", "description": "A token of `wiber-gateway --show-tokens`."},
+            "cookie": {
+                "type": "apiKey",
+                "in": "cookie",
+                "name": self.cookie_name,
+                "description": "The token of a browser. The name ends in the port that the browser uses.",
+            },
+        })
+    }
+
+    /// Returns the ways to be allowed to use `route`. An empty object stands for a request without a token.
+    pub(super) fn requirements(&self, route: &Route) -> Vec<Value> {
+        if route.section == Section::Login {
+            return Vec::new();
+        }
+        let role = (self.needed_role)(&route.method, Some(&route.path)).name();
+        let mut ways = vec![json!({"bearer": [role]}), json!({"cookie": [role]})];
+        ways.extend(self.trusts_loopback.then(|| json!({})));
+        ways
+    }
+}
+
+/// Returns the routes that the access check answers itself.
+pub(super) fn login_routes() -> [Route; 3] {
+    [
+        Route::get("/login", "page_login")
+            .summary(Section::Login, "Show the login page")
+            .with(Html::<String>::describe),
+        Route::post("/login", "log_in")
+            .summary(Section::Login, "Log in")
+            .with(|operation| {
+                let fields = json!({
+                    "token": {"type": "string", "description": "A token, or a link that contains one."},
+                    "next": {"type": "string", "description": "The path to open afterwards."},
+                });
+                let form = json!({"type": "object", "required": ["token"], "properties": fields});
+                operation.body("application/x-www-form-urlencoded", &form);
+                operation.status(303, "Sets the cookie and redirects to `next`.");
+                for status in [401, 413] {
+                    operation.status(status, "The login page, with the reason.");
+                }
+            }),
+        Route::post("/logout", "log_out")
+            .summary(Section::Login, "Log out")
+            .with(|operation| operation.status(303, "Deletes the cookie and redirects to the dashboard.")),
+    ]
+}

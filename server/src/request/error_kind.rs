@@ -1,0 +1,72 @@
+//! The error statuses of the HTTP API, with their default `code` and their meaning.
+
+/// An error status.
+#[derive(Clone, Copy)]
+pub(crate) struct ErrorKind {
+    pub(crate) status: u16,
+    /// The `code` of an error that has no more specific one.
+    pub(crate) code: &'static str,
+    pub(crate) meaning: &'static str,
+}
+
+const fn kind(status: u16, code: &'static str, meaning: &'static str) -> ErrorKind {
+    ErrorKind {
+        status,
+        code,
+        meaning,
+    }
+}
+
+impl ErrorKind {
+    pub(crate) const ALL: [Self; 12] = [
+        kind(
+            400,
+            "bad_request",
+            "The request is incomplete, or the node's state does not allow the action.",
+        ),
+        kind(401, "unauthorized", "The token is missing or wrong."),
+        kind(
+            403,
+            "forbidden",
+            "The request is not allowed for this role, site or node.",
+        ),
+        kind(
+            404,
+            "not_found",
+            "Unknown path or node. For an unknown group the code is `no_such_group`.",
+        ),
+        kind(405, "method_not_allowed", "The path does not accept this method."),
+        kind(
+            409,
+            "conflict",
+            "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, \
+             `offset_mismatch` and `not_delivered`.",
+        ),
+        kind(410, "offset_out_of_range", "Retention deleted this offset."),
+        kind(413, "too_large", "The message or the request is too large."),
+        kind(422, "invalid", "A parameter or the body is invalid."),
+        kind(
+            503,
+            "unavailable",
+            "The cluster does not answer, or too many connections are open.",
+        ),
+        kind(
+            504,
+            "outcome_unknown",
+            "The change may or may not have been made. If a request got no reply, the code is `no_reply`.",
+        ),
+        kind(507, "too_many_topics", "The maximum number of topics is reached."),
+    ];
+
+    pub(crate) fn of(status: u16) -> Self {
+        let known = Self::ALL.into_iter().find(|kind| kind.status == status);
+        known.unwrap_or(match status {
+            ..500 => kind(status, "bad_request", "The request cannot be served."),
+            _ => kind(status, "internal", "The gateway failed."),
+        })
+    }
+}
+
+/// The extension of a response whose error has a more specific `code` than its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ErrorCode(pub(crate) &'static str);

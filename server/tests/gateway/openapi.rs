@@ -1,0 +1,118 @@
+//! Tests the description of the HTTP API against the running gateway, and the codes of errors.
+
+use std::{fs, process::Command};
+
+use crate::{home::Home, http::ask, monitoring::used_cluster, tools};
+
+/// The operations that start or end nodes, or wait for a new member.
+const DISRUPTIVE: &str = "(start|stop)_cluster|_node$|node_action|_member";
+
+/// `selection` says whether to include or to exclude the [`DISRUPTIVE`] operations.
+fn schemathesis(home: &Home, selection: &str) {
+    fs::write(home.path("schemathesis.toml"), include_str!("schemathesis.toml")).unwrap();
+    tools::succeeds(
+        Command::new("schemathesis")
+            .current_dir(home.path(""))
+            .args(["run", &format!("http://127.0.0.1:{}/api/openapi.json", home.port)])
+            .args([selection, DISRUPTIVE])
+            .args([
+                "--checks=all",
+                "--phases=examples,coverage,fuzzing",
+                "--seed=1",
+                "--max-examples=5",
+            ])
+            .args([
+                "--suppress-health-check=all",
+                "--request-timeout=60",
+                "--max-redirects=0",
+                "--no-shrink",
+            ]),
+    );
+}
+
+#[test]
+fn schemathesis_finds_no_server_error_and_no_breach() {
+    if tools::is_installed("schemathesis") {
+        // A single node cannot lose an election on a busy machine.
+        schemathesis(&used_cluster(1), "--exclude-operation-id-regex");
+        // A real node waits 15 seconds for each unknown new member.
+        let home = Home::new(1);
+        home.post("/cluster/start", "");
+        schemathesis(&home, "--include-operation-id-regex");
+    }
+}
+
+#[test]
+fn the_reference_shows_every_operation_and_has_no_dead_links() {
+    let home = Home::new(1);
+    let (document, answer) = (home.get("/api/openapi.json").json(), home.get("/api/docs"));
+    let page = answer.text();
+    let is_anchor = |id: &str| page.matches(&format!(" id='{id}'")).count() == 1;
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for operation in methods.as_object().unwrap().values() {
+            assert!(is_anchor(operation["operationId"].as_str().unwrap()), "{path}");
+            assert_ne!(operation["summary"], "", "{path}");
+            let statuses = operation["responses"].as_object().unwrap();
+            assert!(statuses.keys().any(|status| status.as_str() < "400"), "{path}");
+            for parameter in operation["parameters"].as_array().unwrap() {
+                assert!(parameter["description"].is_string(), "{path}: {parameter}");
+            }
+        }
+    }
+    for link in page.split("href='#").skip(1) {
+        let id = link.split('\'').next().unwrap();
+        assert!(is_anchor(id), "{id}");
+    }
+    assert!(page.contains("wiber-header-&lt;key&gt;"));
+    let policy = answer.header("content-security-policy").unwrap();
+    let nonce = page.split("nonce=\"").nth(1).unwrap().split('"').next().unwrap();
+    assert!(policy.contains(nonce) && !policy.contains("unsafe"), "{policy}");
+}
+
+#[test]
+fn only_errors_under_api_have_a_code() {
+    let home = Home::new(1);
+    for (method, path, code) in [
+        ("GET", "/api/nothing", Some("not_found")),
+        ("POST", "/api/fn/nothing", Some("not_found")),
+        ("PUT", "/api/topics", Some("method_not_allowed")),
+        ("GET", "/api/fn/publish", Some("method_not_allowed")),
+        ("GET", "/api/topics?limit=0", Some("invalid")),
+        ("GET", "/api/history/a", Some("unavailable")),
+        ("POST", "/api/nodes/n1/kill", Some("bad_request")),
+        ("GET", "/dm/a/history", None),
+        ("POST", "/cluster/node/n1/kill", None),
+    ] {
+        let error = ask(home.port, method, path, &[], "").json();
+        assert!(error["detail"].is_string(), "{path}");
+        assert_eq!(error["code"].as_str(), code, "{path}");
+    }
+    let foreign = ask(
+        home.port,
+        "POST",
+        "/api/nodes/n1/kill",
+        &[("origin", "http://other.test")],
+        "",
+    );
+    assert_eq!(foreign.json()["code"], "forbidden");
+}
+
+#[test]
+fn a_server_function_refuses_a_malformed_body_as_invalid() {
+    let home = Home::new(1);
+    let bodies: [&[u8]; 6] = [
+        b"",
+        b"{",
+        b"[1]",
+        b"\xff\0",
+        b"node=%ff&action=%0a",
+        br#"{"node":1,"id":[]}"#,
+    ];
+    for function in ["node_action", "add_member", "remove_member", "publish", "history"] {
+        for body in bodies {
+            let answer = ask(home.port, "POST", &format!("/api/fn/{function}"), &[], body);
+            assert_eq!(answer.status, 422, "{function}: {}", answer.text());
+            assert_eq!(answer.json()["code"], "invalid");
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Runs the programs of other projects that check the gateway.
+
+use std::process::{Command, Stdio};
+
+/// Returns whether `program` is on `PATH`. If it is not, fails in CI, and elsewhere says that the test is skipped.
+pub(crate) fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+    if !found {
+        assert!(
+            !std::env::var("CI").is_ok_and(|ci| ci == "true"),
+            "{program} is not installed"
+        );
+        eprintln!("skipped: {program} is not installed");
+    }
+    found
+}
+
+/// Runs a command. Panics with its output if it fails.
+pub(crate) fn succeeds(command: &mut Command) {
+    let output = command.stdout(Stdio::piped()).output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    assert!(
+        output.status.success(),
+        "{command:?}:\n{}",
+        String::from_utf8_lossy(&text)
+    );
+}
