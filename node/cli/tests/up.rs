@@ -162,3 +162,23 @@ fn a_closed_terminal_stops_the_gateway_and_its_nodes() {
     gateway.signal(Signal::HUP);
     assert!(gateway.wait().success() && !listens(cluster.port(0)));
 }
+
+#[test]
+fn the_options_of_the_gateway_reach_it() {
+    let (user, cluster) = (User::new(), Cluster::of(1));
+    fs::copy(cluster.config(), user.path("cluster.yaml")).unwrap();
+    for option in ["--bind", "--public-url", "--log-format"] {
+        user.check(
+            "",
+            &["up", option, "? ?"],
+            2,
+            &format!("wiber-gateway: invalid value '? ?' for '{option} "),
+        );
+    }
+    user.check(
+        "",
+        &["up", "--tls-cert", "no.pem", "--tls-key", "no.pem"],
+        2,
+        "no.pem",
+    );
+}

@@ -164,13 +164,7 @@ impl Inner {
         let judge = |Answer { reply, .. }| {
             has_node |=
                 reply == "ERR unknown" || matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
-            Ok(NodesLine::parse(&reply).ok_or_else(|| {
-                if reply.starts_with("HTTP/") {
-                    Reason::Said("this is an HTTP port, not the client port of a node".to_owned())
-                } else {
-                    Reason::said(&reply)
-                }
-            }))
+            Ok(NodesLine::parse(&reply).ok_or_else(|| Reason::said(&reply)))
         };
         let asked = self
             .ask_in_turn(&Bytes::from_static(NODES), Consistency::Local, judge)

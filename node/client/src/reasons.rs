@@ -26,6 +26,9 @@ impl Reason {
             Some(Reply::TimeoutWaitingCommit) => "not committed in time".to_owned(),
             Some(Reply::Redirect { host, port }) => format!("cannot reach the leader at {host}:{port}"),
             Some(Reply::Unavailable { reason: text } | Reply::Refused { text }) => text.to_owned(),
+            _ if line.starts_with("HTTP/") => {
+                "this is an HTTP port, not the client port of a node".to_owned()
+            }
             _ => format!("answered `{line}`"),
         })
     }

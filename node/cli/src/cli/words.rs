@@ -18,8 +18,9 @@ enum Kind<'a> {
 }
 
 /// Returns the words for clap. `words` starts with the program's name.
-pub(super) fn prepare(mut root: Command, words: Vec<OsString>) -> Result<Vec<OsString>, String> {
+pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec<OsString>, String> {
     root.build();
+    move_command_first(&root, &mut words);
     let Some(command) = words.get(1).and_then(|name| root.find_subcommand(name)) else {
         return Ok(words);
     };
@@ -51,6 +52,10 @@ pub(super) fn prepare(mut root: Command, words: Vec<OsString>) -> Result<Vec<OsS
                 let mut value = words
                     .next()
                     .ok_or_else(|| format!("a value is required for '{option}' (see --help)"))?;
+                // In `--addr a:1, b:1`, the second address would become the topic or a part of the message.
+                if option.get_id() == "addr" && value.as_encoded_bytes().ends_with(b",") {
+                    return Err("--addr ends with a comma; write the addresses without spaces".to_owned());
+                }
                 // A date and a time, copied from the output of `wiber history` without quotes.
                 if option.get_id() == "since"
                     && is_number_with(&value, '-')
@@ -67,6 +72,18 @@ pub(super) fn prepare(mut root: Command, words: Vec<OsString>) -> Result<Vec<OsS
         return Err(format!("nothing was sent, because {help} asks for help ({hint})"));
     }
     Ok([options, vec!["--".into()], texts].concat())
+}
+
+/// Turns `wiber --addr A status` into `wiber status --addr A`, and likewise for `--config`.
+fn move_command_first(root: &Command, words: &mut [OsString]) {
+    let mut at = 1;
+    while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
+        match word.split('=').next() {
+            Some("--addr" | "--config") => at += if word.contains('=') { 1 } else { 2 },
+            _ if root.find_subcommand(word).is_some() => return words[1..=at].rotate_right(1),
+            _ => return,
+        }
+    }
 }
 
 fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
@@ -170,9 +187,20 @@ mod tests {
     }
 
     #[test]
+    fn an_address_after_a_space_is_not_published() {
+        assert!(
+            prepared("pub|t|hi|--addr|a:1,|b:1")
+                .unwrap_err()
+                .contains("comma")
+        );
+    }
+
+    #[test]
     fn options_stay_options() {
         for (line, expected) in [
             ("pub|t|a|-Hk=x y|-vH|l=1|b", "pub|-Hk=x y|-vH|l=1|--|t|a|b"),
+            ("--addr|a:1|--addr=b:1|status", "status|--addr|a:1|--addr=b:1"),
+            ("--config|sub|pub|t|hi", "pub|--config|sub|--|t|hi"),
             ("pub|t|--file=a b", "pub|--file=a b|--|t"),
             ("pub|t|--|-h|--", "pub|--|t|-h|--"),
             ("pub|t|hi|--help", "pub|--help|--|t|hi"),

@@ -63,10 +63,7 @@ pub(super) async fn run(
         .spawn()
         .with_context(|| format!("cannot start {}", binary.display()))?;
     let stdout = child.stdout.take().context("the gateway has no stdout")?;
-    let mut held = String::new();
-    let relayed = end.unless(relay(stdout, &mut held, options, cluster)).await;
-    // The gateway prints a new token only once, so its output must not be lost.
-    show(&held);
+    let relayed = end.unless(relay(stdout, options, cluster)).await;
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
     let Some(status) = again.unless(child.wait()).await.transpose()? else {
@@ -82,16 +79,16 @@ pub(super) async fn run(
     }
 }
 
-/// Prints the gateway's output until the gateway ends. The address waits in `held` until the cluster can be used.
-async fn relay(
-    stdout: ChildStdout,
-    held: &mut String,
-    options: &UpOptions,
-    cluster: &RunningCluster,
-) -> io::Result<()> {
+/// Prints the gateway's output until the gateway ends. The address is held back until the cluster can be used.
+async fn relay(stdout: ChildStdout, options: &UpOptions, cluster: &RunningCluster) -> io::Result<()> {
     let mut lines = BufReader::new(stdout).lines();
+    let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
+            // The start failed, or an option such as `--show-tokens` only prints something.
+            if !held.starts_with("Wiber: ") {
+                show(&held);
+            }
             return Ok(());
         };
         held.extend([&line, "\n"]);
@@ -99,14 +96,15 @@ async fn relay(
             break;
         }
     }
-    let greeting = std::mem::take(held);
     show(&format!(
-        "{greeting}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
+        "{held}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
         cluster.config.display(),
         cluster.data_root.display()
     ));
+    // With a public URL, the page opens only by a link with a token.
     if !options.no_open
-        && let Some(url) = greeting.split_whitespace().find(|word| word.starts_with("http"))
+        && options.gateway.public_url.is_none()
+        && let Some(url) = held.split_whitespace().find(|word| word.starts_with("http"))
     {
         browser::open(url);
     }

@@ -42,7 +42,9 @@ pub(super) fn hint(line: &str) -> &'static str {
                 .next()
                 .is_some_and(|word| word.contains("::"))
     };
-    if line.contains(['“', '”', '„', '‘', '’', '–', '—']) {
+    if line.trim_start().starts_with("```") {
+        "; delete the lines with ```, which belong to Markdown"
+    } else if line.contains(['“', '”', '„', '‘', '’', '–', '—']) {
         "; replace the typographic quotes or dashes of this line with \" and -"
     } else if line.contains(['\u{a0}', '\u{200b}', '\u{202f}', '\u{3000}']) {
         "; this line has a no-break space or another invisible character: type the line again"

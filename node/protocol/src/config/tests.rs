@@ -60,6 +60,7 @@ fn every_accepted_host_can_be_dialled() {
     for host in ["'[::1]:9102'", "http://box:9102", "10.0.0.2/24", "a,b", "${HOST}"] {
         refused(&with(host), 7, "a host name or address");
     }
+    refused(&format!("```yaml\n{}```\n", with("box")), 1, "Markdown");
     refused(&with("[::1]"), 7, "in quotes");
     refused(&with("“box”"), 7, "typographic quotes");
     refused(&with("box\u{200b}"), 7, "invisible");
