@@ -30,6 +30,7 @@ pub mod replica;
 pub mod restore;
 mod retention;
 mod rpc;
+pub mod security;
 mod shared_identity;
 pub mod state;
 pub mod telemetry;

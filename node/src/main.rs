@@ -5,7 +5,7 @@ use std::{process::ExitCode, sync::Arc};
 use rand::Rng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use wiber_net::open_files;
+use wiber_net::{login, open_files};
 use wiber_node::{
     cli::{self, Args},
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
@@ -21,6 +21,7 @@ use wiber_node::{
         ports::{Ports, unreachable_warning},
     },
     rebuild,
+    security::{Security, TlsTransport, open_warning},
     state::StateLimits,
     telemetry::logging::{self, ConsoleGuard},
     timings::Timings,
@@ -34,7 +35,7 @@ fn main() -> ExitCode {
         Err(code) => return code,
     };
     let open_files = open_files::raise_limit();
-    let (start, ports, _folder, _console) = match prepare(&args) {
+    let (start, ports, security, _folder, _console) = match prepare(&args) {
         Ok(prepared) => prepared,
         Err(error) => return cli::start_error(error),
     };
@@ -53,7 +54,7 @@ fn main() -> ExitCode {
     let name = start.own.name.clone();
     // `spawn` runs the node on a worker thread. On the main thread, the node would be slower, because every wake-up
     // would switch threads.
-    let ended = runtime.block_on(runtime.spawn(run(start, ports, limits)));
+    let ended = runtime.block_on(runtime.spawn(run(start, ports, limits, security)));
     match ended.map_err(anyhow::Error::from).flatten() {
         Ok(()) => {
             tracing::info!(target: "node", "{name} stopped");
@@ -73,9 +74,17 @@ fn worker_threads() -> usize {
     (processors / 2).clamp(1, 8)
 }
 
+type Prepared = (Start, Ports, Option<Arc<Security>>, DataDir, ConsoleGuard);
+
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
-fn prepare(args: &Args) -> anyhow::Result<(Start, Ports, DataDir, ConsoleGuard)> {
+fn prepare(args: &Args) -> anyhow::Result<Prepared> {
     let (file, own_entry) = cli::read_config(args)?;
+    let security = Security::load(&file, &args.config, &own_entry)?;
+    let mut machine = Machine::real();
+    if let Some(security) = &security {
+        login::install(security.connector());
+        machine.transport = Arc::new(TlsTransport::new(security.clone()));
+    }
     let ports = Ports::bind(&own_entry)?;
     let (config, spec) = (file.cluster(), own_entry.spec());
     let false_clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
@@ -114,7 +123,9 @@ fn prepare(args: &Args) -> anyhow::Result<(Start, Ports, DataDir, ConsoleGuard)>
         "starting node {} on {}:{}", args.id, spec.host, spec.port
     );
     let unreachable = unreachable_warning(&own_entry, &ports, &config.nodes);
-    if let Some(warning) = &unreachable {
+    let open = open_warning(&file, &args.id, ports.client.local_addr()?.ip());
+    let warnings: Vec<String> = unreachable.into_iter().chain(open).collect();
+    for warning in warnings.iter().chain(&machine.transport.warnings()) {
         tracing::warn!(target: "node", "{warning}");
     }
     if let Some(injected) = false_clock.injected() {
@@ -135,12 +146,12 @@ fn prepare(args: &Args) -> anyhow::Result<(Start, Ports, DataDir, ConsoleGuard)>
         run: rng.next_u64(),
     };
     let start = Start {
-        machine: Machine::real(),
+        machine,
         config,
         timings: Timings::of(file.network),
         own: node::member(&spec),
         host_names: vec![spec.host, own_entry.host],
-        warnings: unreachable.into_iter().collect(),
+        warnings,
         form_without: args.form_without.clone(),
         join_only: args.rebuild,
         identity,
@@ -154,10 +165,15 @@ fn prepare(args: &Args) -> anyhow::Result<(Start, Ports, DataDir, ConsoleGuard)>
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
         run_seed: rng.next_u64(),
     };
-    Ok((start, ports, folder, console))
+    Ok((start, ports, security, folder, console))
 }
 
-async fn run(start: Start, ports: Ports, limits: ConnectionLimits) -> anyhow::Result<()> {
+async fn run(
+    start: Start,
+    ports: Ports,
+    limits: ConnectionLimits,
+    security: Option<Arc<Security>>,
+) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -170,5 +186,5 @@ async fn run(start: Start, ports: Ports, limits: ConnectionLimits) -> anyhow::Re
         }
         stopping.cancel();
     });
-    node::run(start, ports, limits, stop).await
+    node::run(start, ports, limits, security, stop).await
 }

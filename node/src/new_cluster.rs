@@ -175,12 +175,18 @@ pub(crate) fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    Ok(runtime.block_on(join_all(nodes.iter().map(async |node| {
-        let (_, body) = admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT)
-            .await
-            .ok()?;
-        serde_json::from_slice(&body).ok()
-    }))))
+    let answers = runtime.block_on(join_all(nodes.iter().map(async |node| {
+        match admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT).await {
+            Ok((_, body)) => Ok(serde_json::from_slice(&body).ok()),
+            // This node runs, so it must not count as lost.
+            Err(error) if error.is_denied() => Err(io::Error::other(format!(
+                "{} runs, but its status is unknown: {error}",
+                node.id
+            ))),
+            Err(_) => Ok(None),
+        }
+    })));
+    answers.into_iter().collect()
 }
 
 /// Returns an error if this node and the members that answer are a majority, because then nothing is lost.

@@ -47,6 +47,7 @@ use crate::{
     replica::{Replica, ReplicaCell},
     retention,
     rpc::{addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names},
+    security::{Gate, Security, SignedProbes},
     shared_identity::SharedIdentity,
     state::StateLimits,
     telemetry::{admin, raft_events, slowness, status::StatusBoard},
@@ -91,12 +92,13 @@ pub async fn run(
     start: Start,
     ports: Ports,
     limits: ConnectionLimits,
+    security: Option<Arc<Security>>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut node = Node::new(start);
     let ended = CancellationToken::new();
     let _ends_with_this = ended.clone().drop_guard();
-    node.serve(ports, limits, &ended)?;
+    node.serve(ports, limits, security, &ended)?;
     node.live(&stop, &ended).await
 }
 
@@ -273,25 +275,32 @@ impl Node {
     }
 
     /// Serves the RPC, client, admin and time ports until `ended` is cancelled.
-    fn serve(&mut self, ports: Ports, limits: ConnectionLimits, ended: &CancellationToken) -> io::Result<()> {
+    fn serve(
+        &mut self,
+        ports: Ports,
+        limits: ConnectionLimits,
+        security: Option<Arc<Security>>,
+        ended: &CancellationToken,
+    ) -> io::Result<()> {
+        let gate = |limit| Gate::new(security.clone(), limit);
         let listener = tokio::net::TcpListener::from_std(ports.rpc)?;
         runtime::spawn(peer::server::serve(
             listener,
-            limits.peers,
+            gate(limits.peers),
             self.server(),
             ended.clone(),
         ));
         let listener = tokio::net::TcpListener::from_std(ports.client)?;
         runtime::spawn(line::serve(
             listener,
-            limits.clients,
+            gate(limits.clients),
             self.clients.clone(),
             ended.clone(),
         ));
         let listener = tokio::net::TcpListener::from_std(ports.admin)?;
         runtime::spawn(admin::serve(
             listener,
-            limits.admin,
+            gate(limits.admin),
             self.host_names.clone(),
             self.board.clone(),
             self.operator.clone(),
@@ -299,8 +308,17 @@ impl Node {
         ));
         let listener = tokio::net::TcpListener::from_std(ports.time_lines)?;
         let clock = self.local.cluster_clock.clone();
-        runtime::spawn(time::serve_line_form(listener, limits.time, clock, ended.clone()));
-        self.machine.probes = Some(Arc::new(UdpProbes::new(ports.time)?));
+        runtime::spawn(time::serve_line_form(
+            listener,
+            gate(limits.time),
+            clock,
+            ended.clone(),
+        ));
+        let probes = Arc::new(UdpProbes::new(ports.time)?);
+        self.machine.probes = Some(match security {
+            Some(security) => Arc::new(SignedProbes::new(probes, security)),
+            None => probes,
+        });
         Ok(())
     }
 

@@ -23,7 +23,10 @@ pub(crate) async fn inject(spec: &NodeSpec, fault: &ClockFault) -> Result<Inject
         .map_err(|error| ServiceError::Invalid(format!("The clock fault cannot be sent: {error}.")))?;
     let (status, body) = admin::fetch(spec, admin::post("/faults/clock", fault), RESPONSE_TIMEOUT)
         .await
-        .map_err(|error| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))?;
+        .map_err(|error| {
+            crate::node_login::denied(&error.to_string())
+                .unwrap_or_else(|| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))
+        })?;
     let text = String::from_utf8_lossy(&body);
     match status {
         StatusCode::OK => serde_json::from_str(&text).map_err(|error| {

@@ -19,6 +19,7 @@ use crate::{
     http::{self, leptos_options},
     messages::Messages,
     node_events::spawn_readers,
+    node_login::{self, NodeLoginError},
     reach::{Keyring, ReachOptions, TokenError},
     request,
     service::Service,
@@ -58,6 +59,8 @@ pub enum StartError {
     Read { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    NodeLogin(#[from] NodeLoginError),
     #[error("cannot make the path {} absolute: {source}", path.display())]
     AbsolutePath { path: PathBuf, source: io::Error },
     #[error("cannot listen on port {port}: {source}{}", port_hint(source))]
@@ -108,6 +111,7 @@ impl Gateway {
             source,
         })?;
         let file = ConfigFile::parse_bytes(&bytes, &path.display().to_string())?;
+        node_login::install(&file, &path)?;
         let config = as_seen_here(&file);
         // The nodes get absolute paths, so that the paths do not depend on a node's working directory.
         let absolute = |path: PathBuf| {
@@ -182,7 +186,11 @@ impl Gateway {
         let cluster = Cluster::new(&self.config);
         let data_root = self.launcher.data_root.clone();
         let supervisor = Supervisor::new(&self.config, self.launcher, cluster.clone());
-        let client = Client::new(&self.config, ClientOptions::default());
+        let client = Client::new_secure(
+            &self.config,
+            ClientOptions::default(),
+            wiber_net::login::connector(),
+        );
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
         let messages = Messages::new(client, cluster.clone());
         let sockets = Sockets::new(max_connections, closing.clone());

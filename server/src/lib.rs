@@ -33,6 +33,7 @@ pub mod logging;
 mod members;
 mod messages;
 mod node_events;
+mod node_login;
 mod openapi;
 pub mod reach;
 mod request;

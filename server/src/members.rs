@@ -61,7 +61,10 @@ pub(crate) async fn change(
             Err(AdminError::Io(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
                 refused = Some(format!("{id} cannot be reached: {error}."));
             }
-            Err(error) => return Err(unknown_result(id, error)),
+            Err(error) => {
+                return Err(crate::node_login::denied(&error.to_string())
+                    .unwrap_or_else(|| unknown_result(id, error)));
+            }
         }
     }
     let reason = refused.unwrap_or_else(|| "No member of the cluster is running.".to_owned());

@@ -314,6 +314,9 @@ fn publish_error(error: PublishError, id: String) -> PublishFailure {
 
 /// Creates the error for an invalid request. If `reason` is a node's answer, its prefix `ERR usage: ` is removed.
 fn invalid(reason: &str) -> ServiceError {
+    if let Some(denied) = crate::node_login::denied(reason) {
+        return denied;
+    }
     ServiceError::Invalid(reason.strip_prefix("ERR usage: ").unwrap_or(reason).to_owned())
 }
 

@@ -8,6 +8,7 @@ mod latencies;
 mod lines;
 mod load;
 mod report;
+mod socket;
 
 use std::{
     process::ExitCode,

@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
+use wiber_net::login::{self, Login};
 use wiber_protocol::{
     address::{self, host_and_port},
     config::{ConfigFile, NodeSpec},
@@ -41,6 +42,16 @@ pub struct NodesOptions {
     /// `wiber up`, /etc/wiber/cluster.yaml]
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
+    /// Connect with TLS, and trust this CA [default: `WIBER_TLS_CA`, else ca.pem in the configuration's `tls.dir`]
+    #[arg(long, value_name = "FILE", global = true)]
+    tls_ca: Option<PathBuf>,
+    /// Log in as this user [default: `WIBER_USER`]
+    #[arg(long, value_name = "NAME", global = true)]
+    user: Option<String>,
+    /// The file with the user's password [default: `WIBER_PASSWORD_FILE`, the text in `WIBER_PASSWORD`, or the user's file
+    /// in `tls.dir`]
+    #[arg(long, value_name = "FILE", global = true)]
+    password_file: Option<PathBuf>,
     /// The source is chosen once, so that a running command never changes to another cluster.
     #[arg(skip)]
     source: OnceLock<Source>,
@@ -65,7 +76,12 @@ impl Source {
 
 impl NodesOptions {
     /// Returns the selected nodes, at least one. Each call reads the configuration file again.
+    ///
+    /// The first call also [installs](login::install) the TLS settings and the credentials of this process.
     pub fn resolve(&self) -> anyhow::Result<Vec<NodeSpec>> {
+        if !login::is_installed() {
+            self.install_login()?;
+        }
         match self.source()? {
             Source::Addresses(nodes) => Ok(nodes.clone()),
             Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
@@ -85,6 +101,18 @@ impl NodesOptions {
             Ok(Source::Up(cluster)) => Some(&cluster.data_root),
             _ => None,
         }
+    }
+
+    fn install_login(&self) -> anyhow::Result<()> {
+        let path = self.source()?.file();
+        let tls = path.map(read_config).transpose()?.and_then(|config| config.tls);
+        let given = Login {
+            ca: self.tls_ca.clone(),
+            user: self.user.clone(),
+            password_file: self.password_file.clone(),
+        };
+        login::install(given.read(path.zip(tls.as_ref()))?);
+        Ok(())
     }
 
     fn source(&self) -> anyhow::Result<&Source> {

@@ -15,10 +15,10 @@ pub(crate) use wiber_bench::{
 };
 
 use crate::{
-    backup::BackupOptions, clock::ClockOptions, completions::CompletionsOptions, groups::GroupsOptions,
-    history::HistoryOptions, members::MembersOptions, publish::PubOptions, reply::ReplyOptions,
-    request::RequestOptions, restore::RestoreOptions, status::StatusOptions, sub::SubOptions,
-    topics::TopicsOptions, up::UpOptions,
+    backup::BackupOptions, certs::CertsOptions, clock::ClockOptions, completions::CompletionsOptions,
+    groups::GroupsOptions, history::HistoryOptions, members::MembersOptions, publish::PubOptions,
+    reply::ReplyOptions, request::RequestOptions, restore::RestoreOptions, status::StatusOptions,
+    sub::SubOptions, topics::TopicsOptions, up::UpOptions,
 };
 
 /// The default value of `--data-root`, also that of `wiber-node`.
@@ -89,6 +89,8 @@ pub(crate) enum Command {
     Backup(BackupOptions),
     /// Make a new cluster of a backup
     Restore(RestoreOptions),
+    /// Make certificates for the nodes, or a password for a user
+    Certs(CertsOptions),
     /// Measure how fast the cluster stores messages
     Bench(BenchOptions),
     /// Show every node's clock, and its measurements of the other nodes' clocks

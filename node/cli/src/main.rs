@@ -6,6 +6,7 @@
 
 mod backup;
 mod board;
+mod certs;
 mod cli;
 mod clock;
 mod completions;
@@ -53,6 +54,7 @@ fn main() -> ExitCode {
         cli::Command::Reply(options) => reply::run(&options),
         cli::Command::Backup(options) => backup::run(&options),
         cli::Command::Restore(options) => restore::run(&options),
+        cli::Command::Certs(options) => certs::run(&options),
         cli::Command::Bench(options) => bench::run(&options),
         cli::Command::Clock(options) => clock::run(&options),
         cli::Command::Completions(options) => completions::run(&options),

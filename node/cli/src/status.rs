@@ -9,6 +9,7 @@ use serde::Serialize;
 use wiber_net::admin::host_and_port;
 use wiber_protocol::{
     config::NodeSpec,
+    denial,
     status::{Formation, MemberList, MemberStatus, NodeStatus, Role, Standing},
 };
 
@@ -172,7 +173,12 @@ impl<'a> Report<'a> {
             let id = &member.id;
             format!("{id} is a member, but its address is unknown; add it to cluster.yaml or remove it from the cluster")
         });
-        let leaderless = self.leader().is_none().then(|| "there is no leader".to_owned());
+        // A node that denies access may well be the leader.
+        let is_hidden = self
+            .rows
+            .iter()
+            .any(|row| matches!(row.answer, Answer::Error(reason) if denial::is_any(reason)));
+        let leaderless = (self.leader().is_none() && !is_hidden).then(|| "there is no leader".to_owned());
         of_nodes.chain(unknown).chain(leaderless).collect()
     }
 }

@@ -165,6 +165,12 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
                 None => break,
             },
         };
+        if matches!(event, SubscriptionEvent::Disconnected { .. })
+            && let Some(denial) = subscription.denial()
+        {
+            output.records.write()?;
+            return Err(anyhow!(denial));
+        }
         if !output.take(event)? {
             break;
         }

@@ -60,7 +60,7 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
         read_timeout: READ_TIMEOUT,
         ..ClientOptions::default()
     };
-    Client::new(&config, options)
+    Client::new_secure(&config, options, wiber_net::login::connector())
 }
 
 /// Creates the client of a command that can run for long. It continues with the new nodes when the configuration file

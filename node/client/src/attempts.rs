@@ -55,6 +55,8 @@ pub(crate) enum GaveUp {
     Unavailable(String),
     /// The command may have taken effect, or may still do so.
     Unknown(String),
+    /// A password or a certificate was refused, so the command had no effect.
+    Denied(String),
 }
 
 impl Inner {
@@ -95,6 +97,9 @@ impl Inner {
                         break;
                     }
                 }
+            }
+            if let Some(denial) = reasons.denial(self.nodes.count()) {
+                return Err(GaveUp::Denied(denial));
             }
             node = next;
             if attempt % self.nodes.count() == 0 {

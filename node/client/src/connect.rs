@@ -39,6 +39,9 @@ pub enum ConnectError {
     /// No node accepted the client. The text gives the reason for each node.
     #[error("cannot connect to the cluster: {0}")]
     Unavailable(String),
+    /// A password or a certificate is missing or was refused. Another attempt would fail as well.
+    #[error("{0}")]
+    Denied(String),
 }
 
 impl Client {
@@ -84,7 +87,7 @@ impl Client {
 }
 
 /// Returns a configuration with the nodes at `addresses`.
-fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
+pub(crate) fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
     Ok(ClusterConfig {
         nodes: address::parse_list(addresses)?,
         retention: Retention::default(),
@@ -171,6 +174,7 @@ impl Inner {
             .await;
         match asked {
             Ok(members) => Ok(Some(members)),
+            Err(ReadError::Rejected(denial)) => Err(ConnectError::Denied(denial)),
             Err(_) if has_node => Ok(None),
             Err(ReadError::Unavailable(reasons)) => Err(ConnectError::Unavailable(reasons)),
             Err(error) => Err(ConnectError::Unavailable(error.to_string())),

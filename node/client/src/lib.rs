@@ -49,6 +49,9 @@ mod read;
 mod read_all;
 mod reasons;
 mod request;
+#[cfg(feature = "tls")]
+mod secure;
+mod sender;
 mod subscribe;
 mod wire;
 
@@ -65,6 +68,8 @@ pub use wiber_protocol::{
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     line::{Consistency, GroupLine, LineError, RecordLine, RecordLineError, SubscribeStart, TopicLine},
 };
+#[cfg(feature = "tls")]
+pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
 use crate::{backoff::Backoff, nodes::Nodes, outside::Machine, request::Inbox};
 pub use crate::{

@@ -6,14 +6,15 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::AsyncReadExt as _,
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
 use wiber_protocol::{
     config::NodeSpec,
+    denial,
     line::{
         GroupLine, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_READ_BYTES, RecordLine, RecordLineError,
         TopicLine,
@@ -23,6 +24,7 @@ use wiber_protocol::{
 use crate::{
     ClientOptions, Outside,
     outside::{self, Incoming, Outgoing},
+    sender::Sender,
 };
 
 /// Maximum number of requests in the queue of the connection's task. When the queue is full, callers wait.
@@ -174,9 +176,8 @@ type Reason = String;
 /// The state of an open connection.
 struct Connection {
     incoming: Incoming,
-    outgoing: Outgoing,
+    sender: Sender,
     lines: LineSplitter,
-    unsent: BytesMut,
     /// One channel for each unanswered command, oldest first. It returns the command's answer to the caller.
     waiting: VecDeque<oneshot::Sender<Result<Answer, Failure>>>,
     /// The lines received so far of an incomplete answer.
@@ -191,9 +192,8 @@ impl Connection {
     fn new(incoming: Incoming, outgoing: Outgoing) -> Self {
         Self {
             incoming,
-            outgoing,
+            sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
-            unsent: BytesMut::new(),
             waiting: VecDeque::new(),
             arriving: Answer::default(),
             arrived_bytes: 0,
@@ -208,7 +208,7 @@ impl Connection {
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
-        self.unsent.extend_from_slice(&request.commands);
+        self.sender.queue(&request.commands);
         self.waiting.extend(request.answers);
     }
 
@@ -216,7 +216,7 @@ impl Connection {
     /// connection ended.
     async fn serve(&mut self, queue: &mut mpsc::Receiver<Request>, stall_timeout: Duration) -> Reason {
         loop {
-            let room = self.waiting.len() < MAX_IN_FLIGHT && self.unsent.len() < MAX_UNSENT_BYTES;
+            let room = self.waiting.len() < MAX_IN_FLIGHT && self.sender.unsent_bytes() < MAX_UNSENT_BYTES;
             let stalled_at = self.alive_at + stall_timeout;
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
@@ -229,9 +229,8 @@ impl Connection {
                     Ok(_) => if let Err(reason) = self.take_lines() { return reason },
                     Err(e) => return format!("receiving failed: {e}"),
                 },
-                written = self.outgoing.write(&self.unsent), if !self.unsent.is_empty() => match written {
-                    Ok(count) => self.unsent.advance(count),
-                    Err(e) => return format!("sending failed: {e}"),
+                sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
+                    return reason;
                 },
                 request = queue.recv(), if room => match request {
                     Some(request) => self.send(request),
@@ -258,6 +257,12 @@ impl Connection {
                 }
                 continue;
             }
+            if let Some(text) = line
+                .strip_prefix("ERR ")
+                .filter(|text| denial::is_of_connection(text))
+            {
+                return Err(text.to_owned());
+            }
             let Some(waiting) = self.waiting.pop_front() else {
                 return Err(format!("an answer without a command: `{line}`"));
             };
@@ -271,8 +276,14 @@ impl Connection {
     }
 
     fn fail(&mut self, reason: &str) {
+        // A node that denies a connection executes none of its commands.
+        let failure = if denial::is_of_connection(reason) {
+            Failure::NotSent
+        } else {
+            Failure::Lost
+        };
         for answer in self.waiting.drain(..) {
-            let _ = answer.send(Err(Failure::Lost(reason.to_owned())));
+            let _ = answer.send(Err(failure(reason.to_owned())));
         }
     }
 }

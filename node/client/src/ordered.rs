@@ -172,6 +172,12 @@ impl OrderedPublisher {
                 continue;
             };
             self.proven = None;
+            if let Some(denial) = reasons.denial(inner.nodes.count()) {
+                for message in pending.extract_if(.., |message| message.unknown.is_none()) {
+                    results[message.at] = Some(Err(PublishError::Rejected(denial.clone())));
+                }
+                break;
+            }
             node = next;
             failures += 1;
             if failures.is_multiple_of(inner.nodes.count()) {
@@ -222,8 +228,8 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // An earlier attempt may have stored the message before its id expired.
-                        (Err(PublishError::IdExpired { .. }), Some(reason)) => {
+                        // An earlier attempt may have stored the message before its id expired or a right was lost.
+                        (Err(PublishError::IdExpired { .. } | PublishError::Rejected(_)), Some(reason)) => {
                             Err(PublishError::Unknown(reason))
                         }
                         (result, _) => result,

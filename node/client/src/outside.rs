@@ -10,7 +10,10 @@ use tokio::{
     net::TcpStream,
     time::timeout,
 };
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, denial};
+
+/// The start of the error for a node that cannot be reached.
+pub(crate) const CANNOT_CONNECT: &str = "cannot connect to";
 
 /// The receiving half of a connection to a node.
 pub type Incoming = Box<dyn AsyncRead + Send + Unpin>;
@@ -27,6 +30,11 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
 
     /// Returns a uniformly distributed random number. The client uses it for the jitter of waits and for unique ids.
     fn random_u64(&self) -> u64;
+
+    /// Returns the user as whom the connections are logged in. The replies to a user's requests have topics of their own.
+    fn user_name(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// The real network and the operating system's random numbers.
@@ -49,7 +57,7 @@ impl Outside for Machine {
     }
 }
 
-/// Connects to `node`, with `limit` as the timeout. The error is a message with the node's address.
+/// Connects to `node`, with `limit` as the timeout. The error is a [`denial`], or a message with the node's address.
 pub(crate) async fn connect(
     outside: &dyn Outside,
     node: &NodeSpec,
@@ -58,5 +66,8 @@ pub(crate) async fn connect(
     timeout(limit, outside.connect(node))
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        .map_err(|e| format!("cannot connect to {}:{}: {e}", node.host, node.port))
+        .map_err(|error| match error.to_string() {
+            text if denial::is_of_connection(&text) => text,
+            text => format!("{CANNOT_CONNECT} {}:{}: {text}", node.host, node.port),
+        })
 }

@@ -178,7 +178,7 @@ pub enum PublishError {
         /// The maximum number of topics.
         max: u64,
     },
-    /// The message is invalid, for example because of its topic or a header. Nothing was published.
+    /// The message is invalid, for example because of its topic or a header, or access was denied. Nothing was published.
     #[error("{0}")]
     Rejected(String),
     /// The message may have been stored, or may still be stored later. It is safe to publish it again with the same id.
@@ -196,6 +196,7 @@ pub(crate) type PublishResult = Result<Published, PublishError>;
 impl From<GaveUp> for PublishError {
     fn from(why: GaveUp) -> Self {
         match why {
+            GaveUp::Denied(reason) => Self::Rejected(reason),
             GaveUp::Unknown(reason) => Self::Unknown(reason),
             GaveUp::Unavailable(reason) => Self::Unavailable(reason),
         }
@@ -269,8 +270,10 @@ impl Inner {
                     reason: Reason::said(&answer.reply),
                 }
             }
-            // An earlier attempt may have stored the message before its id expired, so the result is unknown.
-            Outcome::Done(Err(PublishError::IdExpired { .. })) if may_be_stored => {
+            // An earlier attempt may have stored the message before its id expired, or before the user lost a right.
+            Outcome::Done(Err(PublishError::IdExpired { .. } | PublishError::Rejected(_)))
+                if may_be_stored =>
+            {
                 Outcome::Done(Err(PublishError::Unknown(answer.reply.clone())))
             }
             outcome => outcome,

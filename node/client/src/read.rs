@@ -139,7 +139,7 @@ impl ReadPage {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The request is invalid, for example because of the topic's name.
+    /// The request is invalid, for example because of the topic's name, or access was denied.
     #[error("{0}")]
     Rejected(String),
     /// Retention has deleted the requested offset. The offsets `start..=end` can be read.
@@ -264,7 +264,10 @@ impl Inner {
             }
             node = self.after(node);
         }
-        Ok(Err(reasons))
+        match reasons.denial(self.nodes.count()) {
+            Some(denial) => Err(ReadError::Rejected(denial)),
+            None => Ok(Err(reasons)),
+        }
     }
 
     async fn ask_node(

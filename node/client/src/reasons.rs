@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use wiber_protocol::line::Reply;
+use wiber_protocol::{denial, line::Reply};
 
-use crate::link::Failure;
+use crate::{link::Failure, outside::CANNOT_CONNECT};
 
 /// Why one node did not execute a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +41,7 @@ impl Reason {
 impl From<Failure> for Reason {
     fn from(failure: Failure) -> Self {
         match failure {
+            Failure::NotSent(reason) if denial::is_of_connection(&reason) => Self::Said(reason),
             Failure::NotSent(reason) => Self::Unreached(reason),
             Failure::Lost(reason) => Self::Silent(reason),
         }
@@ -114,6 +115,30 @@ impl Reasons {
         self.nodes.values().any(|noted| noted.rank() < Rank::Unreached)
     }
 
+    /// Returns the denial if all `count` nodes were tried, and each denied the connection or could not be reached. One
+    /// denial is not enough, because a single node may have an expired certificate or an older list of users.
+    pub(crate) fn denial(&self, count: usize) -> Option<String> {
+        let mut found = None;
+        for noted in self.nodes.values() {
+            match (&noted.open, &noted.last) {
+                (None, Reason::Said(text)) if denial::is_of_connection(text) => found = Some(text),
+                (None, Reason::Unreached(_)) => {}
+                _ => return None,
+            }
+        }
+        found.filter(|_| self.nodes.len() >= count).cloned()
+    }
+
+    /// Stores why the connection of a subscription or of a group member ended, and returns [`Self::denial`].
+    pub(crate) fn note_end(&mut self, node: usize, reason: &str, count: usize) -> Option<String> {
+        if denial::is_of_connection(reason) || reason.starts_with(CANNOT_CONNECT) {
+            self.note(node, Failure::NotSent(reason.to_owned()).into());
+        } else {
+            self.clear();
+        }
+        self.denial(count)
+    }
+
     /// Removes the reasons of all nodes, after a success.
     pub(crate) fn clear(&mut self) {
         self.nodes.clear();
@@ -176,6 +201,21 @@ mod tests {
             reasons.note(*node, reason.clone());
         }
         assert_eq!(reasons.in_words(|node| format!("n{node}")), expected);
+    }
+
+    #[test]
+    fn a_denial_is_final_only_if_no_other_node_may_serve() {
+        let mut reasons = Reasons::default();
+        reasons.note(0, said("ERR unauthorized: wrong"));
+        reasons.note(1, unreached(9102));
+        assert_eq!(reasons.denial(3), None);
+        reasons.note(2, said("ERR not_leader"));
+        assert_eq!(reasons.denial(3), None);
+        reasons.note(2, unreached(9103));
+        assert_eq!(reasons.denial(3).as_deref(), Some("unauthorized: wrong"));
+        reasons.note_open(1, lost());
+        reasons.note(1, unreached(9102));
+        assert_eq!(reasons.denial(3), None, "the command may have taken effect");
     }
 
     #[test]

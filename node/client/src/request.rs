@@ -4,6 +4,8 @@
 //!
 //! A client receives its replies on an inbox topic. All clients share 256 inbox topics, `_inbox.00` to `_inbox.ff`,
 //! because the number of topics in a cluster is limited. Each client recognises its own replies by the id.
+//! The clients of a user share 16 topics instead, `_inbox.<user>.0` to `_inbox.<user>.f`, so that rights can keep other
+//! users from reading the replies.
 
 mod inbox;
 mod serve;

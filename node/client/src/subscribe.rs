@@ -13,7 +13,7 @@ mod task;
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     line::{Command, LineError, RecordLine, SubscribeCommand, SubscribeStart},
@@ -138,6 +138,7 @@ pub enum SubscriptionEvent {
 #[derive(Debug)]
 pub struct Subscription {
     events: mpsc::Receiver<SubscriptionEvent>,
+    denial: watch::Receiver<Option<String>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -145,7 +146,9 @@ impl Subscription {
     pub(crate) fn open(client: &Arc<Inner>, subscribe: &Subscribe) -> Result<Self, LineError> {
         let pattern = subscribe.pattern()?;
         let (events, receiver) = mpsc::channel(MAX_WAITING_EVENTS);
+        let (tell_denial, denial) = watch::channel(None);
         let task = SubscriptionTask {
+            denial: tell_denial,
             client: Arc::clone(client),
             position: Position::new(pattern.is_literal(), subscribe.start),
             pattern,
@@ -155,8 +158,16 @@ impl Subscription {
         let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
         Ok(Self {
             events: receiver,
+            denial,
             _task: task,
         })
+    }
+
+    /// Returns the reason if the last attempt to subscribe failed for a missing right, or if password or certificate
+    /// failed at all nodes that can be reached. Check it after [`SubscriptionEvent::Disconnected`]. The subscription keeps
+    /// trying until it is dropped, but succeeds only after an operator has changed the nodes.
+    pub fn denial(&self) -> Option<String> {
+        self.denial.borrow().clone()
     }
 
     /// Waits for the next event. Cancel safe: no event is lost if the future is dropped, as in a `select!`.

@@ -1,8 +1,8 @@
 //! The client's connection to one node, for a single subscription or a single group member.
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::AsyncReadExt as _,
     sync::watch,
     time::{Instant, sleep_until},
 };
@@ -11,7 +11,8 @@ use wiber_protocol::line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES};
 use crate::{
     ClientOptions, Inner,
     nodes::Node,
-    outside::{self, Incoming, Outgoing},
+    outside::{self, Incoming},
+    sender::Sender,
 };
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
@@ -19,11 +20,8 @@ const READ_CHUNK_BYTES: usize = 64 << 10;
 /// A connection that receives lines, sends commands, and detects a dead node.
 pub(crate) struct Wire {
     incoming: Incoming,
-    outgoing: Outgoing,
+    sender: Sender,
     splitter: LineSplitter,
-    /// Commands that are not yet written to the socket. The buffer has no limit, so callers limit how many commands
-    /// they queue.
-    unsent: BytesMut,
     options: ClientOptions,
     /// Since when the client has been waiting for data or, after a `PING`, for its answer. `None` after data has
     /// arrived.
@@ -41,9 +39,8 @@ impl Wire {
         let (incoming, outgoing) = connected.await?;
         Ok(Self {
             incoming,
-            outgoing,
+            sender: Sender::new(outgoing),
             splitter: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
-            unsent: BytesMut::new(),
             options,
             silent_since: None,
             asked: false,
@@ -55,16 +52,15 @@ impl Wire {
     pub(crate) fn say(&mut self, command: &Command<'_>) -> Result<(), String> {
         let mut line = Vec::new();
         command.write(&mut line).map_err(|e| e.to_string())?;
-        self.unsent.extend_from_slice(&line);
+        self.sender.queue(&line);
         Ok(())
     }
 
     /// Sends the queued commands, and then waits forever. Returns only if sending fails, with the reason. Cancel safe.
     pub(crate) async fn send(&mut self) -> String {
-        while !self.unsent.is_empty() {
-            match self.outgoing.write(&self.unsent).await {
-                Ok(count) => self.unsent.advance(count),
-                Err(e) => return format!("sending failed: {e}"),
+        while !self.sender.is_flushed() {
+            if let Err(reason) = self.sender.send_some().await {
+                return reason;
             }
         }
         std::future::pending().await
@@ -100,10 +96,7 @@ impl Wire {
                     Ok(_) => self.silent_since = None,
                     Err(e) => return Err(format!("receiving failed: {e}")),
                 },
-                written = self.outgoing.write(&self.unsent), if !self.unsent.is_empty() => match written {
-                    Ok(count) => self.unsent.advance(count),
-                    Err(e) => return Err(format!("sending failed: {e}")),
-                },
+                sent = self.sender.send_some(), if !self.sender.is_flushed() => sent?,
                 () = dropped(&mut self.is_used) => return Err("the client no longer uses this node".to_owned()),
                 () = sleep_until(silent_since + keepalive) => {
                     if self.asked {

@@ -99,11 +99,11 @@ impl Acceptor {
 
 /// The time since a log line, so that the line is not repeated for every connection.
 #[derive(Default)]
-struct LogInterval(Option<Instant>);
+pub struct LogInterval(Option<Instant>);
 
 impl LogInterval {
     /// Returns whether the line may be logged at the time `now`. If so, the next interval starts.
-    fn has_passed(&mut self, now: Instant) -> bool {
+    pub fn has_passed(&mut self, now: Instant) -> bool {
         let has_passed = self.0.is_none_or(|last| now - last >= LOG_INTERVAL);
         if has_passed {
             self.0 = Some(now);

@@ -1,4 +1,5 @@
 //! Sends HTTP/1.1 requests to a node's admin port. Each request uses a new connection, without a pool or a proxy.
+//! TLS and credentials are those of [`crate::login`].
 
 use std::{io, time::Duration};
 
@@ -8,21 +9,20 @@ use hyper::{
     Request, Response,
     body::{Bytes, Incoming},
     client::conn::http1,
-    header::{CONTENT_TYPE, HOST, HeaderValue},
+    header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, WWW_AUTHENTICATE},
 };
 use hyper_util::rt::TokioIo;
-use tokio::{
-    net::TcpStream,
-    time::{Instant, timeout_at},
-};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 pub use wiber_protocol::address::host_and_port;
 use wiber_protocol::config::NodeSpec;
 
 /// Maximum size of a response body that is read as a whole. Every `/status` document is smaller.
 const MAX_BODY_BYTES: usize = 4 << 20;
+/// The additional time for a request with TLS, which needs one more round trip.
+const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 
-/// The reason why a request to a node's admin port got no response.
+/// The reason why a request to a node's admin port got no response, or was denied.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     #[error("{}", without_number(.0))]
@@ -33,6 +33,13 @@ pub enum AdminError {
     ConnectTimeout(Duration),
     #[error("connected, but no response within {} s", .0.as_secs_f64())]
     ResponseTimeout(Duration),
+}
+
+impl AdminError {
+    /// Returns whether the request failed because of a certificate, a password or a missing right. It had no effect.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Io(error) if wiber_tls::is_denied(error))
+    }
 }
 
 /// Returns the text of `error` for use within a sentence. For example, `Connection refused (os error 111)` becomes
@@ -89,11 +96,16 @@ pub async fn send(
     mut request: AdminRequest,
     timeout: Duration,
 ) -> Result<AdminResponse, AdminError> {
+    let timeout = with_handshake(timeout);
     let deadline = Instant::now() + timeout;
-    let socket = timeout_at(deadline, TcpStream::connect((host, port)))
+    let connector = crate::login::connector();
+    let socket = timeout_at(deadline, connector.open(host, port))
         .await
         .map_err(|_| AdminError::ConnectTimeout(timeout))??;
-    socket.set_nodelay(true)?;
+    if let Some(credentials) = connector.credentials_for(&socket)? {
+        let value = HeaderValue::try_from(credentials.to_header()).map_err(io::Error::other)?;
+        request.headers_mut().insert(AUTHORIZATION, value);
+    }
     let authority = HeaderValue::try_from(host_and_port(host, port)).map_err(io::Error::other)?;
     request.headers_mut().insert(HOST, authority);
     let exchange = async {
@@ -102,14 +114,29 @@ pub async fn send(
             // Ignore this error. The caller gets the same error when it reads the response.
             let _ = connection.await;
         });
-        Ok(AdminResponse {
+        let answer = AdminResponse {
             response: sender.send_request(request).await?,
             connection: AbortOnDropHandle::new(driver),
-        })
+        };
+        if answer.response.headers().contains_key(WWW_AUTHENTICATE) {
+            let body = answer.body().await?;
+            let reason = String::from_utf8_lossy(&body);
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason.trim()).into());
+        }
+        Ok(answer)
     };
     timeout_at(deadline, exchange)
         .await
         .unwrap_or(Err(AdminError::ResponseTimeout(timeout)))
+}
+
+/// Extends a caller's timeout if connections begin with a TLS handshake.
+fn with_handshake(timeout: Duration) -> Duration {
+    if crate::login::connector().is_tls() {
+        timeout + HANDSHAKE_TIME
+    } else {
+        timeout
+    }
 }
 
 /// Sends a request and reads the whole response. `timeout` limits the whole wait.
@@ -118,7 +145,7 @@ pub async fn fetch(
     request: AdminRequest,
     timeout: Duration,
 ) -> Result<(StatusCode, Bytes), AdminError> {
-    let deadline = Instant::now() + timeout;
+    let deadline = Instant::now() + with_handshake(timeout);
     let answer = send(&node.host, node.admin_port(), request, timeout).await?;
     let status = answer.response.status();
     let body = timeout_at(deadline, answer.body())

@@ -5,6 +5,7 @@ pub mod accept;
 pub mod admin;
 pub mod hangup;
 pub mod http;
+pub mod login;
 pub mod open_files;
 mod refusal;
 

@@ -13,11 +13,13 @@
 mod encoding;
 mod read;
 mod rules;
+mod security;
 
 use serde::Deserialize;
 
 use self::read::Fault;
 pub use self::rules::is_node_id;
+pub use self::security::{TlsDir, TlsEntry, UserEntry};
 use crate::record::MAX_BODY_BYTES;
 
 /// Maximum client port. A node also uses the port that is 1,000 above its client port, and no port can be above 65,535.
@@ -66,6 +68,12 @@ pub struct ConfigFile {
     pub limits: Limits,
     #[serde(default)]
     pub network: NetworkKind,
+    pub tls: Option<TlsEntry>,
+    /// Without this list, every client has all rights.
+    pub users: Option<Vec<UserEntry>>,
+    /// Whether the warning about a node that is open to strangers is silenced.
+    #[serde(default)]
+    pub insecure: bool,
 }
 
 /// How far apart the nodes are. It decides how long they wait for each other, so all nodes must have the same value.

@@ -7,6 +7,7 @@
 pub mod address;
 pub mod codec;
 pub mod config;
+pub mod denial;
 pub mod entry;
 pub mod event;
 pub mod group_op;

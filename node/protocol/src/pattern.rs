@@ -36,6 +36,13 @@ impl Pattern {
         !self.0.split('.').any(|part| part == ANY_PART || part == REST)
     }
 
+    /// Returns whether this pattern matches every topic that the pattern `other` matches.
+    pub fn covers(&self, other: &str) -> bool {
+        // Taken as a name, a `*` or `>` of `other` is matched only by a wildcard. A `*` is too narrow for `>`, though.
+        let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(REST);
+        self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
+    }
+
     /// Returns whether the pattern matches the topic name.
     pub fn matches(&self, topic: &str) -> bool {
         let mut parts = topic.split('.');
@@ -101,6 +108,13 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_pattern_covers_another_if_it_matches_all_its_topics(wide in "([a*]\\.){0,2}[a*>]", narrow in "([ab*]\\.){0,2}[ab*>]") {
+            let topics = ["x", "x.x.x.x"].map(|rest| narrow.replace('*', "x").replace('>', rest));
+            let expected = topics.iter().all(|topic| matches(&wide, topic));
+            prop_assert_eq!(Pattern::new(&wide).expect("a pattern").covers(&narrow), expected);
+        }
+
         #[test]
         fn a_name_matches_itself_and_patterns_made_from_it(parts in proptest::collection::vec("[a-z]{0,3}", 1..5), at: prop::sample::Index) {
             let topic = parts.join(".");

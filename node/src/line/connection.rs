@@ -25,7 +25,11 @@ use super::{
     Clients,
     responder::{self, Step},
 };
-use crate::{clock::Moment, line::memory_budget::MemoryPermit};
+use crate::{
+    clock::Moment,
+    line::memory_budget::MemoryPermit,
+    security::{Gate, NO_TLS_ALERT, Rights, TLS_START},
+};
 
 /// Maximum number of commands of one connection that wait in the responder's queue. A batch of publishes counts as one
 /// command. When the queue is full, the node stops reading from the connection.
@@ -46,7 +50,7 @@ const SLOW_INPUT: &str = "the rest of a large line or message did not arrive wit
 pub type Input = Box<dyn AsyncRead + Send + Sync + Unpin>;
 pub type Output = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
-pub(super) async fn over_tcp(stream: TcpStream, clients: Arc<Clients>) {
+pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
     // Keepalive detects that a client's machine has failed. Otherwise the client's subscriptions would never end.
     let prepared = stream
         .set_nodelay(true)
@@ -55,25 +59,32 @@ pub(super) async fn over_tcp(stream: TcpStream, clients: Arc<Clients>) {
         tracing::debug!(target: "publish", "cannot set up a client connection: {error}");
         return;
     }
-    let (read, write) = stream.into_split();
-    run(Box::new(read), Box::new(write), clients).await;
+    if let Some((read, write, rights)) = gate.admit_lines(stream).await {
+        run_with(rights, read, write, clients).await;
+    }
+}
+
+/// Serves one client that has all rights.
+pub async fn run(read: Input, write: Output, clients: Arc<Clients>) {
+    run_with(Rights::All, read, write, clients).await;
 }
 
 /// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another
 /// node. Clients that connect after that are told the reason.
-pub async fn run(read: Input, write: Output, clients: Arc<Clients>) {
+async fn run_with(rights: Rights, read: Input, write: Output, clients: Arc<Clients>) {
     let replica = clients.replica.clone();
     tokio::select! {
         biased;
         () = replica.await_end_of_service() => {}
-        () = serve(read, write, clients) => {}
+        () = serve(rights, read, write, clients) => {}
     }
 }
 
-async fn serve(read: Input, write: Output, clients: Arc<Clients>) {
+async fn serve(rights: Rights, read: Input, write: Output, clients: Arc<Clients>) {
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let reader = Reader {
         clients: clients.clone(),
+        rights: rights.clone(),
         steps,
         topic: Arc::from(""),
         waiting: Vec::new(),
@@ -83,7 +94,7 @@ async fn serve(read: Input, write: Output, clients: Arc<Clients>) {
         read_bytes: IDLE_READ_BYTES,
         large_input: None,
     };
-    let mut responder = std::pin::pin!(responder::run(write, queue, clients));
+    let mut responder = std::pin::pin!(responder::run(write, queue, clients, rights));
     tokio::select! {
         biased;
         // The client can no longer receive answers, so no further command is read.
@@ -99,6 +110,7 @@ async fn serve(read: Input, write: Output, clients: Arc<Clients>) {
 
 struct Reader {
     clients: Arc<Clients>,
+    rights: Rights,
     steps: mpsc::Sender<Step>,
     /// The topic of the last publish. If the next publish has the same topic, it reuses this string.
     topic: Arc<str>,
@@ -122,6 +134,10 @@ impl Reader {
         let mut lines = LineSplitter::new(MAX_LINE_BYTES);
         let mut is_first = true;
         loop {
+            if is_first && lines.buffer().starts_with(&TLS_START) {
+                // This node has no `tls:`. Without an answer, the client would wait for its timeout.
+                return self.step(Step::Line(NO_TLS_ALERT.to_vec())).await.is_some();
+            }
             while let Some(line) = lines.next_line() {
                 // Release the memory permit now, because the command may take a while.
                 self.large_input = None;

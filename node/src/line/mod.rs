@@ -27,6 +27,7 @@ use crate::{
     metrics::Counters,
     publish::Stamper,
     replica::{Replica, ReplicaCell},
+    security::Gate,
     trace::Trace,
 };
 
@@ -62,11 +63,11 @@ impl Clients {
     }
 }
 
-/// Accepts up to `limit` client connections at once, until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, limit: usize, clients: Arc<Clients>, stop: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, limit, AtLimit::Line, stop.clone());
+/// Accepts the clients that `gate` admits, until `stop` is cancelled.
+pub async fn serve(listener: TcpListener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
-        let (clients, stop) = (clients.clone(), stop.clone());
+        let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
         crate::platform::runtime::spawn(async move {
             let counters = clients.counters.clone();
             crate::metrics::count(&counters.connections_total);
@@ -74,7 +75,7 @@ pub async fn serve(listener: TcpListener, limit: usize, clients: Arc<Clients>, s
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = connection::over_tcp(stream, clients) => {}
+                () = connection::over_tcp(stream, &gate, clients) => {}
             }
             crate::metrics::uncount(&counters.connections_open);
             drop(slot);

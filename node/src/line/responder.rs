@@ -21,7 +21,7 @@ use super::{
     connection::{self, Output},
     subscription::{Cursor, Form, Subscription, SubscriptionContext, TopicCursor},
 };
-use crate::{consumer_groups::Membership, replica::Replica};
+use crate::{consumer_groups::Membership, replica::Replica, security::Rights};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -51,12 +51,13 @@ impl From<std::io::Error> for Disconnected {
 
 /// Answers the commands of a client. Returns when the client sends no more commands and has all answers, or when the
 /// connection is lost.
-pub(super) async fn run(write: Output, steps: mpsc::Receiver<Step>, clients: Arc<Clients>) {
+pub(super) async fn run(write: Output, steps: mpsc::Receiver<Step>, clients: Arc<Clients>, rights: Rights) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let mut responder = Responder {
         write,
         out: Vec::new(),
         clients,
+        rights,
         pages,
         subscriptions: BTreeMap::new(),
         last_number: 0,
@@ -72,6 +73,7 @@ struct Responder {
     write: Output,
     out: Vec<u8>,
     clients: Arc<Clients>,
+    rights: Rights,
     pages: mpsc::Sender<Delivery>,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
@@ -186,6 +188,7 @@ impl Responder {
     async fn flush(&mut self) -> Result<(), Disconnected> {
         if !self.out.is_empty() {
             self.write.write_all(&self.out).await?;
+            self.write.flush().await?;
             self.out.clear();
             self.out.shrink_to(KEPT_OUT_BYTES);
         }

@@ -23,7 +23,7 @@ use wiber_protocol::{
 use super::appends;
 use crate::{
     peer::handlers,
-    platform::transport::{Connection, FramesIn, FramesOut, over_tcp},
+    platform::transport::{Connection, FramesIn, FramesOut, over_stream},
     replica::ReplicaCell,
     rpc::{
         frames,
@@ -31,6 +31,7 @@ use crate::{
         link::Local,
         names::Names,
     },
+    security::Gate,
 };
 
 /// Maximum number of answers in the queue of one connection. When the queue is full, further answers wait until there
@@ -77,16 +78,16 @@ impl Answers {
     }
 }
 
-/// Accepts up to `limit` connections at once, until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, limit: usize, server: Arc<Server>, stop: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, limit, AtLimit::Close, stop.clone());
+/// Accepts the connections that `gate` admits, until `stop` is cancelled.
+pub async fn serve(listener: TcpListener, gate: Arc<Gate>, server: Arc<Server>, stop: CancellationToken) {
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
-        let (server, stop) = (server.clone(), stop.clone());
+        let (gate, server, stop) = (gate.clone(), server.clone(), stop.clone());
         crate::platform::runtime::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                reason = serve_stream(stream, server) => {
+                reason = serve_stream(stream, &gate, server) => {
                     tracing::debug!(target: "rpc", "{peer} left: {reason}");
                 }
             }
@@ -104,10 +105,13 @@ fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-async fn serve_stream(stream: TcpStream, server: Arc<Server>) -> String {
-    match keep_alive(&stream).and_then(|()| over_tcp(stream)) {
-        Ok(connection) => serve_connection(connection, server).await,
-        Err(error) => error.to_string(),
+async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>) -> String {
+    if let Err(error) = keep_alive(&stream) {
+        return error.to_string();
+    }
+    match gate.admit_node(stream).await {
+        Some(stream) => serve_connection(over_stream(stream), server).await,
+        None => "not authenticated as a node".to_owned(),
     }
 }
 

@@ -4,8 +4,8 @@ use std::{future::Future, io, pin::Pin};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Sink, Stream, StreamExt};
-use tokio::net::TcpStream;
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
+use wiber_net::tls::{self, Connector};
 use wiber_protocol::{membership::Member, rpc::MAX_FRAME_BYTES};
 
 /// The stream of received frames. It ends when the peer closes the connection.
@@ -25,6 +25,11 @@ pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Connection>> + 
 /// Opens connections to other nodes.
 pub trait Transport: Send + Sync {
     fn connect<'a>(&'a self, member: &'a Member) -> Connecting<'a>;
+
+    /// Returns the problems that an operator must solve, for `/status`.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Frames over TCP: a 4-byte big-endian length, then the frame.
@@ -35,18 +40,20 @@ impl Transport for Tcp {
     fn connect<'a>(&'a self, member: &'a Member) -> Connecting<'a> {
         Box::pin(async move {
             let rpc_port = member.port + wiber_protocol::config::RPC_PORT_OFFSET;
-            over_tcp(TcpStream::connect((member.host.as_str(), rpc_port)).await?)
+            Connector::default()
+                .open(&member.host, rpc_port)
+                .await
+                .map(over_stream)
         })
     }
 }
 
-pub(crate) fn over_tcp(stream: TcpStream) -> io::Result<Connection> {
-    stream.set_nodelay(true)?;
+pub(crate) fn over_stream(stream: tls::Stream) -> Connection {
     let (read, write) = stream.into_split();
-    Ok(Connection {
+    Connection {
         frames_in: Box::pin(FramedRead::new(read, codec()).map(|frame| frame.map(BytesMut::freeze))),
         frames_out: Box::pin(FramedWrite::new(write, codec())),
-    })
+    }
 }
 
 fn codec() -> LengthDelimitedCodec {

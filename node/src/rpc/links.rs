@@ -16,7 +16,7 @@ use crate::platform::transport::Transport;
 /// and the membership.
 pub struct Links {
     local: Arc<Local>,
-    transport: Arc<dyn Transport>,
+    pub transport: Arc<dyn Transport>,
     stop: CancellationToken,
     pub addresses: Arc<Addresses>,
     by_name: Mutex<BTreeMap<String, Link>>,

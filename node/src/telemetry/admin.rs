@@ -18,6 +18,7 @@ mod backup;
 mod events;
 mod faults;
 mod http;
+mod login;
 mod members;
 mod post;
 mod prometheus;
@@ -40,7 +41,9 @@ use tokio_util::sync::CancellationToken;
 use wiber_protocol::status::{ClockFault, InjectedFault, NodeStatus, Role};
 
 use self::events::Events;
-use crate::{clock::FaultError, membership::operator::Operator, metrics::Counters, trace::Trace};
+use crate::{
+    clock::FaultError, membership::operator::Operator, metrics::Counters, security::Gate, trace::Trace,
+};
 
 /// The functions of a node that the admin port uses.
 pub trait StatusSource: Send + Sync + 'static {
@@ -81,12 +84,12 @@ struct Admin {
     events: Arc<Events>,
 }
 
-/// Serves the admin port, with up to `limit` connections at once, until `shutdown` is cancelled. Then closes every
+/// Serves the admin port to the clients that `gate` admits, until `shutdown` is cancelled. Then closes every
 /// connection. The `Host` header of a request must contain one of `host_names` (this node's names in the
 /// configuration), an IP address, or `localhost`.
 pub async fn serve(
     listener: TcpListener,
-    limit: usize,
+    gate: Arc<Gate>,
     host_names: Vec<String>,
     source: Arc<dyn StatusSource>,
     operator: Arc<Operator>,
@@ -101,7 +104,7 @@ pub async fn serve(
         },
         host_names,
     );
-    tokio::join!(events.run(), http::serve(listener, limit, router, shutdown));
+    tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
 }
 
 fn router(admin: Admin, host_names: Vec<String>) -> Router {

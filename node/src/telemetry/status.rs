@@ -274,7 +274,7 @@ impl StatusSource for StatusBoard {
                 lamport_violations: local.lamport.behind(),
                 ..local.cluster_clock.status()
             },
-            warnings: self.warnings.clone(),
+            warnings: [self.warnings.clone(), self.links.transport.warnings()].concat(),
             ..NodeStatus::default()
         };
         if let Some(replica) = self.replica.get() {

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 use wiber_protocol::line::{Line, LineSplitter, looks_like_http};
 
-use crate::{clock::ClusterClock, platform::runtime};
+use crate::{clock::ClusterClock, platform::runtime, security::Gate};
 
 /// Maximum length of a line. A longer line ends the connection.
 const MAX_PROBE_BYTES: usize = 256;
@@ -25,18 +25,18 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for every request after the first one, and for a client to read an answer.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Accepts up to `limit` connections at once, until `ended` is cancelled.
+/// Accepts the connections that `gate` admits, until `ended` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
-    limit: usize,
+    gate: Arc<Gate>,
     clock: Arc<ClusterClock>,
     ended: CancellationToken,
 ) {
-    let mut acceptor = Acceptor::new(listener, limit, AtLimit::Line, ended.clone());
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, ended.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
-        let (clock, ended) = (clock.clone(), ended.clone());
+        let (gate, clock, ended) = (gate.clone(), clock.clone(), ended.clone());
         runtime::spawn(async move {
-            let _ = ended.run_until_cancelled(answer(stream, &clock)).await;
+            let _ = ended.run_until_cancelled(answer(stream, &gate, &clock)).await;
             drop(slot);
         });
     }
@@ -44,7 +44,10 @@ pub(crate) async fn serve(
 
 /// Answers the requests of one client, one a line. Returns when the client disconnects, exceeds a timeout, or sends a
 /// line that is too long or an HTTP request.
-async fn answer(mut stream: TcpStream, clock: &ClusterClock) {
+async fn answer(stream: TcpStream, gate: &Arc<Gate>, clock: &ClusterClock) {
+    let Some((mut input, mut output, _)) = gate.admit_lines(stream).await else {
+        return;
+    };
     let mut lines = LineSplitter::new(MAX_PROBE_BYTES);
     let mut is_first = true;
     loop {
@@ -54,7 +57,7 @@ async fn answer(mut stream: TcpStream, clock: &ClusterClock) {
         } else {
             IDLE_TIMEOUT
         };
-        let read = timeout(max_wait, stream.read_buf(lines.buffer())).await;
+        let read = timeout(max_wait, input.read_buf(lines.buffer())).await;
         if !matches!(read, Ok(Ok(1..))) {
             return;
         }
@@ -72,10 +75,11 @@ async fn answer(mut stream: TcpStream, clock: &ClusterClock) {
                 Ok(None) => continue,
                 Err(error) => format!("ERR {error}\n"),
             };
-            if !matches!(
-                timeout(IDLE_TIMEOUT, stream.write_all(reply.as_bytes())).await,
-                Ok(Ok(()))
-            ) {
+            let send = async {
+                output.write_all(reply.as_bytes()).await?;
+                output.flush().await
+            };
+            if !matches!(timeout(IDLE_TIMEOUT, send).await, Ok(Ok(()))) {
                 return;
             }
         }

@@ -22,6 +22,7 @@ use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
 use crate::{
     clock::{Clock, SystemClock},
     platform::probe_socket::{ProbeSocket, Received},
+    security::SIGNATURE_BYTES,
 };
 
 /// The time after which the address of a host is looked up again.
@@ -124,9 +125,9 @@ impl ProbeSocket for UdpProbes {
 
     fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
         Box::pin(async move {
-            // The buffer is one byte longer than a probe. So a datagram that is too long is recognised and refused
-            // instead of being cut.
-            let mut buffer = [0; PROBE_BYTES + 1];
+            // The buffer is one byte longer than a signed probe. So a datagram that is too long is recognised and
+            // refused instead of being cut.
+            let mut buffer = [0; PROBE_BYTES + SIGNATURE_BYTES + 1];
             loop {
                 match arrival::receive(&self.socket, &mut buffer).await {
                     Ok((len, from, arrived_wall_ns)) => {

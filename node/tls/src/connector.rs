@@ -56,6 +56,11 @@ impl Connector {
         self
     }
 
+    /// Returns whether connections begin with a TLS handshake.
+    pub fn is_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Returns the name of the user who logs in.
     pub fn user(&self) -> Option<&str> {
         self.credentials.as_ref().map(Credentials::user)

@@ -9,10 +9,14 @@ mod sse;
 
 use std::time::Duration;
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_app::view::ProcessState;
 use wiber_client::Client;
+use wiber_net::accept::LogInterval;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     event::TraceBatch,
@@ -101,6 +105,7 @@ impl Reader {
 
     async fn run(self) {
         let mut state = self.supervisor.state(self.index);
+        let mut denial_logged = LogInterval::default();
         loop {
             match EventStream::open(&self.spec.host, self.spec.admin_port()).await {
                 Ok(stream) => {
@@ -108,6 +113,13 @@ impl Reader {
                         tracing::debug!(node = self.spec.id, %error, "the event stream ended with an error");
                     }
                     self.cluster.disconnected(self.index);
+                }
+                Err(StreamError::Admin(error)) if error.is_denied() => {
+                    if denial_logged.has_passed(Instant::now()) {
+                        tracing::warn!("cannot read the status of {}: {error}", self.spec.id);
+                    }
+                    self.supervisor.admin_port_unreachable(self.index);
+                    sleep(RETRY_STOPPED).await;
                 }
                 Err(error) => {
                     tracing::trace!(node = self.spec.id, %error, "cannot open the event stream");

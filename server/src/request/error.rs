@@ -99,7 +99,7 @@ pub(crate) fn publish_error(error: PublishError, id: &str) -> ApiError {
         PublishError::TooManyTopics { max } => {
             ApiError::new(StatusCode::INSUFFICIENT_STORAGE, detail).with("max", max)
         }
-        PublishError::Rejected(reason) => ApiError::invalid(with_parameter_names(&reason)),
+        PublishError::Rejected(reason) => rejected(&reason),
         PublishError::Unavailable(_) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         PublishError::Unknown(reason) => unknown(outcome_unknown(&reason, id)).with("id", id),
     }
@@ -123,6 +123,12 @@ impl From<PublishFailure> for ApiError {
 /// Returns the error answer for a change that the cluster may or may not have made.
 fn unknown(detail: String) -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, detail).with("unknown", true)
+}
+
+/// Returns the error answer for a command that a node rejected.
+fn rejected(reason: &str) -> ApiError {
+    crate::node_login::denied(reason)
+        .map_or_else(|| ApiError::invalid(with_parameter_names(reason)), ApiError::from)
 }
 
 /// Replaces the options in a node's error text with the parameters of the HTTP API: `--max-in-flight` becomes
@@ -149,7 +155,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         let detail = format!("Not read: {error}.");
         match error {
-            ReadError::Rejected(reason) => Self::invalid(with_parameter_names(&reason)),
+            ReadError::Rejected(reason) => rejected(&reason),
             ReadError::OffsetOutOfRange { start, end } => {
                 let detail = format!("Retention deleted this offset; offsets {start} to {end} can be read.");
                 Self::new(StatusCode::GONE, detail)
@@ -169,7 +175,7 @@ impl From<AckError> for ApiError {
                 .code("not_delivered")
                 .with("offset", offset),
             AckError::NoSuchGroup => Self::new(StatusCode::NOT_FOUND, detail).code("no_such_group"),
-            AckError::Rejected(reason) => Self::invalid(with_parameter_names(&reason)),
+            AckError::Rejected(reason) => rejected(&reason),
             AckError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
             AckError::Unknown(reason) => {
                 unknown(format!("It is unknown whether the group was changed: {reason}."))

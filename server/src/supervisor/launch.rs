@@ -63,6 +63,7 @@ impl Launcher {
             .arg(&self.data_root)
             .args(["--started-by", "gateway"])
             .args(self.allow_faults.then_some("--allow-faults"))
+            .env_remove(wiber_net::login::PASSWORD_VARIABLE)
             // A node of an older version ignores the variable, but would refuse the option.
             .env("WIBER_LOG_FORMAT", log_format)
             .stdin(Stdio::null())

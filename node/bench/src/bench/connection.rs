@@ -4,20 +4,20 @@
 use std::{
     collections::VecDeque,
     io::{self, ErrorKind, Read as _, Write as _},
-    net::{TcpStream, ToSocketAddrs as _},
-    time::{Duration, Instant},
+    net::TcpStream,
+    time::Instant,
 };
 
 use anyhow::{Context as _, bail};
-use wiber_protocol::{config::NodeSpec, line::MAX_ANSWER_LINE_BYTES};
+use wiber_protocol::{config::NodeSpec, denial, line::MAX_ANSWER_LINE_BYTES};
 
 use super::{
     answers::{self, Observer},
     latencies::Latencies,
     lines::Lines,
+    socket::Socket,
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
 
 /// Messages that were sent at the same time and are not all answered yet.
@@ -37,7 +37,7 @@ pub(super) struct Tally {
 }
 
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Socket,
     /// Maximum number of messages in flight on this connection.
     window: usize,
     in_flight: usize,
@@ -53,16 +53,8 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn open(node: &NodeSpec, window: usize) -> anyhow::Result<Self> {
         let at = format!("{}:{}", node.host, node.port);
-        let connect = || {
-            let address = (node.host.as_str(), node.port).to_socket_addrs()?.next();
-            let address = address.ok_or_else(|| io::Error::from(ErrorKind::NotFound))?;
-            let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
-            stream.set_nodelay(true)?;
-            stream.set_nonblocking(true)?;
-            Ok::<_, io::Error>(stream)
-        };
         Ok(Self {
-            stream: connect().with_context(|| format!("cannot connect to {at}"))?,
+            stream: Socket::open(node).with_context(|| format!("cannot connect to {at}"))?,
             window,
             in_flight: 0,
             sent: VecDeque::new(),
@@ -74,7 +66,7 @@ impl Connection {
     }
 
     pub(super) fn stream(&self) -> &TcpStream {
-        &self.stream
+        &self.stream.tcp
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -87,7 +79,7 @@ impl Connection {
     }
 
     pub(super) fn has_unsent(&self) -> bool {
-        self.written_bytes < self.out.len()
+        self.written_bytes < self.out.len() || self.stream.has_unsent()
     }
 
     /// Sends `count` more messages, numbered from `first`. Bytes that the socket does not accept at once stay in the
@@ -107,7 +99,7 @@ impl Connection {
 
     /// Writes buffered bytes until the socket accepts no more.
     pub(super) fn write(&mut self) -> io::Result<()> {
-        while self.has_unsent() {
+        while self.written_bytes < self.out.len() {
             match self.stream.write(&self.out[self.written_bytes..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => self.written_bytes += count,
@@ -118,7 +110,10 @@ impl Connection {
         }
         self.out.clear();
         self.written_bytes = 0;
-        Ok(())
+        match self.stream.flush() {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(()),
+            flushed => flushed,
+        }
     }
 
     /// Reads from the socket once, and processes the complete answers. Returns the number of these answers.
@@ -147,9 +142,12 @@ impl Connection {
                 tally.latencies.add(now - oldest.at, 1);
                 observer.acknowledged(oldest.first, &ack);
             } else {
+                let text = String::from_utf8_lossy(line);
+                if denial::is_any(&text) {
+                    bail!("{text}");
+                }
                 tally.errors += 1;
-                let text = || String::from_utf8_lossy(line).into_owned();
-                tally.first_error.get_or_insert_with(text);
+                tally.first_error.get_or_insert_with(|| text.into_owned());
             }
             oldest.first += 1;
             oldest.count -= 1;

@@ -11,6 +11,7 @@ use tokio::{
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{
     config::NodeSpec,
+    denial,
     members::{ChangeRequest, Members},
     status::NodeStatus,
 };
@@ -100,8 +101,12 @@ pub(super) async fn change(
     let mut reported = None;
     loop {
         let (mut reasons, mut no_majority) = (Vec::new(), None);
+        // Whether a node has denied access, and whether a node that has not may still do the change.
+        let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
-            let reason = match ask(node, &request, hint).await? {
+            let answer = ask(node, &request, hint).await?;
+            may_pass |= !matches!(answer, Answer::NotSent(_));
+            let reason = match answer {
                 Answer::Done(members) => return Ok(members),
                 Answer::NotSent(reason) => reason,
                 Answer::NoMajority { reason, unchanged } => {
@@ -116,11 +121,13 @@ pub(super) async fn change(
                     reason
                 }
             };
+            is_denied |= denial::is_any(&reason);
+            may_pass |= reason == NO_LEADER;
             reasons.push(format!("{}: {reason}", node.id));
         }
         let reason = no_majority.unwrap_or_else(|| reasons.join("; "));
         let failing = failing_since.elapsed();
-        if failing >= NO_MAJORITY_TIMEOUT {
+        if failing >= NO_MAJORITY_TIMEOUT || (is_denied && !may_pass) {
             bail!(reason);
         }
         // A new leader is usually elected sooner.
@@ -131,6 +138,8 @@ pub(super) async fn change(
         sleep(RETRY_PAUSE).await;
     }
 }
+
+const NO_LEADER: &str = "it knows no leader";
 
 enum Answer {
     Done(Members),
@@ -156,7 +165,7 @@ async fn ask(node: &NodeSpec, request: &ChangeRequest, hint: Option<&StartHint>)
                 return Ok(Answer::NoMajority { reason, unchanged });
             }
             if members.leader.is_none() {
-                return Ok(Answer::NotSent("it knows no leader".to_owned()));
+                return Ok(Answer::NotSent(NO_LEADER.to_owned()));
             }
         }
     }
@@ -173,6 +182,7 @@ async fn ask(node: &NodeSpec, request: &ChangeRequest, hint: Option<&StartHint>)
     let (code, body) = match answer {
         Ok((StatusCode::OK, body)) => return Ok(Answer::Done(serde_json::from_slice(&body)?)),
         Ok(refusal) => refusal,
+        Err(error) if error.is_denied() => bail!("{}: {error}", node.id),
         Err(error) => return Ok(Answer::Lost(error.to_string())),
     };
     let Detail { detail, unchanged } = serde_json::from_slice(&body).unwrap_or_else(|_| Detail {

@@ -29,7 +29,7 @@ pub enum AckError {
     /// The group does not exist, or was deleted.
     #[error("there is no such group")]
     NoSuchGroup,
-    /// The request is invalid, for example because of an invalid topic name.
+    /// The request is invalid, for example because of an invalid topic name, or access was denied.
     #[error("{0}")]
     Rejected(String),
     /// It is unknown whether the group was changed, and the change may still happen later.
@@ -49,6 +49,7 @@ pub enum AckError {
 impl From<GaveUp> for AckError {
     fn from(why: GaveUp) -> Self {
         match why {
+            GaveUp::Denied(reason) => Self::Rejected(reason),
             GaveUp::Unknown(reason) => Self::Unknown(reason),
             GaveUp::Unavailable(reason) => Self::Unavailable(reason),
         }

@@ -6,11 +6,16 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::sleep};
 use wiber_protocol::{
     config::NodeSpec,
+    denial,
     line::{Command, Ended, RecordLine, Reply, SubscribeStart},
 };
 
 use super::{GroupOptions, MemberEvent};
-use crate::{Inner, reasons::Reason, wire::Wire};
+use crate::{
+    Inner,
+    reasons::{Reason, Reasons},
+    wire::Wire,
+};
 
 pub(super) struct MemberTask {
     pub(super) client: Arc<Inner>,
@@ -41,6 +46,7 @@ impl MemberTask {
     pub(super) async fn run(mut self) {
         let mut backoff = self.client.backoff();
         let mut node = self.client.preferred();
+        let mut reasons = Reasons::default();
         loop {
             if self.options.limit == Some(0) {
                 // The member has received its maximum number of records, so it does not join again.
@@ -62,6 +68,10 @@ impl MemberTask {
                 }
                 Disconnect::Dropped => return,
             };
+            if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
+                let _ = self.events.send(MemberEvent::Ended { reason }).await;
+                return;
+            }
             // Do not report a redirect to the leader: it is normal.
             if leader.is_none() {
                 let reason = self.client.named(node, &reason);
@@ -193,7 +203,9 @@ impl MemberTask {
                 reason: Ended::NoSuchGroup,
                 ..
             }) => return Err(Disconnect::Ended("the group was deleted".to_owned())),
-            Some(Reply::TooManyGroups { .. } | Reply::Refused { .. }) if !*joined => {
+            Some(Reply::TooManyGroups { .. } | Reply::Refused { .. })
+                if !*joined && !denial::is_of_connection(line) =>
+            {
                 return Err(Disconnect::Ended(line.to_owned()));
             }
             None if *joined => MemberEvent::Record(Box::new(self.record(line)?)),

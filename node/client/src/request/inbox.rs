@@ -13,7 +13,10 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
-use wiber_protocol::line::{HEADER_CORRELATION_ID, RecordLine, SubscribeStart};
+use wiber_protocol::{
+    denial,
+    line::{HEADER_CORRELATION_ID, RecordLine, SubscribeStart},
+};
 
 use super::RequestError;
 use crate::{
@@ -47,9 +50,13 @@ impl Inbox {
     pub(super) async fn open(&self, client: &Arc<Inner>, until: Instant) -> Result<&Open, RequestError> {
         let open = self.open.get_or_init(async || Open::new(client)).await;
         let mut ready = open.ready.clone();
-        let is_ready = timeout_at(until, ready.wait_for(Result::is_ok))
-            .await
-            .is_ok_and(|waited| waited.is_ok());
+        let is_denial = |reason: &String| denial::is_any(reason);
+        let is_ready = timeout_at(
+            until,
+            ready.wait_for(|ready| ready.as_ref().err().is_none_or(is_denial)),
+        )
+        .await
+        .is_ok_and(|waited| waited.is_ok_and(|ready| ready.is_ok()));
         if is_ready {
             return Ok(open);
         }
@@ -60,7 +67,10 @@ impl Inbox {
 
 impl Open {
     fn new(client: &Arc<Inner>) -> Self {
-        let topic = format!("_inbox.{:02x}", client.producer & 0xff);
+        let topic = match client.outside.user_name() {
+            Some(user) => format!("_inbox.{user}.{:x}", client.producer & 0xf),
+            None => format!("_inbox.{:02x}", client.producer & 0xff),
+        };
         let waiting = Waiting::default();
         let (tell_ready, ready) = watch::channel(Err("no answer in time".to_owned()));
         let task = Dispatch {
@@ -147,7 +157,8 @@ impl Dispatch {
                         let node = reason.split(':').next().unwrap_or_default().to_owned();
                         lost.insert(node, reason);
                         let reasons: Vec<&str> = lost.values().map(String::as_str).collect();
-                        self.ready.send_modify(|ready| *ready = Err(reasons.join("; ")));
+                        let reason = subscription.denial().unwrap_or_else(|| reasons.join("; "));
+                        self.ready.send_modify(|ready| *ready = Err(reason));
                     }
                 }
                 SubscriptionEvent::ConnectedAfter { .. }

@@ -3,16 +3,21 @@
 use std::{pin::pin, sync::Arc};
 
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{sleep, sleep_until},
 };
 use wiber_protocol::{
+    denial,
     line::{Command, Ended, RecordLine, Reply, SubscribeCommand},
     pattern::Pattern,
 };
 
 use super::{SubscriptionEvent, order::Order, position::Position};
-use crate::{Inner, reasons::Reason, wire::Wire};
+use crate::{
+    Inner,
+    reasons::{Reason, Reasons},
+    wire::Wire,
+};
 
 /// A silent node is asked whether it has the newest records after the time [`crate::ClientOptions::keepalive`]. The
 /// pause between two questions doubles up to this many times `keepalive`.
@@ -70,12 +75,14 @@ pub(super) struct SubscriptionTask {
     pub(super) position: Position,
     pub(super) order: Option<Order>,
     pub(super) events: mpsc::Sender<SubscriptionEvent>,
+    pub(super) denial: watch::Sender<Option<String>>,
 }
 
 impl SubscriptionTask {
     pub(super) async fn run(mut self) {
         let mut backoff = self.client.backoff();
         let mut node = self.client.preferred();
+        let mut reasons = Reasons::default();
         loop {
             let before = self.position;
             let (reason, next) = match self.follow(node).await {
@@ -83,6 +90,9 @@ impl SubscriptionTask {
                 Err(Disconnect::Behind { reason, better }) => (reason, better),
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
+            let of_connection = reasons.note_end(node, &reason, self.client.nodes.count());
+            let of_command = denial::is_of_command(&reason).then(|| reason.clone());
+            self.denial.send_replace(of_connection.or(of_command));
             let reason = self.client.named(node, &reason);
             let told = self.tell(SubscriptionEvent::Disconnected { reason }).await;
             if self.position != before {
@@ -197,6 +207,7 @@ impl SubscriptionTask {
                 }
                 _ => return Err(Reason::said(line).to_string().into()),
             };
+            self.denial.send_replace(None);
             self.tell(event).await?;
         }
     }

@@ -97,7 +97,7 @@ fn parse(text: &str) -> Result<ConfigFile, Fault> {
         return Err(Fault(Fault::from(e).0, reason.to_owned()));
     }
     config.nodes.iter_mut().for_each(remove_brackets);
-    check(text, &config.nodes)?;
+    check(text, &config)?;
     Ok(config)
 }
 
@@ -120,21 +120,39 @@ fn remove_brackets(node: &mut NodeEntry) {
 enum Nothing {}
 
 /// Checks the values, and refuses duplicate node ids and ports that two nodes on one host would both use.
-fn check(text: &str, nodes: &[NodeEntry]) -> Result<(), Fault> {
+fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
+    let (nodes, users) = (&config.nodes, config.users.as_deref().unwrap_or_default());
     let tree = Value::Mapping(serde_yaml::from_str(text)?);
     let fault = |path: &str, reason: &str| {
         let kind = |tree: &Value| value_at(tree, path).map(discriminant);
         let line = first_line(text, |part| part.is_ok_and(|part| kind(&part) == kind(&tree)));
         Err(Fault(line, format!("{path}: {reason}")))
     };
-    for at in 0..nodes.len().max(1) {
+    for at in 0..nodes.len().max(users.len()).max(1) {
         for (place, expected) in EXPECTED {
             let path = place.replace("[]", &format!("[{at}]"));
             if let Some(value) = value_at(&tree, &path).filter(|value| !allows(place, value)) {
+                if place == "users[].password_hash" {
+                    // The value may be the password itself, which must not reach a log.
+                    return fault(&path, &format!("expected {expected}"));
+                }
                 let value = serde_yaml::to_string(value)?;
                 let reason = format!("invalid value `{}`, expected {expected}", value.trim_end());
                 return fault(&path, &reason);
             }
+        }
+    }
+    if config.users.is_some() && config.tls.is_none() {
+        let reason = "needs `tls:`, because passwords would be readable on the network and anybody could pose as a \
+                      node; `wiber certs` makes the certificates";
+        return fault("users", reason);
+    }
+    for (at, user) in users.iter().enumerate() {
+        if users[..at].iter().any(|other| other.name == user.name) {
+            return fault(
+                &format!("users[{at}].name"),
+                &format!("duplicate name `{}`", user.name),
+            );
         }
     }
     for (at, node) in nodes.iter().enumerate() {

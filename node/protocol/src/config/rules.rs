@@ -4,11 +4,14 @@ use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 
 use super::{MAX_NODE_ID_BYTES, MAX_PORT};
-use crate::{address, quantity, record::MAX_BODY_BYTES};
+use crate::{address, line::check_pattern, quantity, record::MAX_BODY_BYTES};
+
+const SWITCH: &str = "`true` or `false`";
+const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orders.*", "logs.>"]"#;
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 13] = [
+pub(super) const EXPECTED: [(&str, &str); 26] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen` and `advertise`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -22,6 +25,19 @@ pub(super) const EXPECTED: [(&str, &str); 13] = [
     ("limits", "a mapping with `max_message`"),
     ("limits.max_message", "a size of at most 1MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
+    ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
+    ("tls.dir", "the folder with the certificates"),
+    ("tls.optional", SWITCH),
+    ("tls.trust_loopback", SWITCH),
+    ("users", "a list of users, each `{ name, password_hash }` with rights"),
+    ("users[]", "a user `{ name, password_hash }`, with any of `publish`, `subscribe`, `manage` and `monitor`"),
+    ("users[].name", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
+    ("users[].password_hash", "`sha256:` and 64 digits 0-9 a-f, as `wiber certs --user NAME` prints it"),
+    ("users[].publish", PATTERNS),
+    ("users[].subscribe", PATTERNS),
+    ("users[].manage", PATTERNS),
+    ("users[].monitor", SWITCH),
+    ("insecure", SWITCH),
 ];
 
 /// Returns whether `value` is accepted for the key `place`, which must be one of [`EXPECTED`].
@@ -30,13 +46,28 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
     match place {
         _ if matches!(value, Value::Tagged(_)) => false,
         "nodes" => value.as_sequence().is_some_and(|nodes| !nodes.is_empty()),
-        "nodes[].id" => is_node_id(text),
+        "nodes[].id" | "users[].name" => is_node_id(text),
         "nodes[].host" | "nodes[].listen" | "nodes[].advertise" => address::host(text).is_some(),
         "nodes[].port" => (1..=MAX_PORT.into()).contains(&value.as_u64().unwrap_or_default()),
         "retention.max_age" => age_ms(text).is_some(),
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
         "limits.max_message" => size_bytes(text).is_some_and(|size| size <= MAX_BODY_BYTES as u64),
+        "tls.dir" => !text.is_empty(),
+        "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "insecure" => value.is_bool(),
+        "users" => value.is_sequence(),
+        "users[].password_hash" => text.strip_prefix("sha256:").is_some_and(|digits| {
+            digits.len() == 64
+                && digits
+                    .bytes()
+                    .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+        }),
+        "users[].publish" | "users[].subscribe" | "users[].manage" => {
+            let is_pattern = |item: &Value| item.as_str().is_some_and(|text| check_pattern(text).is_ok());
+            value
+                .as_sequence()
+                .is_some_and(|items| items.iter().all(is_pattern))
+        }
         _ => value.is_mapping(),
     }
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    line::{Command, CommandError, Line, LineError, LineSplitter, PublishCommand, looks_like_http},
+    line::{Command, CommandError, Line, LineError, LineSplitter, PublishCommand, Reply, looks_like_http},
     record::Record,
 };
 
@@ -53,6 +53,12 @@ impl Reader {
                 return more(refused);
             }
         };
+        if let Err(text) = self.rights.check(&command) {
+            if let Command::Publish(publish) = &command {
+                lines.skip_body(publish.body_bytes);
+            }
+            return more(self.step(Step::line(Reply::Refused { text: &text })).await);
+        }
         match command {
             Command::Pub { topic, id, text } => {
                 if text.len() > self.clients.max_message_bytes {

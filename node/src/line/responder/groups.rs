@@ -176,6 +176,7 @@ impl Responder {
         self.await_caught_up(&replica).await?;
         let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
         let mut lines = group_lines(&replica.state.read(), pattern.as_ref());
+        lines.retain(|line| self.rights.lists(&line.topic));
         if matches!(replica.leader(), Leader::Own { .. }) {
             for line in &mut lines {
                 let members = self.clients.coordinators.members(&line.topic, &line.group);

@@ -23,6 +23,7 @@ impl Responder {
         let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
         let is_requested = |name: &str| {
             after.is_none_or(|after| name > after)
+                && self.rights.lists(name)
                 && pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
         };
         self.await_all_own_writes(&replica, is_requested).await;

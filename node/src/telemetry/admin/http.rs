@@ -1,9 +1,9 @@
 //! Serves the connections of the admin port. Limits the number of connections, the size of a request's head, and the
 //! time that a client has to send the head.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use axum::Router;
+use axum::{Router, middleware::from_fn_with_state};
 use hyper_util::service::TowerToHyperService;
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -12,6 +12,9 @@ use wiber_net::{
     http::{self, HeadLimits},
 };
 
+use super::login;
+use crate::security::Gate;
+
 const HEAD_LIMITS: HeadLimits = HeadLimits {
     timeout: Duration::from_secs(10),
     bytes: 16 * 1024,
@@ -19,9 +22,14 @@ const HEAD_LIMITS: HeadLimits = HeadLimits {
 /// Timeout for the requests that are still in progress at the shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Accepts up to `limit` connections at once, until `shutdown` is cancelled. Returns when the last connection has ended.
-pub(super) async fn serve(listener: TcpListener, limit: usize, router: Router, shutdown: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, limit, AtLimit::Http, shutdown.clone());
+/// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when the last one has ended.
+pub(super) async fn serve(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Http, shutdown.clone());
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -31,10 +39,13 @@ pub(super) async fn serve(listener: TcpListener, limit: usize, router: Router, s
         let Some(Accepted { stream, slot, .. }) = accepted else {
             break;
         };
-        let service = TowerToHyperService::new(router.clone());
-        let shutdown = shutdown.clone();
+        let (gate, router, shutdown) = (gate.clone(), router.clone(), shutdown.clone());
+        let serve = move |stream, caller| {
+            let router = router.layer(from_fn_with_state(caller, login::check));
+            http::serve(stream, TowerToHyperService::new(router), HEAD_LIMITS, shutdown)
+        };
         connections.spawn(async move {
-            if let Err(error) = http::serve(stream, service, HEAD_LIMITS, shutdown).await {
+            if let Some(Err(error)) = gate.admit(stream, serve).await {
                 tracing::debug!(target: "admin", "connection ended: {error}");
             }
             drop(slot);

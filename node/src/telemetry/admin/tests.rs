@@ -129,7 +129,7 @@ impl Served {
         let operator = Arc::new(operator());
         let task = tokio::spawn(serve(
             listener,
-            2 * events::MAX_LISTENERS,
+            Gate::new(None, 2 * events::MAX_LISTENERS),
             vec!["box7".into()],
             source,
             operator,

@@ -1,0 +1,130 @@
+//! `wiber certs`: makes the files for `tls:`, and passwords for `users:`.
+
+mod authority;
+mod files;
+
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use wiber_bench::nodes::{NodesOptions, read_config};
+use wiber_net::tls::{Credentials, CredentialsError, NodeTls};
+use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
+
+use self::authority::Authority;
+use crate::{
+    cli::{self, exit_codes},
+    output::print,
+};
+
+/// The folder beside a configuration file that has no `tls:` yet.
+const DEFAULT_DIR: &str = "certs";
+
+#[derive(Debug, Args)]
+#[command(after_help = concat!(
+    "The files go to `tls.dir`, or else to certs/ beside the configuration. Run the command again after you add or move a \
+     node: it keeps the CA, and every certificate that is valid for 30 more days.\n\n",
+    exit_codes!("if all files are there", "if a file cannot be made")
+))]
+pub(crate) struct CertsOptions {
+    /// The cluster's configuration file [default: found as for the other commands]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Make a password for this user instead, and print the user's entry for cluster.yaml
+    #[arg(long, value_name = "NAME", value_parser = user_name)]
+    user: Option<String>,
+    /// How long new certificates of nodes are valid
+    #[arg(long, value_name = "N", default_value_t = 825, conflicts_with = "user",
+        value_parser = clap::value_parser!(u64).range(1..=authority::CA_DAYS))]
+    days: u64,
+}
+
+fn user_name(text: &str) -> Result<String, CredentialsError> {
+    is_node_id(text)
+        .then(|| text.to_owned())
+        .ok_or(CredentialsError::User)
+}
+
+pub(crate) fn run(options: &CertsOptions) -> ExitCode {
+    let mut nodes = NodesOptions::default();
+    nodes.config.clone_from(&options.config);
+    let Some(path) = nodes.config_file() else {
+        return cli::refuse("name the cluster's configuration file with --config");
+    };
+    let config = match read_config(path) {
+        Ok(config) => config,
+        Err(error) => return cli::refuse(format!("{error:#}")),
+    };
+    let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
+    let made = files::create_dir(&dir.0).and_then(|()| match &options.user {
+        Some(user) => make_password(&dir, user),
+        None => make_certificates(&dir, &config, path, options.days),
+    });
+    match made {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => cli::fail(format!("{error:#}")),
+    }
+}
+
+/// Makes a password unless the user has one. Prints only YAML, which can be appended to the list `users`.
+fn make_password(dir: &TlsDir, user: &str) -> anyhow::Result<()> {
+    let path = dir.password(user);
+    if !path.exists() {
+        files::write_random(&path)?;
+    }
+    let credentials =
+        Credentials::new(user, &files::read(&path)?).with_context(|| path.display().to_string())?;
+    let (path, hash) = (path.display(), credentials.password_hash());
+    print(&format!(
+        "  - name: \"{user}\" # the password is in {path}\n    password_hash: {hash}\n    publish: []\n    subscribe: []\n"
+    ))?;
+    Ok(())
+}
+
+fn make_certificates(dir: &TlsDir, config: &ConfigFile, path: &Path, days: u64) -> anyhow::Result<()> {
+    let report = |verb: &str, file: PathBuf| print(&format!("{verb} {}\n", file.display()));
+    if !dir.ca().exists() {
+        // A new CA would not be trusted by the nodes that have the old one.
+        ensure!(
+            dir.ca_key().exists() || config.nodes.iter().all(|node| !dir.node_cert(&node.id).exists()),
+            "{} has certificates but no ca.pem; copy ca.pem there, or remove the folder to begin with a new CA",
+            dir.0.display()
+        );
+        Authority::create(dir)?;
+        report("made", dir.ca())?;
+    }
+    for node in &config.nodes {
+        if is_usable(dir, node) {
+            report("kept", dir.node_cert(&node.id))?;
+        } else {
+            Authority::open(dir)?.issue(node, days)?;
+            report("made", dir.node_cert(&node.id))?;
+        }
+    }
+    if !dir.time_key().exists() {
+        files::write_random(&dir.time_key())?;
+        report("made", dir.time_key())?;
+    }
+    print(
+        "Each node needs ca.pem, time.key and its own node-<id>.pem and node-<id>.key. Clients need only ca.pem.\n",
+    )?;
+    if config.tls.is_none() {
+        let path = path.display();
+        print(&format!(
+            "Add `tls: {{ dir: {DEFAULT_DIR} }}` to {path}, and make users with `wiber certs --user NAME`.\n"
+        ))?;
+    }
+    Ok(())
+}
+
+/// Returns whether the node's certificate names its hosts and does not expire soon.
+fn is_usable(dir: &TlsDir, node: &NodeEntry) -> bool {
+    let (cert, key) = (dir.node_cert(&node.id), dir.node_key(&node.id));
+    let is_valid_for = |host: &String| {
+        NodeTls::load(&dir.ca(), &cert, &key, host).is_ok_and(|tls| tls.expires_soon().is_none())
+    };
+    is_valid_for(&node.host) && node.advertise.iter().all(is_valid_for)
+}

@@ -1,0 +1,71 @@
+//! Reads and writes the files of `tls.dir`. A secret is never readable by other users, not even for a moment.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+
+pub(super) const SECRET: u32 = 0o600;
+pub(super) const PUBLIC: u32 = 0o644;
+
+/// A complete file under a temporary name. Dropping it deletes it.
+pub(super) struct Draft {
+    pub(super) path: PathBuf,
+    target: PathBuf,
+}
+
+impl Draft {
+    pub(super) fn write(target: &Path, text: &str, mode: u32) -> anyhow::Result<Self> {
+        let draft = Self {
+            path: target.with_added_extension(format!("{:08x}", rand::random::<u32>())),
+            target: target.to_owned(),
+        };
+        let write = || {
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&draft.path)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        };
+        write().with_context(|| format!("cannot write {}", target.display()))?;
+        Ok(draft)
+    }
+
+    /// Replaces the target by this file.
+    pub(super) fn commit(self) -> anyhow::Result<()> {
+        fs::rename(&self.path, &self.target)
+            .with_context(|| format!("cannot write {}", self.target.display()))
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // After a commit, there is nothing to delete.
+        drop(fs::remove_file(&self.path));
+    }
+}
+
+/// Creates the folder if it is missing. Git ignores the secrets in a new folder.
+pub(super) fn create_dir(dir: &Path) -> anyhow::Result<()> {
+    if dir.exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Draft::write(&dir.join(".gitignore"), "*.key\n*.password\n", PUBLIC)?.commit()
+}
+
+/// Writes a secret of 256 random bits, as hexadecimal digits.
+pub(super) fn write_random(path: &Path) -> anyhow::Result<()> {
+    let (high, low): (u128, u128) = rand::random();
+    Draft::write(path, &format!("{high:032x}{low:032x}\n"), SECRET)?.commit()
+}
+
+pub(super) fn read(path: &Path) -> anyhow::Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}

@@ -1,0 +1,106 @@
+//! The TLS settings and the credentials of this process.
+//!
+//! A node, a gateway and a command each talk to one cluster under one identity. The program [installs](install) its
+//! connector at the start, and all its connections to nodes use it.
+
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+    sync::OnceLock,
+};
+
+use wiber_protocol::config::{TlsDir, TlsEntry};
+use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
+
+/// The environment variable with the password. There is no such option, because other users can read a command line.
+pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
+
+static CONNECTOR: OnceLock<Connector> = OnceLock::new();
+
+/// Sets the connector of this process. Only the first call has an effect.
+pub fn install(connector: Connector) {
+    CONNECTOR.get_or_init(|| connector);
+}
+
+pub fn is_installed() -> bool {
+    CONNECTOR.get().is_some()
+}
+
+/// Returns the installed connector, or else one without TLS and credentials.
+pub fn connector() -> Connector {
+    CONNECTOR.get().cloned().unwrap_or_default()
+}
+
+/// The settings from a command line. Each missing one comes from its environment variable, or else from `tls.dir`.
+#[derive(Clone, Debug, Default)]
+pub struct Login {
+    pub ca: Option<PathBuf>,
+    pub user: Option<String>,
+    pub password_file: Option<PathBuf>,
+}
+
+/// Settings that are incomplete, or name a file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    #[error("{0}; copy the cluster's ca.pem there, or name it in WIBER_TLS_CA")]
+    Ca(TlsError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error("cannot read the password in {path}: {error}")]
+    Password { path: PathBuf, error: io::Error },
+    #[error("the user {0} needs a password; set WIBER_PASSWORD_FILE or WIBER_PASSWORD")]
+    NoPassword(String),
+    #[error("there is a password but no user; set WIBER_USER")]
+    NoUser,
+}
+
+impl Login {
+    /// Reads the files. `tls` is the path of the configuration file and its key `tls`. Blocks the thread.
+    pub fn read(self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {
+        let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
+        let credentials = self.credentials(dir.as_ref())?;
+        let ca = self
+            .ca
+            .or_else(|| variable("WIBER_TLS_CA"))
+            .or_else(|| Some(dir?.ca()));
+        let connector = ca
+            .map(Connector::tls)
+            .transpose()
+            .map_err(LoginError::Ca)?
+            .unwrap_or_default();
+        let connector = connector.tls_optional(tls.is_some_and(|(_, entry)| entry.optional));
+        Ok(match credentials {
+            Some(credentials) => connector.login(credentials),
+            None => connector,
+        })
+    }
+
+    fn credentials(&self, dir: Option<&TlsDir>) -> Result<Option<Credentials>, LoginError> {
+        let read =
+            |path: PathBuf| fs::read_to_string(&path).map_err(|error| LoginError::Password { path, error });
+        let file = self
+            .password_file
+            .clone()
+            .or_else(|| variable("WIBER_PASSWORD_FILE"));
+        let password = file
+            .map(read)
+            .transpose()?
+            .or_else(|| variable(PASSWORD_VARIABLE));
+        let (user, password) = match (self.user.clone().or_else(|| variable("WIBER_USER")), password) {
+            (None, None) => return Ok(None),
+            (None, Some(_)) => return Err(LoginError::NoUser),
+            (Some(user), Some(password)) => (user, password),
+            (Some(user), None) => match dir.map(|dir| dir.password(&user)).filter(|file| file.exists()) {
+                Some(file) => (user, read(file)?),
+                None => return Err(LoginError::NoPassword(user)),
+            },
+        };
+        Ok(Some(Credentials::new(&user, &password)?))
+    }
+}
+
+/// Returns an environment variable, unless it is empty.
+fn variable<T: From<String>>(name: &str) -> Option<T> {
+    let value = env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(value.to_string_lossy().into_owned().into())
+}

@@ -1,0 +1,113 @@
+//! The keys `tls` and `users` of the configuration file, and the names of the files that belong to them.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+/// The key `tls`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsEntry {
+    /// The folder with certificates and keys, relative to the configuration file.
+    pub dir: String,
+    /// Whether the nodes still work with nodes and clients that have neither TLS nor a password. A running cluster needs
+    /// this while it turns TLS on.
+    #[serde(default)]
+    pub optional: bool,
+    /// Whether clients that connect from a loopback address need neither TLS nor a password.
+    #[serde(default = "yes")]
+    pub trust_loopback: bool,
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// An item of `users`. Each list contains topic patterns.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserEntry {
+    pub name: String,
+    /// `sha256:` and 64 hexadecimal digits in lower case.
+    pub password_hash: String,
+    #[serde(default)]
+    pub publish: Vec<String>,
+    #[serde(default)]
+    pub subscribe: Vec<String>,
+    #[serde(default)]
+    pub manage: Vec<String>,
+    /// Whether the user may read the status, the events and the metrics of the nodes.
+    #[serde(default)]
+    pub monitor: bool,
+}
+
+/// The folder with certificates and keys.
+#[derive(Clone, Debug)]
+pub struct TlsDir(pub PathBuf);
+
+impl TlsDir {
+    /// Returns the folder that the configuration file `config` calls `dir`.
+    pub fn beside(config: &Path, dir: &str) -> Self {
+        Self(config.parent().unwrap_or(config).join(dir))
+    }
+
+    pub fn ca(&self) -> PathBuf {
+        self.0.join("ca.pem")
+    }
+
+    pub fn ca_key(&self) -> PathBuf {
+        self.0.join("ca.key")
+    }
+
+    /// Returns the file with the secret that signs the time probes of all nodes.
+    pub fn time_key(&self) -> PathBuf {
+        self.0.join("time.key")
+    }
+
+    pub fn node_cert(&self, id: &str) -> PathBuf {
+        self.0.join(format!("node-{id}.pem"))
+    }
+
+    pub fn node_key(&self, id: &str) -> PathBuf {
+        self.0.join(format!("node-{id}.key"))
+    }
+
+    pub fn password(&self, user: &str) -> PathBuf {
+        self.0.join(format!("user-{user}.password"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::ConfigFile;
+
+    #[test]
+    fn a_mistake_never_leaves_a_node_open_silently() {
+        let ann = format!("name: ann, password_hash: sha256:{}", "0".repeat(64));
+        let users = |second: &str| format!("tls: {{ dir: c }}\nusers:\n- {{ {ann} }}\n- {{ {second} }}");
+        for (keys, expected) in [
+            ("tls:".to_owned(), "c:2: tls: invalid value"),
+            ("users: []".to_owned(), "c:2: users: needs `tls:`"),
+            ("tls: { dir: c }\nusers:".to_owned(), "c:3: users: invalid value"),
+            (users(&ann), "c:5: users[1].name: duplicate name"),
+            (users("name: bo, password: hunter2"), "c:5: users[1]: unknown key"),
+            (
+                users("name: bo, password_hash: hunter2"),
+                "c:5: users[1].password_hash: expected",
+            ),
+            (
+                users(&format!("{ann}, publish: [a.>.b]")),
+                "c:5: users[1].publish: invalid value",
+            ),
+        ] {
+            let text = format!("nodes: [{{ id: n1, host: a, port: 1 }}]\n{keys}\n");
+            let error = ConfigFile::parse_bytes(text.as_bytes(), "c")
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.starts_with(expected) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Recognises the errors that deny access. Each function takes an error's text, with or without `ERR `.
+
+/// Returns whether a connection was given up because of a password or a certificate. Another node may accept them.
+pub fn is_of_connection(text: &str) -> bool {
+    matches!(first_word(text), Some("unauthorized" | "untrusted"))
+}
+
+/// Returns whether the user lacks the right to a command.
+pub fn is_of_command(text: &str) -> bool {
+    first_word(text) == Some("forbidden")
+}
+
+pub fn is_any(text: &str) -> bool {
+    is_of_connection(text) || is_of_command(text)
+}
+
+fn first_word(text: &str) -> Option<&str> {
+    Some(text.strip_prefix("ERR ").unwrap_or(text).split_once(": ")?.0)
+}

@@ -1,0 +1,141 @@
+//! Decides who may use the node's ports, and for what: the keys `tls`, `users` and `insecure` of `cluster.yaml`.
+//!
+//! Every accepted connection passes the [`Gate`] of its port, which finds the client's [`Rights`]. The simulation has no
+//! ports, and its clients have all rights.
+
+mod gate;
+mod pending;
+mod probes;
+mod rights;
+mod transport;
+
+use std::{net::IpAddr, path::Path, sync::Arc};
+
+use anyhow::{anyhow, ensure};
+use wiber_net::tls::{Connector, Credentials, NodeTls};
+use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
+
+use self::rights::User;
+pub use self::{gate::Gate, transport::TlsTransport};
+pub(crate) use self::{
+    gate::{Caller, NO_TLS_ALERT, TLS_START},
+    probes::{SIGNATURE_BYTES, SignedProbes},
+    rights::{ClusterRight, Rights},
+};
+
+const MIN_TIME_KEY_BYTES: usize = 32;
+
+/// The certificate, the users and the switches of a node with `tls:`.
+pub struct Security {
+    tls: NodeTls,
+    /// `None` if every client with TLS has all rights.
+    users: Option<Vec<Arc<User>>>,
+    is_optional: bool,
+    trusts_loopback: bool,
+    time_key: [u8; 32],
+}
+
+impl Security {
+    /// Reads and checks the files of the node `own`. `path` is that of the configuration `file`. Returns `None` without
+    /// `tls:`. Blocks the thread.
+    pub fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Option<Arc<Self>>> {
+        let Some(entry) = &file.tls else {
+            return Ok(None);
+        };
+        let dir = TlsDir::beside(path, &entry.dir);
+        let (ca, cert, key, time_key) = (
+            dir.ca(),
+            dir.node_cert(&own.id),
+            dir.node_key(&own.id),
+            dir.time_key(),
+        );
+        for needed in [&ca, &cert, &key, &time_key] {
+            ensure!(
+                !matches!(needed.try_exists(), Ok(false)),
+                "{} is missing; run `wiber certs` on the machine that has ca.key, and copy the file here",
+                needed.display()
+            );
+        }
+        let secret = std::fs::read(&time_key)
+            .map_err(|error| anyhow!("cannot read {}: {error}", time_key.display()))?;
+        let secret = secret.trim_ascii();
+        ensure!(
+            secret.len() >= MIN_TIME_KEY_BYTES,
+            "{}: expected at least {MIN_TIME_KEY_BYTES} random bytes, the same on all nodes",
+            time_key.display()
+        );
+        let users = file
+            .users
+            .as_ref()
+            .map(|users| users.iter().map(|user| User::new(user).map(Arc::new)).collect());
+        Ok(Some(Arc::new(Self {
+            tls: NodeTls::load(&ca, &cert, &key, &own.spec().host)?,
+            users: users.transpose()?,
+            is_optional: entry.optional,
+            trusts_loopback: entry.trust_loopback,
+            time_key: blake3::derive_key("wiber time probes 1", secret),
+        })))
+    }
+
+    /// Returns the connector for the ports of other nodes.
+    pub fn connector(&self) -> Connector {
+        self.tls.connector().tls_optional(self.is_optional)
+    }
+
+    /// Returns whether a client at this address needs neither TLS nor a password.
+    fn trusts(&self, client: IpAddr) -> bool {
+        self.is_optional || (self.trusts_loopback && client.to_canonical().is_loopback())
+    }
+
+    /// Returns the rights of a user, or `None` if the name or the password is wrong.
+    fn log_in(&self, credentials: &Credentials) -> Option<Rights> {
+        let Some(users) = &self.users else {
+            return Some(Rights::All);
+        };
+        // The time of the comparison can reveal only the hash, which is no secret.
+        let hash = credentials.password_hash();
+        let is_it = |user: &&Arc<User>| user.password_hash == hash && user.name == credentials.user();
+        users.iter().find(is_it).cloned().map(Rights::Of)
+    }
+}
+
+/// Returns a warning if strangers can use the node `id`, which listens on `address`.
+pub fn open_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
+    if file.insecure || address.to_canonical().is_loopback() {
+        return None;
+    }
+    let way_out = match (&file.tls, &file.users) {
+        (None, _) => "add `tls:` and `users:` to cluster.yaml (see `wiber certs`)",
+        (Some(_), None) => "add `users:` to cluster.yaml",
+        (Some(tls), _) if tls.optional => "remove `optional` from `tls:` in cluster.yaml",
+        _ => return None,
+    };
+    Some(format!(
+        "anybody who reaches {id} on {address} can publish, read and change the cluster; {way_out}, or accept this with \
+         `insecure: true`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_strangers_can_use_gets_a_warning() {
+        let warning = |address: &str, keys: &str| {
+            let text = format!("nodes: [{{ id: n1, host: a, port: 1 }}]\n{keys}");
+            let file = ConfigFile::parse_bytes(text.as_bytes(), "c.yaml").unwrap();
+            open_warning(&file, "n1", address.parse().unwrap())
+        };
+        for (keys, way_out) in [
+            ("", "add `tls:` and `users:`"),
+            ("tls: { dir: c }", "add `users:`"),
+            ("tls: { dir: c, optional: true }\nusers: []", "remove `optional`"),
+        ] {
+            assert!(warning("0.0.0.0", keys).unwrap().contains(way_out));
+            assert_eq!(warning("::1", keys), None);
+            assert_eq!(warning("0.0.0.0", &format!("{keys}\ninsecure: true")), None);
+        }
+        assert_eq!(warning("0.0.0.0", "tls: { dir: c }\nusers: []"), None);
+    }
+}

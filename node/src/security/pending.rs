@@ -1,0 +1,97 @@
+//! Limits the connections whose clients have not authenticated yet, so that strangers cannot occupy a port.
+//!
+//! At the limit, the address with the most such connections loses its oldest one. Refusing the new connection instead
+//! would let idle strangers lock everybody out.
+
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// Timeout for the TLS handshake and the login together.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The unauthenticated connections of one port.
+pub(super) struct Pending {
+    limit: usize,
+    /// Oldest first. A connection whose token is cancelled no longer counts.
+    connections: Mutex<Vec<(IpAddr, CancellationToken)>>,
+}
+
+/// Counts as an unauthenticated connection until it is dropped.
+pub(super) struct PendingSlot {
+    ended: CancellationToken,
+    deadline: Instant,
+}
+
+impl Pending {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            connections: Mutex::default(),
+        }
+    }
+
+    pub(super) fn add(&self, client: IpAddr) -> PendingSlot {
+        let mut connections = self.connections.lock();
+        connections.retain(|(_, ended)| !ended.is_cancelled());
+        if connections.len() >= self.limit {
+            let mut counts = BTreeMap::<IpAddr, usize>::new();
+            for (address, _) in connections.iter() {
+                *counts.entry(*address).or_default() += 1;
+            }
+            if let Some((_, evicted)) = connections
+                .iter()
+                .min_by_key(|(address, _)| Reverse(counts[address]))
+            {
+                evicted.cancel();
+            }
+        }
+        let ended = CancellationToken::new();
+        connections.push((client, ended.clone()));
+        PendingSlot {
+            ended,
+            deadline: Instant::now() + LOGIN_TIMEOUT,
+        }
+    }
+}
+
+impl PendingSlot {
+    /// Runs `step`. Returns `None` if the connection is evicted or its time is over first.
+    pub(super) async fn run<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+        timeout_at(self.deadline, self.ended.run_until_cancelled(step))
+            .await
+            .ok()?
+    }
+}
+
+impl Drop for PendingSlot {
+    fn drop(&mut self) {
+        self.ended.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_with_the_most_connections_loses_its_oldest_one() {
+        let pending = Pending::new(3);
+        let add = |last| pending.add([127, 0, 0, last].into());
+        drop([1, 1].map(add));
+        let slots = [1, 2, 2, 2, 3].map(add);
+        assert_eq!(
+            slots.each_ref().map(|slot| slot.ended.is_cancelled()),
+            [false, true, true, false, false]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_silent_connection_ends_at_its_deadline() {
+        let mut slot = Pending::new(1).add([127, 0, 0, 1].into());
+        slot.deadline -= LOGIN_TIMEOUT;
+        assert_eq!(slot.run(std::future::pending::<()>()).await, None);
+    }
+}

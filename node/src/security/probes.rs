@@ -1,0 +1,73 @@
+//! Signs time probes, so that a stranger can influence neither cluster time nor failure suspicion.
+//!
+//! TLS does not cover UDP. Each datagram ends with a keyed BLAKE3 hash of the probe instead. A replayed answer has no
+//! effect, because an answer must repeat the random nonce of an open request.
+
+use std::{net::SocketAddr, pin::Pin, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_net::accept::LogInterval;
+use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
+
+use super::Security;
+use crate::platform::probe_socket::{ProbeSocket, Received};
+
+pub(crate) const SIGNATURE_BYTES: usize = blake3::OUT_LEN;
+
+/// A socket that signs the probes that it sends, and drops those without a valid signature.
+pub(crate) struct SignedProbes {
+    socket: Arc<dyn ProbeSocket>,
+    security: Arc<Security>,
+    drop_logged: Mutex<LogInterval>,
+}
+
+impl SignedProbes {
+    pub(crate) fn new(socket: Arc<dyn ProbeSocket>, security: Arc<Security>) -> Self {
+        Self {
+            socket,
+            security,
+            drop_logged: Mutex::default(),
+        }
+    }
+
+    /// Returns the datagrams to send for a probe. While TLS is optional, the receiver may know only one of the two forms.
+    fn datagrams(&self, probe: Bytes) -> impl Iterator<Item = Bytes> {
+        let signature = blake3::keyed_hash(&self.security.time_key, &probe);
+        let signed = [&probe[..], signature.as_bytes()].concat();
+        std::iter::once(signed.into()).chain(self.security.is_optional.then_some(probe))
+    }
+}
+
+impl ProbeSocket for SignedProbes {
+    fn ask(&self, member: &Member, datagram: Bytes) {
+        self.datagrams(datagram)
+            .for_each(|datagram| self.socket.ask(member, datagram));
+    }
+
+    fn answer(&self, to: SocketAddr, datagram: Bytes) {
+        self.datagrams(datagram)
+            .for_each(|datagram| self.socket.answer(to, datagram));
+    }
+
+    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
+        Box::pin(async move {
+            loop {
+                let mut received = self.socket.receive().await;
+                let signature = received.bytes.split_off(PROBE_BYTES.min(received.bytes.len()));
+                // `blake3::Hash` compares in constant time.
+                let is_signed = blake3::keyed_hash(&self.security.time_key, &received.bytes) == signature[..];
+                if is_signed || (signature.is_empty() && self.security.is_optional) {
+                    return received;
+                }
+                if !signature.is_empty() && self.drop_logged.lock().has_passed(Instant::now()) {
+                    let from = received.from;
+                    tracing::warn!(target: "clock", "ignored a time probe with a wrong signature from {from}; all nodes need the same time.key");
+                }
+                // A flood of datagrams must not keep the caller's timer from firing.
+                tokio::task::coop::consume_budget().await;
+            }
+        })
+    }
+}

@@ -1,0 +1,88 @@
+//! Connects to other nodes with mutual TLS, and reports problems with certificates.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{io::AsyncReadExt as _, time::Instant};
+use wiber_net::tls::{self, Stream};
+use wiber_protocol::{config::RPC_PORT_OFFSET, membership::Member};
+
+use super::Security;
+use crate::platform::transport::{Connecting, Transport, over_stream};
+
+/// The byte that a node sends when it has accepted the other node's certificate. In TLS 1.3, the client's handshake ends
+/// before the server has checked the client.
+pub(super) const ACCEPTED: u8 = 1;
+/// A failure is forgotten if it does not recur within this time, for example because the node was removed.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Frames over TLS.
+pub struct TlsTransport {
+    security: Arc<Security>,
+    /// The last refusal of a certificate and its time, by the other node's name.
+    failures: Mutex<BTreeMap<String, (String, Instant)>>,
+}
+
+impl TlsTransport {
+    pub fn new(security: Arc<Security>) -> Self {
+        Self {
+            security,
+            failures: Mutex::default(),
+        }
+    }
+
+    async fn open(&self, member: &Member) -> io::Result<Stream> {
+        let mut stream = self
+            .security
+            .connector()
+            .open(&member.host, member.port + RPC_PORT_OFFSET)
+            .await?;
+        if stream.is_tls() {
+            stream.read_u8().await.map_err(tls::explain)?;
+        }
+        Ok(stream)
+    }
+
+    fn note_failure(&self, name: &str, error: &io::Error) {
+        let text = format!("cannot connect to {name}: {error}");
+        let before = self
+            .failures
+            .lock()
+            .insert(name.to_owned(), (text.clone(), Instant::now()));
+        if before.is_none() {
+            tracing::warn!(target: "rpc", "{text}");
+        }
+    }
+}
+
+impl Transport for TlsTransport {
+    fn connect<'a>(&'a self, member: &'a Member) -> Connecting<'a> {
+        Box::pin(async move {
+            let stream = self.open(member).await.inspect_err(|error| {
+                if tls::is_denied(error) {
+                    self.note_failure(&member.name, error);
+                }
+            })?;
+            self.failures.lock().remove(&member.name);
+            Ok(over_stream(stream))
+        })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let expiry = self.security.tls.expires_soon().map(|left| {
+            let when = match left.as_secs().div_ceil(86_400) {
+                0 => "has expired".to_owned(),
+                1 => "expires within a day".to_owned(),
+                days => format!("expires within {days} days"),
+            };
+            format!("this node's certificate {when}; renew it, for example with `wiber certs`, and restart the node")
+        });
+        let mut failures = self.failures.lock();
+        failures.retain(|_, (_, at)| at.elapsed() < FAILURE_LIFETIME);
+        failures
+            .values()
+            .map(|(text, _)| text.clone())
+            .chain(expiry)
+            .collect()
+    }
+}

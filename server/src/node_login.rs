@@ -1,0 +1,48 @@
+//! The TLS settings and the user with which the gateway connects to the nodes.
+
+use std::{net::IpAddr, path::Path};
+
+use wiber_app::service::ServiceError;
+use wiber_net::login::{self, Login, LoginError};
+use wiber_protocol::{config::ConfigFile, denial};
+
+/// The reason why the nodes would refuse the gateway.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeLoginError {
+    #[error(transparent)]
+    Login(#[from] LoginError),
+    #[error("the nodes require one of the `users` of cluster.yaml; set WIBER_USER and WIBER_PASSWORD_FILE")]
+    NoUser,
+}
+
+/// Reads the CA and the password for the configuration `file` at `path`, and uses them for all connections to nodes.
+pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginError> {
+    let Some(tls) = &file.tls else {
+        return Ok(());
+    };
+    let connector = Login::default().read(Some((path, tls)))?;
+    let is_trusted =
+        tls.optional || (tls.trust_loopback && file.nodes.iter().all(|node| is_loopback(&node.host)));
+    if file.users.is_some() && connector.user().is_none() && !is_trusted {
+        return Err(NodeLoginError::NoUser);
+    }
+    login::install(connector);
+    Ok(())
+}
+
+/// Returns the error for a visitor if `reason` says that the nodes denied the gateway access.
+pub(crate) fn denied(reason: &str) -> Option<ServiceError> {
+    let detail = format!(
+        "The gateway has no access to the nodes for this: {}.",
+        reason.trim_start_matches("ERR ")
+    );
+    if denial::is_of_command(reason) {
+        Some(ServiceError::Forbidden(detail))
+    } else {
+        denial::is_of_connection(reason).then_some(ServiceError::Unavailable(detail))
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
