@@ -5,28 +5,22 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use wiber_protocol::{
-    entry::{Entry, EntryKind},
     event::RpcKind,
-    ids::LogId,
     rpc::{AppendReply, AppendRequest, Header, Response},
 };
 use wiber_storage::UNFLUSHED_BYTES;
 
-use super::server::Answers;
+use super::{full_disk, server::Answers};
 use crate::{
     history::conflict,
     raft::{DecodedAppend, EngineStopped},
     replica::{Replica, ReplicaCell},
     rpc::APPEND_WINDOW,
 };
-
-/// On a full disk, one append may use the log's reserved disk space divided by this number.
-const RESERVE_DIVISOR: u64 = 4;
 
 pub(super) type Queue = mpsc::Sender<(Header, AppendRequest)>;
 
@@ -62,7 +56,7 @@ async fn run_stream(
                 refuse(waiting, answers, &answer).await?;
                 return Some(());
             }
-            let accepted = accepted_entries(replica, &append.entries);
+            let accepted = accepted_entries(replica, &append);
             if accepted == 0 && !append.entries.is_empty() {
                 waiting.push_back(header);
                 refuse(waiting, answers, &refused("the disk is full")).await?;
@@ -107,36 +101,15 @@ async fn run_stream(
     }
 }
 
-/// Returns how many of `entries` this node accepts, counted from the first one.
-///
-/// On a full disk, new records are accepted only if an entry without records follows them: a membership change, a
-/// retention decision, or the first entry of a leader's term. These entries may use a part of the reserved disk space.
-/// Without them, strong reads would fail, and retention could not free disk space.
-fn accepted_entries(replica: &Replica, entries: &[Bytes]) -> usize {
+/// Returns how many entries of `append` this node accepts, counted from the first one.
+fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     let log = replica.log.log();
     if log.has_disk_space() {
-        return entries.len();
+        return append.entries.len();
     }
-    let max_new_bytes = log.spare_bytes() / RESERVE_DIVISOR;
-    let (mut accepted, mut new_bytes) = (0, 0);
-    for (before, bytes) in entries.iter().enumerate() {
-        let Ok(entry) = Entry::decode(bytes.clone()) else {
-            // The caller decodes the invalid entry again and reports the error.
-            return entries.len();
-        };
-        let LogId { term, index } = entry.log_id;
-        let is_stored = log.term_of(index) == Some(term);
-        if !is_stored {
-            new_bytes += bytes.len() as u64;
-        }
-        if new_bytes > max_new_bytes {
-            break;
-        }
-        if is_stored || entry.kind != EntryKind::Records {
-            accepted = before + 1;
-        }
-    }
-    accepted
+    full_disk::accepted_entries(append, log.spare_bytes(), |id| {
+        log.term_of(id.index) == Some(id.term)
+    })
 }
 
 fn refused(reason: &str) -> Response {

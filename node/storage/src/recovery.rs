@@ -53,8 +53,6 @@ pub(crate) struct Resume {
     pub(crate) scanned: Scanned,
     /// Whether a crash interrupted the emptying of the log, so that repair must create the log's new, empty segment.
     pub(crate) restart: bool,
-    /// Whether the last segment contains bytes after its last valid frame.
-    pub(crate) has_torn_tail: bool,
     /// Files to delete: purged segments, an incomplete new segment and temporary files.
     pub(crate) leftovers: Vec<PathBuf>,
 }
@@ -117,7 +115,6 @@ pub(crate) fn examine(dir: &Path, stamp: Stamp, disk: &dyn Disk) -> Result<Plan,
         terms,
         last_header,
         scanned,
-        bytes_after_last_frame,
         cut_bytes,
     } = examined;
     let restart = scanned.end_index < start.first_index;
@@ -164,7 +161,6 @@ pub(crate) fn examine(dir: &Path, stamp: Stamp, disk: &dyn Disk) -> Result<Plan,
         last_header,
         scanned,
         restart,
-        has_torn_tail: bytes_after_last_frame > 0,
         leftovers,
     })))
 }
@@ -296,8 +292,6 @@ struct Examined {
     terms: TermRuns,
     last_header: SegmentHeader,
     scanned: Scanned,
-    /// The number of bytes after the last valid frame of the last segment.
-    bytes_after_last_frame: u64,
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     cut_bytes: u64,
 }
@@ -315,9 +309,9 @@ fn examine_segments(
     let mut terms = TermRuns::default();
     let mut segments: Vec<Segment> = Vec::with_capacity(bases.len());
     let mut before: Option<(SegmentHeader, Scanned)> = None;
-    let (mut bytes_after_last_frame, mut cut_bytes) = (0, 0);
+    let mut cut_bytes = 0;
     for (at, &base) in bases.iter().enumerate() {
-        (bytes_after_last_frame, cut_bytes) = (0, 0);
+        cut_bytes = 0;
         let path = segment_path(dir, base);
         let (header, mut window) = open_segment(&path, stamp, disk)?;
         let header = header.map_err(|mismatch| damaged(&path, 0, mismatch))?;
@@ -338,9 +332,12 @@ fn examine_segments(
             if marked.max(next).unwrap_or(0) > scanned.end_index {
                 return Err(damaged(&path, *position, mismatch.clone()));
             }
-            bytes_after_last_frame = window.size_bytes() - position;
             let is_zero_fill = is_zero_from(&mut window, *position).map_err(io("read", &path))?;
-            cut_bytes = if is_zero_fill { 0 } else { bytes_after_last_frame };
+            cut_bytes = if is_zero_fill {
+                0
+            } else {
+                window.size_bytes() - position
+            };
         }
         if let Some(next) = next.filter(|next| *next != scanned.end_index) {
             let mismatch = Mismatch::new(format!("entries up to {next}, where the next segment starts"), {
@@ -374,7 +371,6 @@ fn examine_segments(
         terms,
         last_header,
         scanned,
-        bytes_after_last_frame,
         cut_bytes,
     })
 }

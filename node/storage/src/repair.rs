@@ -184,7 +184,8 @@ impl Resuming<'_> {
                 segment.nearest(found.scanned.flushed_end).1,
             )
         });
-        if found.has_torn_tail {
+        // Zeros after the last frame stay. Truncating the file would also give up its reserved disk space.
+        if found.recovered.cut_bytes > 0 {
             with_context("truncate", &path, file.set_len(len_bytes))?;
         }
         // The previous process may have failed to sync the header, so it is written again.

@@ -53,6 +53,18 @@ fn most_small_flushes_do_not_change_the_file_size() {
     assert_eq!(driven.read_all().len(), 101);
 }
 
+/// Regression: a restart cut off the zeros and thereby freed the reserved space, which another process then took.
+#[test]
+fn a_restart_does_not_truncate_a_segment_that_ends_with_zeros() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, preallocating()).unwrap();
+    driven.store(entries(0..1, 1, 400));
+    drop(driven);
+    let before = len(&disk);
+    let _driven = Driven::open(&disk, preallocating()).unwrap();
+    assert_eq!(len(&disk), before);
+}
+
 #[test]
 fn a_large_flush_writes_no_zeros_ahead() {
     let disk = MemoryDisk::new();
