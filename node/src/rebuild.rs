@@ -70,6 +70,13 @@ fn nobody_has_data(id: &str) -> anyhow::Error {
 fn refuse_needed(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::Result<()> {
     let live: Vec<&NodeStatus> = running.iter().collect();
     let Some(members) = MemberList::newest(&live, &[]) else {
+        if let Some(other) = running.first() {
+            bail!(
+                "--rebuild: {} does not know the members yet, so the cluster may need the data of {id}. Try again when \
+                 `wiber status` shows a leader",
+                other.id
+            );
+        }
         return Ok(());
     };
     if members.voters().all(|voter| voter.raft_id != raft_id) {
@@ -101,7 +108,10 @@ fn refuse_needed(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::R
 
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::{ids::ClusterId, status::MemberStatus};
+    use wiber_protocol::{
+        ids::ClusterId,
+        status::{Formation, MemberStatus, PeerStatus},
+    };
 
     use super::*;
 
@@ -122,6 +132,21 @@ mod tests {
         };
         let running: Vec<NodeStatus> = running.iter().map(status).collect();
         refuse_needed("n1", RaftId(1), &running).map_err(|error| error.to_string())
+    }
+
+    /// Regression: when all nodes started at once, two of three gave up their data.
+    #[test]
+    fn a_node_that_is_still_starting_allows_no_rebuild() {
+        let starting = NodeStatus {
+            id: "n2".to_owned(),
+            formation: Formation::Formed,
+            peers: vec![PeerStatus::default()],
+            ..NodeStatus::default()
+        };
+        let refused = refuse_needed("n1", RaftId(1), &[starting])
+            .unwrap_err()
+            .to_string();
+        assert!(refused.contains("n2 does not know the members yet"), "{refused}");
     }
 
     #[test]

@@ -58,6 +58,8 @@ impl MemberList {
         // Nodes of older versions report only their peers. Prefer the leader, which knows the current membership.
         let leading = |status: &NodeStatus| (status.role == Role::Leader).then_some(status.term);
         formed()
+            // A node that is still starting reports the nodes of its `cluster.yaml` as peers.
+            .filter(|status| status.role != Role::Learner || status.term > 0)
             .filter(|status| status.role == Role::Leader || !status.peers.is_empty())
             .max_by_key(|status| (same_cluster(status), leading(status), status.last_log_index))
             .map(Self::of_peers)
@@ -117,7 +119,12 @@ impl MemberList {
         match self.standing(status) {
             // The node knows the leader's own answer.
             Standing::NotMember if let Some(reason) = reason => {
-                Some(format!("{id} is not a member: {reason}"))
+                let verdict = format!("{id} is not a member");
+                Some(if reason.starts_with(&verdict) {
+                    reason.to_owned()
+                } else {
+                    format!("{verdict}: {reason}")
+                })
             }
             Standing::NotMember if self.asks_to_join(status) => Some(format!(
                 "{id} is not a member yet: it asks to join in place of the member {id}, which has another data folder"
