@@ -19,6 +19,7 @@ pub mod membership;
 pub mod metrics;
 pub mod new_cluster;
 pub mod node;
+pub mod origin;
 pub mod peer;
 pub mod platform;
 mod publish;

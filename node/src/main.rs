@@ -13,6 +13,7 @@ use wiber_node::{
     line::LAG_RECORDS,
     new_cluster,
     node::{self, Start},
+    origin,
     platform::{
         atomic_file::OsFiles,
         connection_limits::ConnectionLimits,
@@ -140,6 +141,7 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
     } else {
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
     }
+    origin::check(folder.path(), &identity, &config)?;
     let own = Own {
         name: args.id.clone(),
         machine: machine_id(),

@@ -136,6 +136,34 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
 
+/// Regression: the copies of n1 and n2 took over the original n3, which then refused the originals of n1 and n2.
+#[test]
+fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
+    let mut cluster = Cluster::start(3);
+    publish(&cluster, "t", "before");
+    cluster.kill_all();
+    let copied = cluster.path("copy");
+    copy(&cluster.data_root(), &copied);
+    (0..2).for_each(|at| cluster.move_node(at));
+    let mut command = Command::new(NODE);
+    command
+        .args(["--id", "n1", "--config"])
+        .arg(cluster.config())
+        .arg("--data-root")
+        .arg(&copied);
+    let output = command.output().expect("a node");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{text}");
+    assert!(text.contains("belongs to the original cluster"), "{text}");
+
+    // In the place of the original, the copy is a cluster whose nodes have moved.
+    fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
+    fs::rename(copied, cluster.data_root()).expect("the copy");
+    (0..3).for_each(|at| cluster.start_node(at));
+    publish(&cluster, "t", "after");
+    assert_eq!(ids(&cluster, "t"), ["before", "after"]);
+}
+
 #[test]
 fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     let mut cluster = Cluster::start(3);
@@ -148,6 +176,8 @@ fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     cluster.start_node(copied);
     cluster.wait_for_leader();
     let id = node_id(copied);
+    // As on another machine, the copy cannot find the original folder.
+    fs::remove_file(folder.join(&id).join("origin.json")).expect("the record of the origin");
     // The copy has a port of its own in its `cluster.yaml`.
     let config = fs::read_to_string(cluster.config()).expect("a configuration");
     cluster.move_node(copied);

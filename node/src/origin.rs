@@ -1,0 +1,97 @@
+//! Refuses to start a copy of a data folder that would connect to the nodes of the original.
+//!
+//! To the other nodes, a copy with a new address looks like a node that has moved. So the copy must notice itself. A data
+//! folder records its own path: if a folder with the same identity is still at this path, then this one is a copy.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use anyhow::bail;
+use serde::{Deserialize, Serialize};
+use wiber_net::admin::host_and_port;
+use wiber_protocol::config::ClusterConfig;
+
+use crate::{
+    identity::Identity,
+    platform::{
+        atomic_file::{AtomicFiles as _, OsFiles},
+        data_dir::IDENTITY_FILE,
+    },
+};
+
+const ORIGIN_FILE: &str = "origin.json";
+
+/// Where a data folder was used last. A copy that runs beside its original keeps the record of the original.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Origin {
+    folder: PathBuf,
+    /// The addresses in `cluster.yaml`, by the name of the node.
+    addresses: BTreeMap<String, String>,
+}
+
+/// Fails if `folder` is a copy, and `config` changes some addresses of the original but not all.
+///
+/// A copy with unchanged addresses may start. It takes the place of the original, because both need the same ports.
+pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyhow::Result<()> {
+    let path = folder.join(ORIGIN_FILE);
+    let nodes = config.nodes.iter();
+    let now = Origin {
+        folder: folder.canonicalize()?,
+        addresses: nodes
+            .map(|node| (node.id.clone(), host_and_port(&node.host, node.port)))
+            .collect(),
+    };
+    // A damaged record is replaced below.
+    let before = OsFiles
+        .read(&path)?
+        .and_then(|bytes| serde_json::from_slice::<Origin>(&bytes).ok());
+    match before {
+        Some(before) if before == now => Ok(()),
+        Some(before)
+            if now.has_moved_from(&before) && is_other_folder_of(identity, &before.folder, &now.folder) =>
+        {
+            now.refuse_shared_address(&before)
+        }
+        _ => {
+            // A node must start on a full disk, too.
+            if let Err(error) = now.store(&path) {
+                tracing::warn!(target: "node", "cannot write {}, so a copy of this folder may go unnoticed: {error}", path.display());
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Returns whether `other` is a data folder with this identity, and not just another path to `own`.
+fn is_other_folder_of(identity: &Identity, other: &Path, own: &Path) -> bool {
+    let found = Identity::load(&other.join(IDENTITY_FILE), &identity.name, &OsFiles);
+    matches!(found, Ok(Some(found)) if found.raft_id == identity.raft_id)
+        && other.canonicalize().is_ok_and(|other| other != own)
+}
+
+impl Origin {
+    fn has_moved_from(&self, before: &Self) -> bool {
+        let has_moved = |(id, address)| before.addresses.get(id).is_some_and(|old| old != address);
+        self.addresses.iter().any(has_moved)
+    }
+
+    fn refuse_shared_address(&self, original: &Self) -> anyhow::Result<()> {
+        for (id, address) in &self.addresses {
+            if original.addresses.values().any(|taken| taken == address) {
+                bail!(
+                    "this data folder is a copy of {folder}, and cluster.yaml gives {id} the address {address}, which \
+                     belongs to the original cluster. To run the copy beside the original, give every node a new \
+                     address. If the copy replaces the original, rename {folder}",
+                    folder = original.folder.display()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn store(&self, path: &Path) -> std::io::Result<()> {
+        OsFiles.replace(path, &serde_json::to_vec(self)?)
+    }
+}
