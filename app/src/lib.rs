@@ -24,6 +24,7 @@ pub mod reactive;
 pub mod reconnect;
 pub mod role;
 pub mod service;
+mod sort;
 pub mod terminal;
 pub mod theme;
 pub mod time;

@@ -7,6 +7,8 @@ mod wire;
 use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+
+use crate::sort::sort_by_key;
 use wiber_protocol::{
     event::{RpcKind, TraceEvent},
     status::{MemberList, NodeStatus, Role, Standing},
@@ -249,7 +251,7 @@ fn excess_per_node(trace: &VecDeque<TraceEvent>, bound: usize) -> HashMap<String
         }
     }
     let mut ascending: Vec<usize> = counts.values().copied().collect();
-    ascending.sort_unstable();
+    sort_by_key(&mut ascending, |value| *value);
     let (mut room, mut share) = (bound, 0);
     for (place, count) in ascending.iter().enumerate() {
         share = room / (ascending.len() - place);

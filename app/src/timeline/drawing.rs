@@ -26,7 +26,7 @@ use super::{
     trace::{EventId, Relation, Trace},
     writing,
 };
-use crate::view::is_beat;
+use crate::{sort::sort_by_key, view::is_beat};
 
 /// Maximum number of arrows in the diagram. Older arrows and events are left out.
 pub const ARROWS_DRAWN: usize = 150;
@@ -106,7 +106,7 @@ pub fn draw(trace: &Trace<'_>, lanes: &[Lane], options: &Options, previous: &mut
         .filter(|place| !is_drawn[*place] && is_beat(trace.events[*place]))
         .map(|place| options.axis.value(trace.events[place]))
         .collect();
-    quiet.sort_unstable();
+    sort_by_key(&mut quiet, |value| *value);
     let places = previous.scale.place(options.axis, &events, &quiet);
     let mut xs = vec![None; trace.events.len()];
     for (place, x) in drawn.iter().zip(&places.xs) {
@@ -146,7 +146,7 @@ fn newest(trace: &Trace<'_>, lanes: &[Lane], options: &Options) -> Vec<usize> {
             && Layer::of(event).is_none_or(|layer| !options.hidden.contains(&layer))
     };
     let mut wanted: Vec<usize> = (0..trace.events.len()).filter(is_visible).collect();
-    wanted.sort_by_key(|place| options.axis.value(trace.events[*place]));
+    sort_by_key(&mut wanted, |place| options.axis.value(trace.events[*place]));
     let mut arrows = 0;
     let mut drawn: Vec<usize> = wanted
         .into_iter()
@@ -157,7 +157,7 @@ fn newest(trace: &Trace<'_>, lanes: &[Lane], options: &Options) -> Vec<usize> {
             arrows <= ARROWS_DRAWN
         })
         .collect();
-    drawn.sort_unstable();
+    sort_by_key(&mut drawn, |value| *value);
     drawn
 }
 

@@ -10,6 +10,8 @@ use std::collections::HashMap;
 
 use wiber_protocol::event::TraceEvent;
 
+use crate::sort::sort_by_key;
+
 /// The distance between two neighbouring columns on the Lamport axis, in pixels.
 pub const STEP_PX: i64 = 16;
 /// The width of a band without a text on the Lamport axis, in pixels. On the other axes, such a band is wider.
@@ -128,7 +130,7 @@ impl Scale {
                 last_us: event.corrected_us,
             })
             .collect();
-        columns.sort_unstable_by_key(|column| column.key);
+        sort_by_key(&mut columns, |column| column.key);
         columns.dedup_by(|next, kept| {
             let same = next.key == kept.key;
             if same {

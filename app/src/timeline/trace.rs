@@ -15,6 +15,8 @@ use std::{
 
 use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
 
+use crate::sort::sort_by_key;
+
 /// Identifies an event in the whole cluster. `epoch` identifies one run of the node, and `seq` counts the events of
 /// this run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,8 +111,9 @@ impl<'a> Trace<'a> {
             .into_iter()
             .filter(|event| known.insert((event.node.as_str(), event.epoch, event.seq)))
             .collect();
-        events
-            .sort_by(|a, b| (a.lamport, &a.node, a.epoch, a.seq).cmp(&(b.lamport, &b.node, b.epoch, b.seq)));
+        sort_by_key(&mut events, |&event| {
+            (event.lamport, &event.node, event.epoch, event.seq)
+        });
         let (arrows, unpaired) = pair(&events);
         let (before, after) = lanes(&events);
         let mut counterpart = vec![None; events.len()];
@@ -195,8 +198,8 @@ fn pair(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
             (sends, receives) => unpaired.extend(sends.iter().chain(receives)),
         }
     }
-    arrows.sort_unstable_by_key(|arrow| (arrow.send, arrow.receive));
-    unpaired.sort_unstable();
+    sort_by_key(&mut arrows, |arrow| (arrow.send, arrow.receive));
+    sort_by_key(&mut unpaired, |value| *value);
     (arrows, unpaired)
 }
 
@@ -219,7 +222,7 @@ fn lanes(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
     let (mut before, mut after) = (vec![None; events.len()], vec![None; events.len()]);
     for lane in lanes.values_mut() {
         // Sort by Lamport time before `seq`, because the numbers `seq` can be in the wrong order.
-        lane.sort_unstable_by_key(|place| {
+        sort_by_key(lane, |place| {
             let event = events[*place];
             (event.epoch, event.lamport, event.seq)
         });

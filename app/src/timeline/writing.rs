@@ -13,7 +13,7 @@ use super::{
     scale::{Axis, Places},
     tell::{role_in, short_lamport, with_node_names},
 };
-use crate::words::grouped;
+use crate::{sort::sort_by_key, words::grouped};
 
 /// The average width of a character in the serif italic font at 13 px, in pixels.
 const WORD_PX: f64 = 6.2;
@@ -124,7 +124,7 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
         _ => 3,
     };
     let mut ordered: Vec<&DrawnArrow> = arrows.iter().collect();
-    ordered.sort_by_key(|arrow| rank(arrow));
+    sort_by_key(&mut ordered, |arrow| rank(arrow));
     ordered
         .into_iter()
         .filter_map(|arrow| {
@@ -190,7 +190,7 @@ pub fn notes<'a>(
             Some((rank(event.kind)?, spot, event))
         })
         .collect();
-    told.sort_by_key(|(rank, ..)| *rank);
+    sort_by_key(&mut told, |(rank, ..)| *rank);
     told.into_iter()
         .filter_map(|(_, spot, event)| {
             let text = note_text(event, names)?;

@@ -7,7 +7,7 @@
 use wiber_protocol::status::{NodeStatus, Role};
 
 use super::axis::Axis;
-use crate::ui::node_state::Colour;
+use crate::{sort::sort_by_key, ui::node_state::Colour};
 
 /// The labelled positions in a node's log, usually from the lowest log index to the highest.
 pub const POSITIONS: [&str; 4] = ["applied", "commit", "flushed", "last"];
@@ -129,7 +129,7 @@ fn place_labels<'a>(marks: impl Iterator<Item = &'a mut Mark>) {
         };
         mark.side = if to_the_left { Side::End } else { Side::Start };
     }
-    marks.sort_by_key(|mark| match mark.side {
+    sort_by_key(&mut marks, |mark| match mark.side {
         Side::Start => (0, u64::MAX - mark.index),
         Side::End => (1, mark.index),
     });
