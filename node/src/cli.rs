@@ -124,6 +124,11 @@ pub enum StartError {
 /// Parses the command line. Returns an exit code if the process must end: after `--help` and `--version`, or after a
 /// usage error, which is printed in one line.
 pub fn parse() -> Result<Args, ExitCode> {
+    // For `./dev package`.
+    if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
+        let written = clap_mangen::generate_to(<Args as clap::CommandFactory>::command(), ".");
+        return Err(written.map_or_else(start_error, |()| ExitCode::SUCCESS));
+    }
     Args::try_parse().map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,

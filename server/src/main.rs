@@ -57,6 +57,11 @@ struct Args {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
+    // For `./dev package`.
+    if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
+        clap_mangen::generate_to(<Args as clap::CommandFactory>::command(), ".")?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let args = match Args::try_parse() {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {

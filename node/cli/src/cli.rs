@@ -105,6 +105,11 @@ pub(crate) enum Command {
 /// Parses the command line. Returns an exit code if there is nothing left to do: after `--help`, `--version` or an
 /// error, which is printed as one line.
 pub(crate) fn parse() -> Result<Args, ExitCode> {
+    // For `./dev package`.
+    if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
+        let written = clap_mangen::generate_to(Args::command(), ".");
+        return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
+    }
     let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
     Args::try_parse_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
