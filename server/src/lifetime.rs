@@ -19,7 +19,7 @@ use crate::gateway::{Gateway, NodesStarted};
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct LifetimeOptions {
     /// Start the nodes of this machine at once
-    #[arg(long)]
+    #[arg(long, env = "WIBER_START_NODES", value_parser = clap::builder::FalseyValueParser::new())]
     start_nodes: bool,
     /// Shut down when stdin is closed; for `wiber up`
     #[arg(long, hide = true)]
