@@ -74,12 +74,14 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
     Ok([options, vec!["--".into()], texts].concat())
 }
 
-/// Turns `wiber --addr A status` into `wiber status --addr A`, and likewise for `--config`.
+/// Turns `wiber --addr A status` into `wiber status --addr A`, and likewise for `--config` and the login.
 fn move_command_first(root: &Command, words: &mut [OsString]) {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
         match word.split('=').next() {
-            Some("--addr" | "--config") => at += if word.contains('=') { 1 } else { 2 },
+            Some("--addr" | "--config" | "--tls-ca" | "--user" | "--password-file") => {
+                at += if word.contains('=') { 1 } else { 2 };
+            }
             _ if root.find_subcommand(word).is_some() => return words[1..=at].rotate_right(1),
             _ => return,
         }
