@@ -17,12 +17,10 @@ pub enum NodeLoginError {
 
 /// Reads the CA and the password for the configuration `file` at `path`, and uses them for all connections to nodes.
 pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginError> {
-    let Some(tls) = &file.tls else {
-        return Ok(());
-    };
-    let connector = Login::default().read(Some((path, tls)))?;
-    let is_trusted =
-        tls.optional || (tls.trust_loopback && file.nodes.iter().all(|node| is_loopback(&node.host)));
+    let tls = file.tls.as_ref();
+    let connector = Login::default().read(tls.map(|tls| (path, tls)))?;
+    let are_local = file.nodes.iter().all(|node| is_loopback(&node.host));
+    let is_trusted = tls.is_none_or(|tls| tls.optional || (tls.trust_loopback && are_local));
     if file.users.is_some() && connector.user().is_none() && !is_trusted {
         return Err(NodeLoginError::NoUser);
     }

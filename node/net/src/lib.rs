@@ -7,6 +7,7 @@ pub mod hangup;
 pub mod http;
 pub mod login;
 pub mod open_files;
+pub mod pending;
 mod refusal;
 
 pub use wiber_tls as tls;

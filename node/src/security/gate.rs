@@ -13,19 +13,16 @@ use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    time::Instant,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_net::{
     accept::LogInterval,
+    pending::{LOGIN_TIMEOUT, Pending},
     tls::{Credentials, Stream},
 };
 
-use super::{
-    Rights, Security,
-    pending::{Pending, PendingSlot},
-    transport::ACCEPTED,
-};
+use super::{Rights, Security, transport::ACCEPTED};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
@@ -132,7 +129,10 @@ impl Gate {
             .as_ref()
             .filter(|security| !security.trusts(address))
         else {
-            return Some(serve(self.handshake(socket, address).await?, caller).await);
+            let stream = timeout(LOGIN_TIMEOUT, self.handshake(socket, address))
+                .await
+                .ok()??;
+            return Some(serve(stream, caller).await);
         };
         let slot = self.pending.add(address);
         let stream = slot.run(self.handshake(socket, address)).await??;
@@ -147,15 +147,19 @@ impl Gate {
         tokio::select! {
             biased;
             output = serve(stream, caller) => Some(output),
-            () = await_expiry(slot, authenticated) => None,
+            () = slot.await_expiry(authenticated) => None,
         }
     }
 
     /// Admits a client that sends lines. Its first line may be `AUTH`.
     pub(crate) async fn admit_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Rights)> {
-        if self.security.is_none() {
+        let Some(security) = &self.security else {
             let (input, output) = Stream::Plain(socket).into_split();
             return Some((input, output, Rights::All));
+        };
+        // A client that needs no login may be idle before its first command.
+        if security.trusts(socket.peer_addr().ok()?.ip()) {
+            socket.peek(&mut [0]).await.ok()?;
         }
         // The box is freed after the login, so that an open connection does not keep this memory.
         Box::pin(self.admit(socket, log_in)).await?
@@ -210,15 +214,6 @@ impl Gate {
         } else {
             tracing::debug!(target: "net", "refused a connection from {address}: {reason}");
         }
-    }
-}
-
-/// Returns when the slot ends before the caller has authenticated. Otherwise frees the slot and never returns.
-async fn await_expiry(slot: PendingSlot, authenticated: CancellationToken) {
-    slot.run(authenticated.cancelled()).await;
-    drop(slot);
-    if authenticated.is_cancelled() {
-        std::future::pending::<()>().await;
     }
 }
 

@@ -4,7 +4,6 @@
 //! ports, and its clients have all rights.
 
 mod gate;
-mod pending;
 mod probes;
 mod rights;
 mod transport;
@@ -58,12 +57,13 @@ impl Security {
         }
         let secret = std::fs::read(&time_key)
             .map_err(|error| anyhow!("cannot read {}: {error}", time_key.display()))?;
-        let secret = secret.trim_ascii();
         ensure!(
             secret.len() >= MIN_TIME_KEY_BYTES,
             "{}: expected at least {MIN_TIME_KEY_BYTES} random bytes, the same on all nodes",
             time_key.display()
         );
+        // An editor may have added a line end.
+        let secret = secret.trim_ascii();
         let users = file
             .users
             .as_ref()

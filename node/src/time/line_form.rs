@@ -45,7 +45,8 @@ pub(crate) async fn serve(
 /// Answers the requests of one client, one a line. Returns when the client disconnects, exceeds a timeout, or sends a
 /// line that is too long or an HTTP request.
 async fn answer(stream: TcpStream, gate: &Arc<Gate>, clock: &ClusterClock) {
-    let Some((mut input, mut output, _)) = gate.admit_lines(stream).await else {
+    let Ok(Some((mut input, mut output, _))) = timeout(FIRST_REQUEST_TIMEOUT, gate.admit_lines(stream)).await
+    else {
         return;
     };
     let mut lines = LineSplitter::new(MAX_PROBE_BYTES);

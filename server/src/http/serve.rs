@@ -1,7 +1,8 @@
 //! Accepts HTTP connections and serves requests on them.
 //!
 //! The number of connections is limited. A client must send a request's head within a time limit, so that slow clients
-//! cannot occupy all connections (slowloris). WebSockets have their own limit ([`crate::ws`]).
+//! cannot occupy all connections (slowloris). Connections from other machines that have not sent a valid token yet get at
+//! most half of the limit. WebSockets have their own limit ([`crate::ws`]).
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,9 +24,10 @@ use tower::ServiceExt as _;
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     http::{self, HeadLimits},
+    pending::Pending,
 };
 
-use super::unread_body::discard_on_drop;
+use super::{access::Authenticated, unread_body::discard_on_drop};
 use crate::request::ApiError;
 
 /// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
@@ -63,21 +65,34 @@ pub(crate) async fn serve(
         StatusCode::SERVICE_UNAVAILABLE,
         format!("Too many connections: {limit} are open. Try again later."),
     ));
+    let strangers = Pending::new(limit.div_ceil(2));
     let connections = TaskTracker::new();
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
         // Ignore an error: without this option, small responses are only late.
         let _ = stream.set_nodelay(true);
         let permit = Arc::clone(&within_limit).try_acquire_owned();
+        let stranger = (!peer.ip().to_canonical().is_loopback()).then(|| strangers.add(peer.ip()));
+        let authenticated = CancellationToken::new();
         let connection = Connection {
+            authenticated: Authenticated(authenticated.clone()),
             peer,
             router: if permit.is_ok() { &router } else { &too_many }.clone(),
             closing: closing.clone(),
         };
         let tls = tls.clone();
         connections.spawn(async move {
-            let served = match tls {
+            let serving = async {
+                match tls {
                 None => connection.serve(stream).await,
                 Some(tls) => Box::pin(connection.serve_tls(stream, tls)).await,
+                }
+            };
+            let served = match stranger {
+                None => serving.await,
+                Some(stranger) => tokio::select! {
+                    served = serving => served,
+                    () = stranger.await_expiry(authenticated) => Err(io::Error::other("no valid token in time")),
+                },
             };
             if let Err(error) = served {
                 tracing::debug!(%error, %peer, "connection closed with an error");
@@ -97,6 +112,7 @@ pub(crate) async fn serve(
 
 /// The state of one accepted connection.
 struct Connection {
+    authenticated: Authenticated,
     peer: SocketAddr,
     router: Router,
     closing: CancellationToken,
@@ -107,6 +123,7 @@ impl Connection {
         let service = service_fn(move |request: Request<Incoming>| {
             let mut request = discard_on_drop(request);
             request.extensions_mut().insert(ConnectInfo(self.peer));
+            request.extensions_mut().insert(self.authenticated.clone());
             self.router.clone().oneshot(request)
         });
         http::serve(stream, service, HEAD_LIMITS, self.closing)

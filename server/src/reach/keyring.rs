@@ -1,7 +1,7 @@
 //! The tokens that a running gateway accepts. They follow the token files, so that replacing a token needs no restart,
 //! which would stop the nodes.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
 use constant_time_eq::constant_time_eq;
 use parking_lot::RwLock;
@@ -75,11 +75,19 @@ impl Keyring {
         }
     }
 
-    /// Reads the files again. A role without a readable file has no token.
+    /// Reads the files again. A role whose file is missing or invalid has no token.
     fn reload(&self) {
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
-            if self.set(role, read.as_ref().ok().cloned()) {
+            // A file that the gateway may no longer read was probably replaced. Other errors may pass by themselves.
+            if let Err(TokenError::Io { source, .. }) = &read
+                && source.kind() != ErrorKind::PermissionDenied
+            {
+                tracing::warn!(
+                    "cannot read the token of the role {}, keeping the old one: {source}",
+                    role.name()
+                );
+            } else if self.set(role, read.as_ref().ok().cloned()) {
                 match read {
                     Ok(_) => tracing::info!("the role {} has a new token", role.name()),
                     Err(error) => tracing::warn!("nobody can log in with the role {}: {error}", role.name()),

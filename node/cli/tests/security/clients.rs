@@ -153,11 +153,11 @@ const TWO_ADDRESSES: &str = r#"
     ip link set lo up
     ip address add 10.61.0.1/32 dev lo
     "$0-node" --id n1 --config cluster.yaml >node.log 2>&1 &
-    "$0" pub t x --addr "127.0.0.1:$1"
+    "$0" pub t x --timeout 30s --addr "127.0.0.1:$1"
     export WIBER_ADDR="10.61.0.1:$1"
-    ! "$0" pub t x
+    "$0" pub t x && exit 1
     export WIBER_USER=admin WIBER_PASSWORD="$(cat certs/user-admin.password)"
-    ! "$0" pub t x
+    "$0" pub t x && exit 1
     WIBER_TLS_CA=certs/ca.pem "$0" pub t x
 "#;
 

@@ -47,6 +47,7 @@ impl MemberTask {
         let mut backoff = self.client.backoff();
         let mut node = self.client.preferred();
         let mut reasons = Reasons::default();
+        let mut was_member = false;
         loop {
             if self.options.limit == Some(0) {
                 // The member has received its maximum number of records, so it does not join again.
@@ -58,6 +59,7 @@ impl MemberTask {
             };
             if joined {
                 backoff.reset();
+                was_member = true;
             }
             let (reason, leader) = match left {
                 Disconnect::Lost { reason, leader } => (reason, leader),
@@ -68,7 +70,10 @@ impl MemberTask {
                 }
                 Disconnect::Dropped => return,
             };
-            if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
+            // A node that is down may accept the login again. So a former member ends only if every node denies it.
+            if was_member && !wiber_protocol::denial::is_of_connection(&reason) {
+                reasons.clear();
+            } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
                 let _ = self.events.send(MemberEvent::Ended { reason }).await;
                 return;
             }

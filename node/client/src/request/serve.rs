@@ -4,10 +4,13 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use wiber_protocol::line::{LineError, RecordLine};
+use wiber_protocol::{
+    denial,
+    line::{LineError, RecordLine},
+};
 
 use super::ReplyError;
-use crate::{AckError, Client, GroupOptions, MemberEvent, MemberHandle};
+use crate::{AckError, Client, GroupOptions, MemberEvent, MemberHandle, PublishError};
 
 /// Why [`Client::serve`] ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -110,6 +113,16 @@ impl Client {
         };
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
+            // The sender chooses the topic of the reply, and must not be able to end this member with it.
+            Err(ReplyError::Publish(PublishError::Rejected(reason))) if denial::is_of_command(&reason) => {
+                tracing::warn!(
+                    "cannot reply to request {} of {}: {reason}",
+                    request.offset,
+                    request.topic
+                );
+                handle.nack(request).await;
+                return Ok(());
+            }
             Err(error) => return Err(ServeError::Reply(error)),
         }
         match handle.ack(request).await {

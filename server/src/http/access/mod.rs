@@ -21,6 +21,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
+use tokio_util::sync::CancellationToken;
 use wiber_app::role::UserRole;
 
 pub(super) use self::restricted::provide_service;
@@ -36,6 +37,10 @@ use crate::{
 };
 
 const INVALID_TOKEN: &str = "This token is not valid. It may be incomplete, or it was replaced.";
+
+/// An extension of each request. It is cancelled when a request on the same connection has a valid token.
+#[derive(Clone)]
+pub(super) struct Authenticated(pub(super) CancellationToken);
 
 /// The settings of the access control.
 pub(crate) struct Access {
@@ -89,6 +94,9 @@ pub(super) async fn check(
     let tokens = credentials::tokens(request.headers(), &cookie);
     let has_token = !tokens.is_empty();
     let grant = tokens.into_iter().find_map(|token| access.keyring.grant(token));
+    if let (Some(_), Some(Authenticated(connection))) = (&grant, request.extensions().get()) {
+        connection.cancel();
+    }
     let login = Login {
         access: &access,
         cookie,

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use wiber_testkit::Process;
+use wiber_testkit::{Process, TIMEOUT, wait_for};
 
 use super::{bearer, output_of, token, works};
 use crate::home::Home;
@@ -93,11 +93,14 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
     let bearer = format!("authorization: {}", bearer(&home, "operate"));
     let origin = "origin: http://gateway.test:8080";
     output_of(client.curl("/cluster/start", &[&bearer]).args(["-X", "POST"]));
-    output_of(
-        client
-            .curl("/api/topics/t/records", &[cookie, origin])
-            .args(["-d", "from afar"]),
-    );
+    wait_for("the message is stored", TIMEOUT, || {
+        let answer = output_of(
+            client
+                .curl("/api/topics/t/records", &[cookie, origin])
+                .args(["-d", "from afar"]),
+        );
+        answer.starts_with("HTTP/1.1 20").then_some(())
+    });
     output_of(
         client
             .curl("/api/topics/t/records", &[])
@@ -128,4 +131,10 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
         );
         assert_eq!((status(&[]), status(&["host: localhost"])), (401, 401), "{path}");
     }
+
+    // A stranger opens more connections than the gateway has.
+    let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
+    let mut stranger = Process::spawn(client.enter().args(["bash", "-c", script]).stdin(Stdio::piped()));
+    assert_eq!(first_line(&mut stranger), "open");
+    assert_eq!(client.status("/api/cluster", &[&bearer]), 200);
 }

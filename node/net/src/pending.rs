@@ -10,30 +10,30 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for the TLS handshake and the login together.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unauthenticated connections of one port.
-pub(super) struct Pending {
+pub struct Pending {
     limit: usize,
     /// Oldest first. A connection whose token is cancelled no longer counts.
     connections: Mutex<Vec<(IpAddr, CancellationToken)>>,
 }
 
 /// Counts as an unauthenticated connection until it is dropped.
-pub(super) struct PendingSlot {
+pub struct PendingSlot {
     ended: CancellationToken,
     deadline: Instant,
 }
 
 impl Pending {
-    pub(super) fn new(limit: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Self {
             limit,
             connections: Mutex::default(),
         }
     }
 
-    pub(super) fn add(&self, client: IpAddr) -> PendingSlot {
+    pub fn add(&self, client: IpAddr) -> PendingSlot {
         let mut connections = self.connections.lock();
         connections.retain(|(_, ended)| !ended.is_cancelled());
         if connections.len() >= self.limit {
@@ -59,10 +59,19 @@ impl Pending {
 
 impl PendingSlot {
     /// Runs `step`. Returns `None` if the connection is evicted or its time is over first.
-    pub(super) async fn run<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+    pub async fn run<T>(&self, step: impl Future<Output = T>) -> Option<T> {
         timeout_at(self.deadline, self.ended.run_until_cancelled(step))
             .await
             .ok()?
+    }
+
+    /// Returns when the slot ends before `authenticated` is cancelled. Otherwise frees the slot and never returns.
+    pub async fn await_expiry(self, authenticated: CancellationToken) {
+        self.run(authenticated.cancelled()).await;
+        drop(self);
+        if authenticated.is_cancelled() {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
