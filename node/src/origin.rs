@@ -1,7 +1,9 @@
 //! Refuses to start a copy of a data folder that would connect to the nodes of the original.
 //!
-//! To the other nodes, a copy with a new address looks like a node that has moved. So the copy must notice itself. A data
-//! folder records its own path: if a folder with the same identity is still at this path, then this one is a copy.
+//! To the other nodes, a copy with a new address looks like a node that has moved. So a node must detect by itself that
+//! its folder is a copy.
+//!
+//! A data folder records its own path: if a folder with the same identity is still there, this one is a copy.
 
 use std::{
     collections::BTreeMap,
@@ -71,15 +73,29 @@ fn is_other_folder_of(identity: &Identity, other: &Path, own: &Path) -> bool {
         && other.canonicalize().is_ok_and(|other| other != own)
 }
 
+fn is_same_address(a: &str, b: &str) -> bool {
+    let normal = |address: &str| address.to_ascii_lowercase().replace("localhost:", "127.0.0.1:");
+    normal(a) == normal(b)
+}
+
 impl Origin {
     fn has_moved_from(&self, before: &Self) -> bool {
-        let has_moved = |(id, address)| before.addresses.get(id).is_some_and(|old| old != address);
+        let has_moved = |(id, address): (_, &String)| {
+            before
+                .addresses
+                .get(id)
+                .is_some_and(|old| !is_same_address(old, address))
+        };
         self.addresses.iter().any(has_moved)
     }
 
     fn refuse_shared_address(&self, original: &Self) -> anyhow::Result<()> {
         for (id, address) in &self.addresses {
-            if original.addresses.values().any(|taken| taken == address) {
+            if original
+                .addresses
+                .values()
+                .any(|taken| is_same_address(taken, address))
+            {
                 bail!(
                     "this data folder is a copy of {folder}, and cluster.yaml gives {id} the address {address}, which \
                      belongs to the original cluster. To run the copy beside the original, give every node a new \

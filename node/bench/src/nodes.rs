@@ -19,7 +19,7 @@ use wiber_protocol::{
     status::Role,
 };
 
-pub use self::find::{DEFAULT_CONFIG, config_from_environment};
+pub use self::find::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder};
 use self::running::RunningCluster;
 use crate::admin;
 

@@ -241,7 +241,7 @@ impl Format {
         Ok(())
     }
 
-    /// Writes a record's body. Only a template writes the exact bytes, and not to a terminal.
+    /// Writes a record's body. A pipe gets the exact bytes. A terminal gets text without control characters.
     fn write_body(&self, record: &RecordLine, out: &mut Vec<u8>) -> anyhow::Result<()> {
         if record.data.is_some() && !self.for_terminal {
             out.extend_from_slice(&record.body()?);
@@ -275,13 +275,12 @@ impl Format {
         Ok(())
     }
 
-    /// Prepares text from a message or a node for the output. The lines for people have no control characters in a
-    /// pipe either, because `grep` and `tail` pass them on to a terminal.
+    /// Prepares text from a message or a node for the output.
     fn words<'a>(&self, words: &'a str) -> Cow<'a, str> {
-        match self.form {
-            _ if self.for_terminal => without_controls(words, ' ').into(),
-            Form::Template(_) => words.into(),
-            _ => without_controls(words, '\n').into(),
+        if self.for_terminal {
+            without_controls(words, ' ').into()
+        } else {
+            words.into()
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Writes to stdout and stderr.
 //!
-//! The commands remove control characters from messages and names, because a terminal would obey them. Only a template
-//! writes every byte unchanged, and only to a pipe or a file.
+//! On a terminal, the commands remove control characters from messages and names, because the terminal would obey them.
+//! A pipe gets every byte of a message unchanged.
 
 use std::{
     ffi::OsStr,

@@ -111,23 +111,27 @@ async fn publish_lines(
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
     let mut progress = Progress::none();
+    // `--file -` counts as a file.
+    let is_file = options.file.is_some();
     let mut lines = if let Some(path) = options.file() {
         let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
         if is_quiet {
             progress = Progress::new(file.metadata().ok().map(|about| about.len()));
         }
-        Lines::read(file)
+        Lines::read(file, is_file)
     } else {
         if is_quiet {
             progress = Progress::new(None);
         }
-        Lines::read(std::io::stdin())
+        Lines::read(std::io::stdin(), is_file)
     };
     let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
     let mut publisher = client
         .publish_in_order(&options.topic)
-        .map_err(|error| anyhow!(error))?
-        .keep_white_space();
+        .map_err(|error| anyhow!(error))?;
+    if is_file {
+        publisher = publisher.keep_white_space();
+    }
     let id_prefix = format!("{:016x}", rand::random::<u64>());
     loop {
         let Some(batch) = interrupt.unless(lines.next()).await else {

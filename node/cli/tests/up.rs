@@ -123,7 +123,8 @@ fn two_clusters_are_kept_apart_and_a_killed_one_is_stopped_and_forgotten() {
     first.kill();
     first.wait();
     wait_for("the node stops", TIMEOUT, || (!listens(a.port(0))).then_some(()));
-    user.check("a", &["history", "t"], 0, "of b");
+    user.check("elsewhere", &["history", "t"], 0, "of b");
+    user.check("a", &["status"], 1, "connection refused");
     second.signal(Signal::TERM);
     assert!(second.wait().success());
 }

@@ -70,7 +70,7 @@ impl Client {
     }
 
     /// Adds the members of the cluster to this client's nodes, and follows their changes until [`Self::set_nodes`] is
-    /// called. [`Self::connect`] does this by itself.
+    /// called. [`Self::connect`] does this by itself. The nodes that the client has now stay in use, members or not.
     ///
     /// # Errors
     /// If no node answers now. The client keeps asking in the background.

@@ -13,7 +13,7 @@ use wiber_storage::UNFLUSHED_BYTES;
 
 /// One append may use the reserved disk space divided by this number.
 const RESERVE_DIVISOR: u64 = 4;
-/// An append of this size is accepted even without reserved space, which a truncation of the log gives up. It usually
+/// Appends up to this size need no reserved space, because truncating the log frees the reserve. Such an append usually
 /// fits into the file's last block. Otherwise the log's writer waits for free space.
 const SMALL_APPEND_BYTES: u64 = 256;
 /// Records that a new leader has inherited are accepted only while this much reserved space is left.

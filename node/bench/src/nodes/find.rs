@@ -26,6 +26,15 @@ pub fn config_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
+/// Returns the configuration file of the current folder. A folder that the user may not read has none, because `sudo -u`
+/// often leaves a command in such a folder.
+pub fn config_in_current_folder() -> Option<PathBuf> {
+    [DEFAULT_CONFIG, "cluster.yaml"]
+        .into_iter()
+        .map(PathBuf::from)
+        .find(|path| path.exists())
+}
+
 pub(super) fn find() -> anyhow::Result<Source> {
     if let Some(addresses) = env::var_os("WIBER_ADDR").filter(|text| !text.is_empty()) {
         let nodes = address::parse_list(&addresses.to_string_lossy()).context("WIBER_ADDR")?;
@@ -37,13 +46,14 @@ pub(super) fn find() -> anyhow::Result<Source> {
         }
         return Ok(Source::File(path));
     }
-    // `sudo -u` often leaves a command in a folder that it may not read. The search then goes on.
-    if Path::new(DEFAULT_CONFIG).exists() {
-        return Ok(Source::File(DEFAULT_CONFIG.into()));
-    }
     // A deleted current folder is inside no cluster's folder.
     let here = env::current_dir().unwrap_or_default();
-    of_this_machine(&running::list(), &here, Path::new(SYSTEM_CONFIG))
+    let running = running::list();
+    // A `wiber up` in this very folder may use another file than the usual one.
+    if let Some(path) = config_in_current_folder().filter(|_| running.iter().all(|up| up.folder != here)) {
+        return Ok(Source::File(path));
+    }
+    of_this_machine(&running, &here, Path::new(SYSTEM_CONFIG))
 }
 
 /// Chooses the `wiber up` whose folder is the nearest around `here`, else the only one, else the system's cluster.

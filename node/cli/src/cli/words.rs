@@ -1,7 +1,7 @@
 //! Prepares the words of the command line for clap, which reads every word with a leading `-` as options.
 //!
 //! A word that cannot be an option, such as `-5` or `"-hot day"`, is text of the message. A word that may be a mistyped
-//! option is an error. So a message is never lost silently, and a mistyped option is never published.
+//! option is an error.
 
 use std::ffi::OsString;
 
@@ -104,6 +104,12 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
         }
     };
     if word.starts_with("--") {
+        // A quoted option with its value, such as `"--addr a:1"`, must not be published.
+        if let Some((first, _)) = name.split_once(char::is_whitespace)
+            && command.get_arguments().any(|arg| arg.get_long() == Some(first))
+        {
+            return Kind::Unknown;
+        }
         let long = name.split('=').next().unwrap_or_default();
         return match command.get_arguments().find(|arg| arg.get_long() == Some(long)) {
             Some(option) => {
@@ -124,7 +130,9 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
             // Only a header and a template can contain white space: `-Hkind=a b`, `-f%o %s`.
             let is_value = match value.split_once(char::is_whitespace) {
                 Some(_) if option.get_id() == "format" => value.contains(['%', '\\']),
-                Some((first, _)) => first.contains('='),
+                Some((first, _)) => {
+                    first.contains(['=', ':']) || (first.is_empty() && value.contains(['=', ':']))
+                }
                 None => true,
             };
             return if is_value {
@@ -179,7 +187,7 @@ mod tests {
                 "-5",
                 "->",
                 "---",
-                "--json is fine",
+                "--this is fine",
                 "-é",
             ] {
                 let words = prepared(&format!("{command}|t|{text}|--addr|a:1"));
@@ -203,6 +211,7 @@ mod tests {
             ("pub|t|a|-Hk=x y|-vH|l=1|b", "pub|-Hk=x y|-vH|l=1|--|t|a|b"),
             ("--addr|a:1|--addr=b:1|status", "status|--addr|a:1|--addr=b:1"),
             ("--config|sub|pub|t|hi", "pub|--config|sub|--|t|hi"),
+            ("pub|t|a|-Hkind: b", "pub|-Hkind: b|--|t|a"),
             ("pub|t|--file=a b", "pub|--file=a b|--|t"),
             ("pub|t|--|-h|--", "pub|--|t|-h|--"),
             ("pub|t|hi|--help", "pub|--help|--|t|hi"),
@@ -226,6 +235,8 @@ mod tests {
             "hi|--jsno",
             "—file|f",
             "-vh",
+            "hi|--addr a:1",
+            "hi|--json --expect 5",
         ] {
             let error = prepared(&format!("pub|t|{line}")).unwrap_err();
             assert!(error.contains(TEXT_HINT), "{error}");

@@ -48,7 +48,7 @@ fn an_invalid_template_is_rejected() {
 }
 
 #[test]
-fn a_terminal_gets_no_control_characters_and_only_a_template_pipes_every_byte() {
+fn a_terminal_gets_no_control_characters_and_a_pipe_gets_every_byte() {
     let template = || Form::Template(parse("%s").unwrap());
     let text = "it\x1b[2J\tis\nlate\u{9b}\u{202e}\r";
     assert_eq!(written(template(), true, text), "it[2J\tis late");
@@ -56,7 +56,7 @@ fn a_terminal_gets_no_control_characters_and_only_a_template_pipes_every_byte() 
     let readable = written(Form::Readable(Readable::default()), true, text);
     assert!(readable.ends_with("  it[2J\tis late\n"), "{readable:?}");
     let piped = written(Form::Readable(Readable::default()), false, text);
-    assert!(piped.ends_with("  it[2J\tis\nlate\n"), "{piped:?}");
+    assert!(piped.contains(text), "{piped:?}");
 }
 
 #[test]

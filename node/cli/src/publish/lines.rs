@@ -38,12 +38,12 @@ pub(super) struct Lines {
 
 impl Lines {
     /// Starts to read `source` on a thread of its own, because reads from files and terminals block.
-    pub(super) fn read(source: impl Read + Send + 'static) -> Self {
+    pub(super) fn read(source: impl Read + Send + 'static, is_file: bool) -> Self {
         let (sender, chunks) = mpsc::channel(MAX_WAITING_CHUNKS);
         tokio::task::spawn_blocking(move || read_all(source, &sender));
         Self {
             chunks,
-            plain: PlainText::default(),
+            plain: PlainText::new(is_file),
             splitter: LineSplitter::new(MAX_LINE_BYTES),
             number: 0,
             read_bytes: 0,
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     async fn all(bytes: Vec<u8>) -> Vec<NumberedLine> {
-        let mut lines = Lines::read(io::Cursor::new(bytes));
+        let mut lines = Lines::read(io::Cursor::new(bytes), true);
         let mut all = Vec::new();
         while let Some(batch) = lines.next().await.unwrap() {
             assert!(!batch.is_empty() && batch.len() <= MAX_TOGETHER);

@@ -35,7 +35,7 @@ pub(crate) struct PubOptions {
     message: Vec<String>,
     /// Publish each line of this file as a message
     #[arg(long, value_name = "FILE", conflicts_with = "message")]
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     /// Publish the message, the whole file or all of stdin unchanged, as one message with any number of lines
     #[arg(short, long)]
     whole: bool,

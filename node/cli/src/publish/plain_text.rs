@@ -16,6 +16,14 @@ pub(super) struct PlainText {
 }
 
 impl PlainText {
+    /// Only in a file can CR alone end a line. A program writes CR to redraw a line, for example a progress bar.
+    pub(super) fn new(is_file: bool) -> Self {
+        Self {
+            cr_ends_lines: (!is_file).then_some(false),
+            ..Self::default()
+        }
+    }
+
     /// Converts the next piece of the input. `is_last` says that no piece follows.
     pub(super) fn convert(&mut self, piece: &[u8], is_last: bool) -> Vec<u8> {
         let mut text = if let Some(decoder) = &mut self.decoder {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use wiber_bench::nodes::{DEFAULT_CONFIG, config_from_environment, read_config};
+use wiber_bench::nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config};
 use wiber_node::platform::ports::Ports;
 use wiber_protocol::{
     address::DEFAULT_PORT,
@@ -18,11 +18,10 @@ use wiber_protocol::{
 
 use super::UpOptions;
 
-/// Returns the path of a valid configuration whose ports are free.
+/// Returns the path of a valid configuration whose ports are free. Creates the file if there is none.
 pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
     let named = options.config.clone().or_else(config_from_environment);
-    let mut usual = [DEFAULT_CONFIG, "cluster.yaml"].map(PathBuf::from).into_iter();
-    let Some(path) = named.or_else(|| usual.find(|path| path.exists())) else {
+    let Some(path) = named.or_else(config_in_current_folder) else {
         return create(options.node_port);
     };
     let (file, name) = (read_config(&path)?, path.display());
@@ -79,6 +78,8 @@ fn with_free_ports(firsts: impl IntoIterator<Item = u16>) -> anyhow::Result<Stri
     )
 }
 
+/// Returns a port of `node` that is in use.
+///
 /// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
 fn port_in_use(node: &NodeEntry) -> Option<u16> {
     // With `listen: 0.0.0.0`, the ports of another machine's node could be opened here.

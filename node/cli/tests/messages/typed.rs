@@ -29,6 +29,13 @@ fn a_file_gives_the_same_messages_however_it_was_saved() {
 }
 
 #[test]
+fn lines_from_a_program_are_trimmed_and_end_only_at_a_line_feed() {
+    let cluster = Cluster::start(1);
+    assert_eq!(cluster.publish_lines(&["t"], b" 1%\r2% ").0, Some(0));
+    assert_eq!(cluster.stdout_of(&["history", "t", "-f", "%s|"]), "1%\r2%|");
+}
+
+#[test]
 fn an_argument_may_begin_with_a_hyphen_or_have_several_lines() {
     let cluster = Cluster::start(1);
     cluster.stdout_of(&["pub", "t", " two\nlines", "--whole"]);
