@@ -110,8 +110,10 @@ impl ClusterService for FakeService {
 
 /// Renders the page at `path`. Returns the HTML that a browser without wasm receives.
 async fn page(path: &str, nodes: &[NodeView]) -> String {
-    // This call makes Leptos spawn its tasks on tokio, as on the real server.
-    leptos_axum::generate_route_list(App);
+    // Listing the routes makes Leptos spawn its tasks on tokio, as on the real server. Meanwhile, Leptos loads no resource
+    // in the whole process, so a page of another test would wait forever.
+    static ROUTES_LISTED: std::sync::Once = std::sync::Once::new();
+    ROUTES_LISTED.call_once(|| drop(leptos_axum::generate_route_list(App)));
     let service: Arc<dyn ClusterService> = FakeService::with(nodes);
     let options = LeptosOptions::builder().output_name("wiber").build();
     let render = leptos_axum::render_app_async_with_context(
