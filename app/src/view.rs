@@ -71,6 +71,9 @@ pub struct NodeView {
     /// Why the gateway cannot start this node, as a sentence. `None` if it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_refusal: Option<String>,
+    /// Why the node refuses the gateway's login or certificate, as a sentence. The node's state is then unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub denial: Option<String>,
 }
 
 impl NodeView {

@@ -36,9 +36,18 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Program>
         .remove_producers_section(true)
         .generate_output()?;
     Ok(Program {
-        script: output.js().to_owned(),
+        script: shorten(output.js()),
         module: output.wasm_mut().emit_wasm(),
     })
+}
+
+/// Removes indentation, blank lines and comment lines. The generated script has no string that spans several lines.
+fn shorten(script: &str) -> String {
+    let lines = script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with("//"));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Adds the wasm target to the toolchain if it is missing.

@@ -222,9 +222,9 @@ impl Messages {
         if self.cluster.any_runs() {
             return Ok(());
         }
-        Err(ServiceError::Unavailable(
-            "No node of the cluster is running.".to_owned(),
-        ))
+        Err(ServiceError::Unavailable(self.cluster.denial().unwrap_or_else(
+            || "No node of the cluster is running.".to_owned(),
+        )))
     }
 }
 

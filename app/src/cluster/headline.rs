@@ -15,6 +15,14 @@ use crate::{
 /// Returns the headline for `nodes`. `records_per_s` is the cluster's commit rate.
 pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
     let summary = ClusterSummary::of_nodes(nodes);
+    let denial = nodes.iter().find_map(|node| node.denial.as_deref());
+    if let Some(denial) = denial.filter(|_| summary.live.is_empty()) {
+        return Headline {
+            clauses: vec![vec![coloured("The nodes refuse the gateway", Colour::Alarm)]],
+            explanation: denial.to_owned(),
+            ..Headline::default()
+        };
+    }
     let mut headline = if summary.nodes.is_empty() {
         unknown()
     } else if summary.running.is_empty() {
@@ -39,6 +47,9 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
             let clause = if names.len() == 1 { one } else { many };
             headline.explanation += &[" ", &list(&names), " ", clause, "."].concat();
         }
+    }
+    if let Some(denial) = denial {
+        headline.explanation += &[" ", denial].concat();
     }
     headline
 }

@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, IsTerminal as _, Write},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -73,8 +74,14 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
     let write = || -> anyhow::Result<_> {
         let header = cli::block_on(async {
             let mut end = End::new().context("cannot wait for signals")?;
-            let mut file =
-                File::create(&partial).with_context(|| format!("cannot create {}", partial.display()))?;
+            // A backup contains all messages, so only its owner may read it.
+            let mut file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&partial)
+                .with_context(|| format!("cannot create {}", partial.display()))?;
             let whole = async {
                 download(nodes, &mut file).await?;
                 let partial = partial.clone();
@@ -131,7 +138,9 @@ async fn begin(node: &NodeSpec) -> anyhow::Result<AdminResponse> {
         admin::get("/backup"),
         BEGIN_TIMEOUT,
     )
-    .await?;
+    .await
+    // The error's text already contains its source.
+    .map_err(anyhow::Error::msg)?;
     match answer.response.status() {
         StatusCode::OK => Ok(answer),
         StatusCode::NOT_FOUND => bail!("this node has an older version, which makes no backups"),

@@ -177,6 +177,18 @@ impl Fold {
         }
     }
 
+    pub(super) fn denial(&self) -> Option<String> {
+        self.nodes.iter().find_map(|node| node.view.denial.clone())
+    }
+
+    pub(super) fn set_denial(&mut self, node: usize, denial: Option<String>) {
+        let fold = &mut self.nodes[node];
+        if fold.view.denial != denial {
+            fold.view.denial = denial;
+            fold.throttle.raise(Urgency::Immediate);
+        }
+    }
+
     pub(super) fn disconnected(&mut self, node: usize) {
         let fold = &mut self.nodes[node];
         if fold.view.live {

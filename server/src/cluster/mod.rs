@@ -125,6 +125,15 @@ impl Cluster {
         self.fold(|fold| fold.remove_node(node));
     }
 
+    /// Returns why a node refuses the gateway, if any node does.
+    pub(crate) fn denial(&self) -> Option<String> {
+        self.inner.fold.lock().denial()
+    }
+
+    pub(crate) fn set_denial(&self, node: usize, denial: Option<String>) {
+        self.fold(|fold| fold.set_denial(node, denial));
+    }
+
     /// Adds to the view why the gateway cannot start a node.
     pub(crate) fn refuse_start(&self, node: usize, reason: String) {
         self.fold(|fold| fold.refuse_start(node, reason));

@@ -10,6 +10,7 @@ use axum::{
     Router,
     extract::ConnectInfo,
     http::{StatusCode, header},
+    middleware::from_fn,
 };
 use hyper::{Request, body::Incoming, service::service_fn};
 use tokio::{
@@ -27,7 +28,7 @@ use wiber_net::{
     pending::Pending,
 };
 
-use super::{access::Authenticated, unread_body::discard_on_drop};
+use super::{access::Authenticated, error_codes, unread_body::discard_on_drop};
 use crate::request::ApiError;
 
 /// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
@@ -148,5 +149,7 @@ impl Connection {
 
 /// Returns a router that answers any request with `error` and closes the connection.
 fn refusing(error: ApiError) -> Router {
-    Router::new().fallback(([(header::CONNECTION, "close")], error))
+    Router::new()
+        .fallback(([(header::CONNECTION, "close")], error))
+        .layer(from_fn(error_codes::add))
 }

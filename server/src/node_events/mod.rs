@@ -107,7 +107,16 @@ impl Reader {
         let mut state = self.supervisor.state(self.index);
         let mut denial_logged = LogInterval::default();
         loop {
-            match EventStream::open(&self.spec.host, self.spec.admin_port()).await {
+            let opened = EventStream::open(&self.spec.host, self.spec.admin_port()).await;
+            let denial = match &opened {
+                Err(StreamError::Admin(error)) if error.is_denied() => Some(format!(
+                    "The gateway has no access to {}: {error}. Restart it with the right WIBER_USER, password and ca.pem.",
+                    self.spec.id
+                )),
+                _ => None,
+            };
+            self.cluster.set_denial(self.index, denial);
+            match opened {
                 Ok(stream) => {
                     if let Err(error) = self.read(stream).await {
                         tracing::debug!(node = self.spec.id, %error, "the event stream ended with an error");

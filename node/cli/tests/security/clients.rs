@@ -126,7 +126,6 @@ fn the_gateway_is_a_user_of_the_nodes() {
         &port.to_string(),
     ]);
     assert_eq!(Process::spawn(&mut gateway).wait().code(), Some(2));
-    let _gateway = Process::spawn(gateway.env("WIBER_USER", "metrics"));
     let expect = |request: &str, body: &str, expected: &str| {
         let head = "HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json";
         wait_for(expected, TIMEOUT, || {
@@ -141,6 +140,11 @@ fn the_gateway_is_a_user_of_the_nodes() {
             answer.contains(expected).then_some(())
         });
     };
+    let mut refused = Process::spawn(gateway.env("WIBER_USER", "shop"));
+    expect("GET /", "", "The nodes refuse the gateway");
+    refused.kill();
+    refused.wait();
+    let _gateway = Process::spawn(gateway.env("WIBER_USER", "metrics"));
     expect("GET /api/cluster", "", r#""role":"leader""#);
     expect("POST /dm/lobby", r#"{"message":"x"}"#, "OK published");
     expect("POST /dm/wages", r#"{"message":"x"}"#, "403 Forbidden");
