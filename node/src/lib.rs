@@ -6,6 +6,7 @@
 )]
 
 pub mod backup;
+mod cleaning;
 pub mod cli;
 pub mod clock;
 mod consumer_groups;
@@ -36,6 +37,7 @@ mod shared_identity;
 pub mod state;
 pub mod telemetry;
 mod time;
+mod timers;
 pub mod timings;
 mod trace;
 mod watermark;

@@ -388,6 +388,8 @@ impl Node {
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, retention::propose(replica(), self.retention));
+        spawn_until(ended, crate::cleaning::run(replica()));
+        spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));
     }
 
     fn other_clusters(&self, replica: &Arc<Replica>) -> OtherClusters {

@@ -1,7 +1,7 @@
-//! Retention: deletes the oldest records by age and size.
+//! Retention: deletes the oldest records of topics without settings, by age and size.
 //!
-//! The leader decides and appends a retention entry ([`Cut`]) to the log, so that every node deletes the same records.
-//! Each node then deletes the entries from its own log.
+//! The leader decides and appends an entry, so that every node deletes the same records. In log format 1, that entry
+//! also cuts the log. In format 2, cleaning does this afterwards.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -10,6 +10,7 @@ use wiber_protocol::{
     config::Retention,
     entry::{Cut, EntryKind},
     ids::LogId,
+    upkeep::Upkeep,
 };
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
     leadership::Leader,
     raft::{Proposal, Raft},
     replica::Replica,
-    state::SegmentMeta,
+    state::Age,
 };
 
 /// How often the leader checks whether records must be deleted.
@@ -32,11 +33,11 @@ const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 /// `clock_ms` is the replicated clock.
 pub(crate) fn decide<'a>(
     retention: Retention,
-    segments: impl Iterator<Item = &'a SegmentMeta> + Clone,
+    segments: impl Iterator<Item = &'a Age> + Clone,
     growing_bytes: u64,
     clock_ms: u64,
 ) -> Option<u64> {
-    let too_old = |segment: &SegmentMeta| {
+    let too_old = |segment: &Age| {
         retention
             .max_age_ms
             .is_some_and(|age| segment.clock_ms.saturating_add(age) < clock_ms)
@@ -49,7 +50,7 @@ pub(crate) fn decide<'a>(
         if !too_many && !too_old(segment) {
             break;
         }
-        cut = Some(segment.last.index);
+        cut = Some(segment.last_index);
     }
     cut
 }
@@ -66,18 +67,22 @@ pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
             continue;
         };
         let clock_ms = replica.leader_clock.now_ms(term);
-        let cut = {
+        let (cut, is_format_2) = {
             let state = replica.state.read();
-            decide(retention, state.segments(), state.growing_bytes(), clock_ms)
+            let cut = decide(retention, state.ages.kept.iter(), state.growing_bytes(), clock_ms);
+            (cut, state.is_format_2())
         };
         if let Some(last_index) = cut {
             tracing::info!(target: "storage", "retention deletes the log up to entry {last_index}");
-            let cut = Cut { last_index, clock_ms };
-            let proposal = Proposal {
-                kind: EntryKind::Cut,
-                payload: cut.encode(),
-                records: 0,
-                trace: (0, false),
+            let proposal = if is_format_2 {
+                Upkeep::Expire { last_index }.into()
+            } else {
+                Proposal {
+                    kind: EntryKind::Cut,
+                    payload: Cut { last_index, clock_ms }.encode(),
+                    records: 0,
+                    trace: (0, false),
+                }
             };
             if let Err(error) = replica.raft.write(proposal).await {
                 tracing::debug!(target: "storage", "cannot commit the retention entry for the log up to entry {last_index}; the leader tries again in a second: {error}");
@@ -120,15 +125,12 @@ pub(crate) async fn purge(
 mod tests {
     use super::*;
 
-    fn segments(of: &[(u64, u64)]) -> Vec<SegmentMeta> {
+    fn segments(of: &[(u64, u64)]) -> Vec<Age> {
         (0..)
             .zip(of)
-            .map(|(n, (bytes, clock_ms))| SegmentMeta {
-                first_index: n * 10,
-                last: LogId {
-                    term: 1,
-                    index: n * 10 + 9,
-                },
+            .map(|(n, (bytes, clock_ms))| Age {
+                last_index: n * 10 + 9,
+                lamport: 0,
                 bytes: *bytes,
                 clock_ms: *clock_ms,
             })

@@ -34,6 +34,15 @@ pub enum DecodeError {
     Trailing { what: &'static str, left: usize },
 }
 
+impl DecodeError {
+    pub fn unknown(what: &'static str, found: impl Into<u64>) -> Self {
+        Self::Unknown {
+            what,
+            found: found.into(),
+        }
+    }
+}
+
 /// Decodes fields from the front of a byte buffer. Returned slices share the buffer's memory.
 #[derive(Clone, Debug)]
 pub struct Reader {
@@ -156,6 +165,39 @@ impl Reader {
         Ok(text)
     }
 
+    pub fn varint_u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
+        let found = self.varint(what)?;
+        u32::try_from(found).map_err(|_| DecodeError::TooLarge {
+            what,
+            found,
+            limit: u64::from(u32::MAX),
+        })
+    }
+
+    /// Reads what [`put_option`] wrote.
+    pub fn option(&mut self, what: &'static str) -> Result<Option<u64>, DecodeError> {
+        self.flag(what)?.then(|| self.varint(what)).transpose()
+    }
+
+    /// Reads what [`put_optional_text`] wrote.
+    pub fn optional_text(&mut self, what: &'static str) -> Result<Option<String>, DecodeError> {
+        self.flag(what)?.then(|| self.string(what)).transpose()
+    }
+
+    /// Reads a count, and then that many items.
+    pub fn list<T>(
+        &mut self,
+        what: &'static str,
+        mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let count = self.count(what)?;
+        let mut list = Vec::with_capacity(count.min(1024));
+        for _ in 0..count {
+            list.push(read(self)?);
+        }
+        Ok(list)
+    }
+
     /// Returns all remaining bytes. They share the input's memory.
     pub fn rest(self) -> Bytes {
         self.buf
@@ -193,6 +235,22 @@ pub fn varint_len(value: u64) -> usize {
 pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.put_slice(bytes);
+}
+
+/// Writes a flag, and then the number as a varint if there is one.
+pub fn put_option(out: &mut BytesMut, value: Option<u64>) {
+    out.put_u8(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put_varint(out, value);
+    }
+}
+
+/// Writes a flag, and then the text with its length if there is one.
+pub fn put_optional_text(out: &mut BytesMut, text: Option<&str>) {
+    out.put_u8(u8::from(text.is_some()));
+    if let Some(text) = text {
+        put_bytes(out, text.as_bytes());
+    }
 }
 
 /// Maps a signed integer to an unsigned one, so that values near zero have short varints.

@@ -40,8 +40,10 @@ pub enum EntryKind {
     Records = 1,
     /// A cluster membership, see [`crate::membership`].
     Membership = 2,
-    /// A retention decision that deletes the oldest records, see [`Cut`].
+    /// A retention decision in log format 1, see [`Cut`].
     Cut = 3,
+    /// A decision about limits, retention or cleaning in log format 2, see [`crate::upkeep`].
+    Upkeep = 4,
 }
 
 /// The payload of a retention entry: every node deletes the records up to `last_index`.
@@ -152,6 +154,7 @@ impl Entry {
             1 => EntryKind::Records,
             2 => EntryKind::Membership,
             3 => EntryKind::Cut,
+            4 => EntryKind::Upkeep,
             other => {
                 return Err(DecodeError::Unknown {
                     what: "entry kind",

@@ -215,12 +215,7 @@ fn put_settings(out: &mut BytesMut, settings: GroupSettings) {
 
 fn read_settings(reader: &mut Reader) -> Result<GroupSettings, DecodeError> {
     let ack_timeout_ms = reader.varint("group ack timeout")?;
-    let found = reader.varint("group max deliveries")?;
-    let max_deliveries = u32::try_from(found).map_err(|_| DecodeError::TooLarge {
-        what: "group max deliveries",
-        found,
-        limit: u64::from(u32::MAX),
-    })?;
+    let max_deliveries = reader.varint_u32("group max deliveries")?;
     Ok(GroupSettings {
         ack_timeout_ms,
         max_deliveries,

@@ -24,3 +24,5 @@ pub mod reorder;
 pub mod rpc;
 pub mod status;
 pub mod text;
+pub mod topic_op;
+pub mod upkeep;

@@ -31,6 +31,16 @@ impl Pattern {
         &self.0
     }
 
+    /// Returns the text before the first wildcard. The name of every matching topic begins with it.
+    pub fn prefix(&self) -> &str {
+        let literal = self
+            .0
+            .split('.')
+            .take_while(|part| *part != ANY_PART && *part != REST);
+        let len: usize = literal.map(|part| part.len() + 1).sum();
+        &self.0[..len.min(self.0.len())]
+    }
+
     /// Returns whether the pattern is a plain topic name, without `*` and `>`.
     pub fn is_literal(&self) -> bool {
         !self.0.split('.').any(|part| part == ANY_PART || part == REST)

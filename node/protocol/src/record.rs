@@ -12,11 +12,12 @@
 //! record = flags: u8 · topic: ref · node: ref · id: bytes
 //!        · ts_us: varint · correction_us: zigzag varint · error_bound_us: varint · lamport: varint
 //!        · header_count: varint · { key: bytes, value: bytes }*
-//!        · [expect: varint] · [group_op: bytes] · body: the rest
+//!        · [expect: varint] · [group_op: bytes] · [extras] · body: the rest
 //! ```
 //! `correction_us` is the corrected time minus `ts_us`. A field in brackets is present if its flag is set. The type
 //! `bytes` is a length as a varint, and then that many bytes. The type `ref` is the index of a name, as a varint.
 
+mod extras;
 mod form;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use self::form::{Names, put_record, read_record, record_len};
+pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
+use self::form::{Names, put_record, read_record};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
@@ -74,24 +76,33 @@ pub struct Record {
     pub expect: Option<u64>,
     /// A change to a consumer group.
     pub group_op: Option<GroupOp>,
+    /// The key, the time to live and other fields. A record that has any of them needs log format 2.
+    pub extras: Option<Box<Extras>>,
     pub body: Bytes,
 }
 
 impl Record {
+    /// Returns the extras, which are empty if the record has none.
+    pub fn extras(&self) -> &Extras {
+        self.extras.as_deref().unwrap_or(Extras::NONE)
+    }
+
     /// Returns the approximate size of the record in bytes. Numbers and the names of the topic and node are not
     /// counted.
     pub fn size_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(key, value)| key.len() + value.len());
         let group_op = self.group_op.as_ref().map_or(0, GroupOp::encoded_len);
-        self.body.len() + self.id.len() + headers.sum::<usize>() + group_op
+        self.body.len() + self.id.len() + headers.sum::<usize>() + group_op + self.extras().size_bytes()
     }
 
-    /// Returns false if the record only changes a consumer group. Such a record has no offset, and readers do not
-    /// receive it.
+    /// Returns false if the record only changes a consumer group or a topic. Such a record has no offset, and readers
+    /// do not receive it.
     pub fn is_message(&self) -> bool {
-        self.group_op
-            .as_ref()
-            .is_none_or(|op| matches!(op.action, GroupAction::DeadLetter { .. }))
+        self.extras().topic_op.is_none()
+            && self
+                .group_op
+                .as_ref()
+                .is_none_or(|op| matches!(op.action, GroupAction::DeadLetter { .. }))
     }
 }
 
@@ -122,7 +133,6 @@ impl Batch {
         }
         put_varint(&mut out, self.records.len() as u64);
         for (record, (topic, node)) in self.records.iter().zip(refs) {
-            put_varint(&mut out, record_len(record, topic, node) as u64);
             put_record(&mut out, record, topic, node);
         }
         out.freeze()

@@ -275,9 +275,10 @@ mod tests {
                 applied: Some(LogId { term: 1, index: 4 }),
                 ..Checkpoint::default()
             },
-            ids: Vec::new(),
+            ..Snapshot::default()
         };
-        let (mut encoder, begin) = Encoder::begin(ClusterId(9), 17, (5, 7), &snapshot.encode()).unwrap();
+        let (mut encoder, begin) =
+            Encoder::begin(ClusterId(9), 17, (5, 7), &snapshot.encode().unwrap()).unwrap();
         let entries = [entry(1, 5), entry(1, 6), entry(3, 7)];
         [begin, encoder.entries(entries.iter()), encoder.end()].concat()
     }

@@ -60,18 +60,21 @@ pub(crate) async fn send(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    let last = replica.applied_index();
     // The log has all entries after the snapshot. It keeps them, because `running` counts.
     let index = replica.index.clone();
-    let snapshot = runtime::blocking(move || index.snapshot())
+    let read = move || match index.snapshot()? {
+        Some(cut) => Ok((
+            cut.checkpoint.applied,
+            cut.encode().map_err(std::io::Error::other)?,
+        )),
+        None => Ok((None, Bytes::new())),
+    };
+    let (cut, snapshot) = runtime::blocking(read)
         .await
         .flatten()
         .map_err(|error| error.to_string())?;
-    let first = snapshot
-        .as_ref()
-        .and_then(|cut| cut.checkpoint.applied)
-        .map_or(0, |cut| cut.index + 1);
-    let snapshot = snapshot.map_or_else(Bytes::new, |snapshot| snapshot.encode());
+    // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
+    let (first, last) = (cut.map_or(0, |cut| cut.index + 1), replica.applied_index());
     let (mut encoder, begin) = Encoder::begin(cluster_id, made_at_us, (first, last), &snapshot)
         .map_err(|error| error.to_string())?;
     Ok(try_stream! {

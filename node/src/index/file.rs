@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   0  magic            8 bytes "WIBERPRT"
-//!   8  version u32      2
+//!   8  version u32      3
 //!  12  group u32        Raft group; group and cluster are the log's stamp
 //!  16  cluster u128
 //!  32  first_index u64
@@ -10,37 +10,40 @@
 //!  48  last_term u64
 //!  56  bytes u64        size of the log entries
 //!  64  clock_ms u64     replicated clock after the last entry
-//!  72  lengths 4 × u32  checkpoint, topics, ids, tables, in bytes
+//!  72  lengths 4 × u32  checkpoint, delta, ids, tables, in bytes
 //!  88  counts 3 × u32   rows of the tables: entries, rejected, runs
-//! 100  crc32c 4 × u32   checkpoint, topics, ids, tables
-//! 116  zeros, reserved
+//! 100  crc32c 4 × u32   checkpoint, delta, ids, tables
+//! 116  weight u64       of all records in the entries
 //! 124  crc32c u32       of bytes 0..124
-//! 128  checkpoint, topics, ids, tables
+//! 128  checkpoint, delta, ids, tables
 //! ```
 //!
 //! Integers are little-endian. Each section has its own checksum, so that it can be read alone. When a node starts, it
-//! reads the topics and checkpoints of all segments, and the ids of the newest segments. It reads the tables of a
+//! reads the deltas and checkpoints of all segments, and the ids of the newest segments. It reads the tables of a
 //! segment only when a reader needs records of that segment.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_varint},
+    codec::{DecodeError, Reader},
     ids::LogId,
 };
 use wiber_storage::{DiskFile, Stamp};
 
 use super::Damage;
-use crate::state::{Checkpoint, Remembered, RunRange, SealedSegment, SegmentMeta, SegmentTopic, Tables};
+use crate::state::{Checkpoint, Delta, Remembered, SealedSegment, SegmentMeta, Tables};
 
 const MAGIC: &[u8; 8] = b"WIBERPRT";
 /// The version of the format. Segments of another version are rebuilt from the log.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+/// The version of the first release, which is still read. It has a list of topics in place of the delta.
+const VERSION_WITH_TOPICS: u32 = 2;
 const HEADER_BYTES: usize = 128;
 
 /// The decoded header of a segment's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub meta: SegmentMeta,
+    version: u32,
     lengths: [u32; 4],
     counts: [u32; 3],
     checksums: [u32; 4],
@@ -49,34 +52,27 @@ pub(super) struct Header {
 #[derive(Clone, Copy)]
 enum Section {
     Checkpoint = 0,
-    Topics = 1,
+    Delta = 1,
     Ids = 2,
     Tables = 3,
 }
 
 impl Section {
-    const NAMES: [&'static str; 4] = ["checkpoint", "topics", "ids", "tables"];
+    const NAMES: [&'static str; 4] = ["checkpoint", "delta", "ids", "tables"];
 }
 
 /// Encodes the whole file of a segment.
 pub(super) fn encode(segment: &SealedSegment, stamp: Stamp) -> Bytes {
     let checkpoint = segment.after.encode();
-    let mut topics = BytesMut::new();
-    put_varint(&mut topics, segment.topics.len() as u64);
-    for topic in &segment.topics {
-        put_bytes(&mut topics, topic.name.as_bytes());
-        put_varint(&mut topics, topic.base_offset);
-        put_varint(&mut topics, topic.bytes);
-        put_varint(&mut topics, u64::from(topic.runs.first));
-        put_varint(&mut topics, u64::from(topic.runs.count));
-    }
+    let mut delta = BytesMut::new();
+    segment.delta.put(&mut delta);
     let mut ids = BytesMut::with_capacity(segment.ids.len() * Remembered::BYTES);
     for id in &segment.ids {
         id.put(&mut ids);
     }
     let tables = segment.tables.bytes();
     let (entries, rejected, runs) = segment.tables.counts();
-    let sections: [&[u8]; 4] = [&checkpoint, &topics, &ids, tables];
+    let sections: [&[u8]; 4] = [&checkpoint, &delta, &ids, tables];
     let size: usize = sections.iter().map(|section| section.len()).sum();
     let mut out = BytesMut::with_capacity(HEADER_BYTES + size);
     out.put_slice(MAGIC);
@@ -102,7 +98,7 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp) -> Bytes {
     for section in sections {
         out.put_u32_le(crc32c::crc32c(section));
     }
-    out.put_bytes(0, HEADER_BYTES - 4 - out.len());
+    out.put_u64_le(meta.weight);
     out.put_u32_le(crc32c::crc32c(&out));
     for section in sections {
         out.put_slice(section);
@@ -126,7 +122,7 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
         return Err(checksum("header", expected, found));
     }
     let version = header.get_u32_le();
-    if version != VERSION {
+    if version != VERSION && version != VERSION_WITH_TOPICS {
         return Err(Damage::Bad(DecodeError::Unknown {
             what: "index segment version",
             found: u64::from(version),
@@ -145,12 +141,17 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
         },
         bytes: header.get_u64_le(),
         clock_ms: header.get_u64_le(),
+        weight: 0,
     };
     Ok(Header {
-        meta,
+        version,
         lengths: std::array::from_fn(|_| header.get_u32_le()),
         counts: std::array::from_fn(|_| header.get_u32_le()),
         checksums: std::array::from_fn(|_| header.get_u32_le()),
+        meta: SegmentMeta {
+            weight: header.get_u64_le(),
+            ..meta
+        },
     })
 }
 
@@ -159,22 +160,15 @@ impl Header {
         Ok(Checkpoint::decode(self.section(file, Section::Checkpoint)?)?)
     }
 
-    pub(super) fn topics(&self, file: &dyn DiskFile) -> Result<Vec<SegmentTopic>, Damage> {
-        let mut reader = Reader::new(self.section(file, Section::Topics)?);
-        let mut topics = Vec::new();
-        for _ in 0..reader.count("index segment topics")? {
-            topics.push(SegmentTopic {
-                name: reader.string("topic name")?.into(),
-                base_offset: reader.varint("topic base offset")?,
-                bytes: reader.varint("topic bytes")?,
-                runs: RunRange {
-                    first: read_u32(&mut reader, "first run")?,
-                    count: read_u32(&mut reader, "run count")?,
-                },
-            });
-        }
-        reader.finish("index segment topics")?;
-        Ok(topics)
+    /// Returns the delta, and the metadata, which an old file has only with its topics.
+    pub(super) fn delta(&self, file: &dyn DiskFile) -> Result<(SegmentMeta, Delta), Damage> {
+        let (mut meta, bytes) = (self.meta.clone(), self.section(file, Section::Delta)?);
+        let delta = if self.version == VERSION_WITH_TOPICS {
+            Delta::of_old_segment(&mut meta, self.section(file, Section::Checkpoint)?, bytes)?
+        } else {
+            Delta::read(&mut Reader::new(bytes))?
+        };
+        Ok((meta, delta))
     }
 
     pub(super) fn ids(&self, file: &dyn DiskFile) -> Result<Vec<Remembered>, Damage> {
@@ -217,15 +211,6 @@ impl Header {
         }
         Ok(bytes.into())
     }
-}
-
-fn read_u32(reader: &mut Reader, what: &'static str) -> Result<u32, DecodeError> {
-    let found = reader.varint(what)?;
-    u32::try_from(found).map_err(|_| DecodeError::TooLarge {
-        what,
-        found,
-        limit: u64::from(u32::MAX),
-    })
 }
 
 fn checksum(what: &'static str, expected: u32, found: u32) -> Damage {

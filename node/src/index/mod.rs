@@ -89,10 +89,7 @@ impl Index {
             return Ok(());
         }
         // Reserve space for retention's next snapshot first, because this segment may fill the disk.
-        self.reserve_if_possible(
-            &mut written,
-            Snapshot::size_bytes(&segment.after, segment.remembered),
-        )?;
+        self.reserve_if_possible(&mut written, segment.snapshot_bytes)?;
         self.write(segment)
     }
 
@@ -108,10 +105,10 @@ impl Index {
 
     /// Replaces all segments up to the log entry `at` with one snapshot. `at` must be the last entry of a segment.
     /// `unsaved` contains those of the segments that are not on disk yet.
-    pub fn cut(&self, at: LogId, unsaved: &[Arc<SealedSegment>]) -> io::Result<()> {
+    pub fn cut(&self, at: LogId, cut_entry: Option<u64>, unsaved: &[Arc<SealedSegment>]) -> io::Result<()> {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
-            let snapshot = self.snapshot_at(at, unsaved)?;
+            let snapshot = self.state_before(at.index + 1, unsaved)?.at_cut(cut_entry);
             self.write_cut(&mut written, &snapshot)?;
         }
         self.delete_segments(at.index)?;
@@ -169,13 +166,24 @@ impl Index {
         Ok(tables)
     }
 
-    fn snapshot_at(&self, at: LogId, unsaved: &[Arc<SealedSegment>]) -> io::Result<Snapshot> {
-        let before = self.snapshot()?;
-        let segments = self.segments_up_to(before.as_ref(), at.index + 1, unsaved)?;
+    /// Returns the state before the log entry `first`, which must be the first entry of a segment.
+    fn state_before(&self, first: u64, unsaved: &[Arc<SealedSegment>]) -> io::Result<Snapshot> {
+        let mut before = self.snapshot()?;
+        let segments = self.segments_up_to(before.as_ref(), first, unsaved)?;
         let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
-        let newest = *segments
-            .last()
-            .ok_or_else(|| no_segment_ends_before(at.index + 1))?;
+        let Some(&newest) = segments.last() else {
+            return Ok(before.unwrap_or_default());
+        };
+        let mut deltas = before
+            .as_mut()
+            .map(|cut| std::mem::take(&mut cut.deltas))
+            .unwrap_or_default();
+        for first in &segments {
+            deltas.push(match in_memory(*first) {
+                Some(segment) => segment.delta.clone(),
+                None => self.read_or_rebuild(*first, |header, file| header.delta(file))?.1,
+            });
+        }
         let checkpoint = match in_memory(newest) {
             Some(segment) => segment.after.clone(),
             None => self.read_or_rebuild(newest, |header, file| header.checkpoint(file))?,
@@ -186,8 +194,9 @@ impl Index {
         };
         let ids = remembered_ids(self.limits.window, checkpoint.clock_ms, &segments, ids_of, before)?;
         Ok(Snapshot {
-            checkpoint: checkpoint.without_records(),
+            checkpoint,
             ids,
+            deltas,
         })
     }
 
@@ -292,7 +301,7 @@ impl Index {
 
     /// Writes the snapshot into the disk space that is reserved for it.
     fn write_cut(&self, written: &mut Written, snapshot: &Snapshot) -> io::Result<()> {
-        let bytes = snapshot.encode();
+        let bytes = snapshot.encode().map_err(invalid)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
         let replaced = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept);
         if let Err(error) = replaced {
@@ -343,6 +352,10 @@ fn needs_rebuild(error: &io::Error) -> bool {
 
 fn no_segment_ends_before(end: u64) -> io::Error {
     not_found(format!("no index segment ends right before entry {end}"))
+}
+
+fn invalid(error: DecodeError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 fn not_found(text: String) -> io::Error {

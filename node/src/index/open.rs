@@ -9,13 +9,13 @@ use std::{
 use parking_lot::Mutex;
 use wiber_storage::{Disk, Log, Stamp};
 
-use super::{Damage, Index, Written, file, remembered_ids, segment_file_name};
+use super::{Damage, Index, Written, file, invalid, remembered_ids, segment_file_name};
 use crate::{
     platform::{
         atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
         data_dir::REBUILD,
     },
-    state::{Checkpoint, Job, SegmentMeta, SegmentTopic, Snapshot, State, StateLimits},
+    state::{Checkpoint, Delta, Job, SegmentMeta, Snapshot, State, StateLimits},
 };
 
 /// The opened index and the restored state.
@@ -31,8 +31,7 @@ pub(crate) struct Opened {
 /// The parts of a segment's file that are read at every start.
 struct IndexSegment {
     meta: SegmentMeta,
-    topics: Vec<SegmentTopic>,
-    after: Checkpoint,
+    delta: Delta,
 }
 
 /// Opens the index in the directory `dir`. Deletes damaged segments, which the caller then rebuilds from `log`.
@@ -81,11 +80,6 @@ pub(crate) fn open(
         other => other?,
     };
     let cut = snapshot.as_ref().and_then(|cut| cut.checkpoint.applied);
-    let size_bytes = |of: &Snapshot| Snapshot::size_bytes(&of.checkpoint, of.ids.len());
-    let mut written = Written {
-        cut: cut.map(|cut| cut.index),
-        reserved_bytes: snapshot.as_ref().map_or(0, size_bytes),
-    };
     if let Some(purged) = purged.filter(|purged| cut.is_none_or(|cut| cut.index < *purged)) {
         let text = format!(
             "{}: the log up to entry {purged} is deleted, and the snapshot that replaces it is missing; {REBUILD}",
@@ -94,36 +88,21 @@ pub(crate) fn open(
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     let mut dropped = Vec::new();
-    let segments = index.usable_segments(cut.map(|cut| cut.index), log, &mut dropped)?;
-    let newest = segments.last().map(|segment| segment.after.clone());
-    let restored = match newest {
-        None => snapshot.unwrap_or_default(),
-        Some(checkpoint) => {
-            let firsts: Vec<u64> = segments.iter().map(|segment| segment.meta.first_index).collect();
-            let ids = remembered_ids(
-                limits.window,
-                checkpoint.clock_ms,
-                &firsts,
-                |segment| index.ids_of(segment),
-                snapshot,
-            )?;
-            Snapshot { checkpoint, ids }
-        }
+    let (segments, newest) = index.usable_segments(cut.map(|cut| cut.index), log, &mut dropped)?;
+    let mut state = index.restore(snapshot.unwrap_or_default(), segments, newest)?;
+    let mut written = Written {
+        cut: cut.map(|cut| cut.index),
+        reserved_bytes: 0,
     };
-    index.reserve_if_possible(&mut written, size_bytes(&restored))?;
+    index.reserve_if_possible(&mut written, state.snapshot_bytes())?;
     *index.writing.get_mut() = written;
-    // Retention may have deleted more records after the restored state was saved. The snapshot then has the newer cut.
-    let last_cut = restored.checkpoint.cut.max(cut);
-    let readable = segments
-        .into_iter()
-        .filter(|segment| last_cut.is_none_or(|cut| segment.meta.first_index > cut.index))
-        .map(|segment| (segment.meta, segment.topics));
-    let mut state = State::restore(limits, restored, readable);
-    state.cut = last_cut;
-    if let Some(at) = last_cut {
-        // The last process may have stopped before it finished this retention cut, so the cut is done again.
+    if let Some(at) = state.cut {
+        // The last process may have stopped before it finished this cut, so the cut is done again. If its snapshot is
+        // on disk already, the job must not wait for the entry: a node that received the snapshot may still lack it.
+        let cut_entry = state.cut_entry.filter(|_| state.cut > cut);
         state.resume(Job::Cut {
             at,
+            cut_entry,
             unsaved: Vec::new(),
         });
     }
@@ -135,14 +114,56 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Returns the segments after the retention cut, up to the first gap. Deletes all other segment files, and adds a
-    /// message to `dropped` for each one that is damaged or ends after the log.
+    /// Adds up the snapshot at the cut and the later segments. `newest` is the checkpoint of the last segment.
+    fn restore(
+        &self,
+        mut cut: Snapshot,
+        segments: Vec<IndexSegment>,
+        newest: Option<Checkpoint>,
+    ) -> io::Result<State> {
+        let Some(mut checkpoint) = newest else {
+            return State::restore(self.limits, cut, []).map_err(invalid);
+        };
+        // The log may have been cut again after the last segment was saved. The snapshot then has the newer cut.
+        if cut.checkpoint.cut > checkpoint.cut {
+            (checkpoint.cut, checkpoint.cut_entry) = (cut.checkpoint.cut, cut.checkpoint.cut_entry);
+        }
+        let (mut metas, mut deltas) = (Vec::new(), std::mem::take(&mut cut.deltas));
+        for segment in segments {
+            metas.push(segment.meta);
+            deltas.push(segment.delta);
+        }
+        let firsts: Vec<u64> = metas.iter().map(|meta| meta.first_index).collect();
+        let ids_of = |segment| self.ids_of(segment);
+        let ids = remembered_ids(
+            self.limits.window,
+            checkpoint.clock_ms,
+            &firsts,
+            ids_of,
+            Some(cut),
+        )?;
+        metas.retain(|meta| checkpoint.cut.is_none_or(|cut| meta.first_index > cut.index));
+        State::restore(
+            self.limits,
+            Snapshot {
+                checkpoint,
+                ids,
+                deltas,
+            },
+            metas,
+        )
+        .map_err(invalid)
+    }
+
+    /// Returns the segments after the cut, up to the first gap, and the last one's checkpoint. Deletes all other segment
+    /// files, and adds a message to `dropped` for each one that is damaged or ends after the log.
     fn usable_segments(
         &self,
         cut: Option<u64>,
         log: &Log,
         dropped: &mut Vec<String>,
-    ) -> io::Result<Vec<IndexSegment>> {
+    ) -> io::Result<(Vec<IndexSegment>, Option<Checkpoint>)> {
+        let mut newest = None;
         let mut usable: Vec<IndexSegment> = Vec::new();
         let mut useless = Vec::new();
         let first_entry = cut.map_or(0, |cut| cut + 1);
@@ -157,7 +178,7 @@ impl Index {
                 continue;
             }
             let path = self.dir.join(segment_file_name(first));
-            let segment = match self.examine(&path, first) {
+            let (segment, checkpoint) = match self.examine(&path, first) {
                 Ok(segment) => segment,
                 Err(Damage::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
                     return Err(at(&path, "cannot read", &error));
@@ -170,6 +191,7 @@ impl Index {
             };
             if last_entry.is_some_and(|last| segment.meta.last.index <= last) {
                 usable.push(segment);
+                newest = Some(checkpoint);
             } else {
                 dropped.push(format!(
                     "{}: the log ends before the end of the segment",
@@ -179,19 +201,16 @@ impl Index {
             }
         }
         self.remove(useless.into_iter())?;
-        Ok(usable)
+        Ok((usable, newest))
     }
 
-    fn examine(&self, path: &Path, first: u64) -> Result<IndexSegment, Damage> {
+    fn examine(&self, path: &Path, first: u64) -> Result<(IndexSegment, Checkpoint), Damage> {
         let file = self.disk.open(path)?;
         let header = file::read_header(&*file, self.stamp)?;
         if header.meta.first_index != first {
             return Err(Damage::Misnamed(header.meta.first_index));
         }
-        Ok(IndexSegment {
-            topics: header.topics(&*file)?,
-            after: header.checkpoint(&*file)?,
-            meta: header.meta,
-        })
+        let (meta, delta) = header.delta(&*file)?;
+        Ok((IndexSegment { meta, delta }, header.checkpoint(&*file)?))
     }
 }

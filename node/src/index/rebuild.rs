@@ -5,8 +5,8 @@ use std::io;
 use wiber_protocol::entry::Entry;
 use wiber_storage::Log;
 
-use super::{Index, not_found, remembered_ids};
-use crate::state::{Change, Job, SealedSegment, Snapshot, State};
+use super::{Index, invalid, not_found};
+use crate::state::{Change, Job, SealedSegment, State};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
@@ -15,34 +15,18 @@ impl Index {
     /// Rebuilds the index segment that starts at the log entry `first`. If earlier segments are missing or damaged,
     /// rebuilds them first. Blocks the thread. The caller must hold the lock `writing`.
     pub(super) fn rebuild(&self, first: u64) -> io::Result<()> {
-        let before = self.state_before(first)?;
-        let segment = replay(State::restore(self.limits, before, []), first, &self.log)?;
-        self.write(&segment)
-    }
-
-    /// Returns the node's state before the log entry `first`, which must be the first entry of a segment. The state
-    /// does not include the index of earlier records.
-    fn state_before(&self, first: u64) -> io::Result<Snapshot> {
-        let cut = self.snapshot()?;
-        let earlier = self.segments_up_to(cut.as_ref(), first, &[])?;
-        let Some(previous) = earlier.last() else {
-            return Ok(cut.unwrap_or_default());
-        };
-        let checkpoint = self.read_or_rebuild(*previous, |header, file| header.checkpoint(file))?;
-        let ids = remembered_ids(
-            self.limits.window,
-            checkpoint.clock_ms,
-            &earlier,
-            |segment| self.ids_of(segment),
-            cut,
+        let before = self.state_before(first, &[])?;
+        let segment = replay(
+            State::restore(self.limits, before, []).map_err(invalid)?,
+            first,
+            &self.log,
         )?;
-        Ok(Snapshot { checkpoint, ids })
+        self.write(&segment)
     }
 }
 
 /// Applies log entries from `first` on until they fill an index segment, and returns this segment.
 fn replay(mut state: State, first: u64, log: &Log) -> io::Result<SealedSegment> {
-    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut next = first;
     loop {
         let entries = log.read(next, u64::MAX, READ_BYTES)?;

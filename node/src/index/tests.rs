@@ -135,8 +135,14 @@ impl Node {
             };
             match &job {
                 Job::Save(segment) => self.index.save(segment).expect("the write succeeds"),
-                Job::Cut { at, unsaved } => {
-                    self.index.cut(*at, unsaved).expect("the write succeeds");
+                Job::Cut {
+                    at,
+                    cut_entry,
+                    unsaved,
+                } => {
+                    self.index
+                        .cut(*at, *cut_entry, unsaved)
+                        .expect("the write succeeds");
                     self.log.purge(
                         at.term,
                         at.index,
@@ -159,7 +165,7 @@ impl Node {
             Box::new(|result| result.expect("the log is purged")),
         );
         self.writer.take_turn();
-        self.state = State::restore(LIMITS, snapshot, []);
+        self.state = State::restore(LIMITS, snapshot, []).unwrap();
     }
 
     fn restart(self) -> Self {
@@ -213,7 +219,7 @@ struct Model {
 impl Model {
     fn new() -> Self {
         Self {
-            state: State::restore(LIMITS, Snapshot::default(), []),
+            state: State::restore(LIMITS, Snapshot::default(), []).unwrap(),
             ..Self::default()
         }
     }
@@ -295,7 +301,7 @@ fn check(node: &Node, model: &Model) {
         assert_eq!(node.records(topic), expected, "{topic}");
         let ends = |state: &State| {
             let found = state.topics.get(topic);
-            found.map(|topic| (topic.high_watermark, topic.log_start_offset, topic.bytes))
+            found.map(|topic| (topic.high_watermark, topic.log_start_offset, topic.bytes()))
         };
         assert_eq!(ends(&node.state), ends(&model.state), "{topic}");
     }
@@ -423,7 +429,10 @@ fn a_follower_continues_from_a_snapshot() {
         .expect("the read succeeds")
         .expect("retention wrote a snapshot");
     assert_eq!(snapshot.checkpoint.applied, model.state.cut);
-    assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot.clone()));
+    assert_eq!(
+        Snapshot::decode(&snapshot.encode().unwrap()),
+        Ok(snapshot.clone())
+    );
 
     // An empty follower gets the snapshot and then the later log entries.
     let mut follower = Node::open(MemoryDisk::new());

@@ -56,10 +56,7 @@ impl IndexWriter {
             self.work.notified().await;
             return Ok(());
         };
-        if let Some(newest) = job.segments().last() {
-            // Wait until the log entries are on disk. Otherwise, a power failure could leave entries in the index that
-            // the log has lost.
-            let last = newest.meta.last.index;
+        if let Some(last) = job.needed_entry() {
             let reached = self
                 .flushed
                 .wait_for(|flushed| flushed.is_some_and(|at| at >= last));
@@ -105,7 +102,11 @@ impl IndexWriter {
         let index = self.index.clone();
         let write = move || match &job {
             Job::Save(segment) => index.save(segment),
-            Job::Cut { at, unsaved } => index.cut(*at, unsaved),
+            Job::Cut {
+                at,
+                cut_entry,
+                unsaved,
+            } => index.cut(*at, *cut_entry, unsaved),
         };
         runtime::blocking(write).await?
     }

@@ -27,6 +27,12 @@ pub enum Mutant {
     ForgottenNotInCheckpoint,
     /// Nodes work together without comparing their committed logs.
     HistoriesNotCompared,
+    /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
+    GapsNotInCheckpoint,
+    /// Cleaning does not copy the last live record of each chunk.
+    CleaningSkipsRecord,
+    /// The records of an atomic batch are stored or refused one by one.
+    BatchNotAtomic,
 }
 
 #[cfg(feature = "mutants")]

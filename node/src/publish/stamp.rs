@@ -62,6 +62,18 @@ impl Stamper {
         }
     }
 
+    /// Gives a delayed record the times of its delivery, so that times keep rising along its topic.
+    pub fn restamp(&self, moment: &Moment, record: Record) -> Record {
+        Record {
+            id: record.id,
+            headers: record.headers,
+            binary_safe: record.binary_safe,
+            extras: record.extras,
+            body: record.body,
+            ..self.stamped(moment, record.topic)
+        }
+    }
+
     fn stamped(&self, moment: &Moment, topic: Arc<str>) -> Record {
         Record {
             topic,

@@ -71,7 +71,7 @@ impl LogEntry {
                     trace: (entry.trace_id, entry.traced),
                 })
             }
-            EntryKind::Cut => Payload::Normal(Proposal {
+            EntryKind::Cut | EntryKind::Upkeep => Payload::Normal(Proposal {
                 kind: entry.kind,
                 payload: entry.payload(),
                 records: 0,

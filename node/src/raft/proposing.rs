@@ -78,6 +78,14 @@ impl Raft {
         })
     }
 
+    /// Appends an entry as the leader of `term`, and waits for the result.
+    pub async fn commit(&self, proposal: Proposal, term: u64) -> Decision {
+        match self.propose(proposal, term).await {
+            Ok(proposed) => proposed.decision().await,
+            Err(EngineStopped) => Decision::Unknown,
+        }
+    }
+
     /// Returns whether `term` is still the latest term that this node knows.
     pub fn votes_in(&self, term: u64) -> bool {
         self.watch_leadership().voted_term() == term

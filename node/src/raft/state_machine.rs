@@ -66,11 +66,14 @@ impl StateMachine {
         let at = entry.log_id;
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;
-        let (applied, lamport) = {
+        let (applied, lamport, garbage) = {
             let mut state = self.state.write();
             let applied = state.apply(at, entry.bytes().len() as u64, &change);
-            (applied, state.lamport)
+            (applied, state.lamport, state.take_garbage())
         };
+        if !garbage.is_empty() {
+            runtime::spawn(runtime::blocking(move || drop(garbage)));
+        }
         if let Change::Records(batch) = &change {
             // Later events of this node must get higher Lamport times than these records.
             self.lamport.observe(lamport);
@@ -78,10 +81,14 @@ impl StateMachine {
             let touched = published(batch, &applied);
             self.rates
                 .add(touched.iter().map(|(topic, amount)| (*topic, *amount)));
-            self.watermarks
-                .touch(touched.keys().map(|topic| &***topic), |topic| {
-                    self.state.read().topics.high_watermark(topic)
-                });
+            self.watermarks.touch(
+                touched
+                    .keys()
+                    .copied()
+                    .chain(&applied.trimmed)
+                    .map(|topic| &**topic),
+                |topic| self.state.read().topics.high_watermark(topic),
+            );
         }
         if self.trace.allow_local(EventKind::Apply) {
             let records = applied.outcomes.len();
@@ -117,8 +124,7 @@ impl StateMachine {
             return self.snapshot_at_last_applied();
         }
         let index = self.index.clone();
-        let snapshot = runtime::blocking(move || index.snapshot()).await??;
-        snapshot.map(|snapshot| to_engine(&snapshot)).transpose()
+        runtime::blocking(move || index.snapshot()?.as_ref().map(to_engine).transpose()).await?
     }
 }
 
@@ -126,10 +132,7 @@ impl StateMachine {
     /// Returns a snapshot of the latest state. Only the deliberate bug [`Mutant::SnapshotAtLastApplied`] uses it.
     fn snapshot_at_last_applied(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
-        let snapshot = state.cut.map(|_| state::Snapshot {
-            checkpoint: state.checkpoint().without_records(),
-            ids: state.dedup.newest(usize::MAX).collect(),
-        });
+        let snapshot = state.cut.map(|_| state.snapshot().at_cut(state.cut_entry));
         snapshot.map(|snapshot| to_engine(&snapshot)).transpose()
     }
 }
@@ -141,7 +144,7 @@ pub(super) fn to_engine(snapshot: &state::Snapshot) -> io::Result<Snapshot> {
             last_log_id: checkpoint.applied.map(convert::log_id),
             last_membership: stored_membership(&checkpoint.membership)?,
         },
-        snapshot: snapshot.encode(),
+        snapshot: snapshot.encode().map_err(invalid)?,
     })
 }
 
@@ -202,10 +205,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let limits = self.state.read().limits;
         let state = runtime::blocking(move || {
             index.install(&snapshot)?;
-            Ok::<_, io::Error>(State::restore(limits, snapshot, []))
+            State::restore(limits, snapshot, []).map_err(invalid)
         });
         let state = state.await??;
-        *self.state.write() = state;
+        let old = std::mem::replace(&mut *self.state.write(), state);
+        runtime::spawn(runtime::blocking(move || drop(old)));
         self.watermarks.reset(applied.map_or(0, |at| at.index));
         Ok(())
     }

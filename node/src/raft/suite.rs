@@ -56,10 +56,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotsLatest {
             if state.applied.is_none() {
                 return to_engine(&Snapshot::default());
             }
-            Snapshot {
-                checkpoint: state.checkpoint().without_records(),
-                ids: state.dedup.newest(usize::MAX).collect(),
-            }
+            state.snapshot().at_cut(None)
         };
         self.0.index.install(&snapshot)?;
         self.0.clone().build_snapshot().await

@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
-use wiber_protocol::{entry::EntryKind, membership::Member};
+use wiber_protocol::{entry::EntryKind, membership::Member, upkeep::Upkeep};
 
 use super::{entry::LogEntry, state_machine::StateMachine};
 use crate::state::Applied;
@@ -19,6 +19,17 @@ pub struct Proposal {
     pub records: u32,
     /// The entry's trace id, and whether its events are traced.
     pub trace: (u64, bool),
+}
+
+impl From<Upkeep> for Proposal {
+    fn from(step: Upkeep) -> Self {
+        Self {
+            kind: EntryKind::Upkeep,
+            payload: step.encode(),
+            records: 0,
+            trace: (0, false),
+        }
+    }
 }
 
 impl fmt::Display for Proposal {

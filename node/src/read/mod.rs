@@ -3,6 +3,7 @@
 
 pub(crate) mod catch_up;
 pub mod fetch;
+pub(crate) mod live;
 mod read_index;
 
 pub use read_index::ReadIndexError;

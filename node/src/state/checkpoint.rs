@@ -1,29 +1,19 @@
-//! A checkpoint: a copy of the replicated state after a certain log entry, without the index and the remembered message
-//! ids. All nodes write the same bytes for the same log entry.
-
-use std::sync::Arc;
+//! A checkpoint: the small parts of the replicated state after a certain log entry. The large parts are saved as changes
+//! ([`super::Delta`]).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_varint},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
     ids::LogId,
     membership::Membership,
+    upkeep::ClusterLimits,
 };
 
-use super::{forgotten::Forgotten, groups::Groups};
+use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups};
 
-/// The version of the encoding. A node refuses checkpoints of earlier versions, because they hash message ids
-/// differently.
-const VERSION: u8 = 3;
-
-/// The newest record of a topic: its offset, and the index of the log entry that contains it. The topic's first offset
-/// and size are not stored here, because they are restored from the index segments.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicEnd {
-    pub name: Arc<str>,
-    pub high_watermark: u64,
-    pub last_log_index: u64,
-}
+const VERSION: u8 = 4;
+/// The version of the first release, which lists the end of every topic.
+const VERSION_WITH_ENDS: u8 = 3;
 
 /// The replicated state after the log entry `applied`. [`super::State`] describes the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,29 +24,29 @@ pub struct Checkpoint {
     pub lamport: u64,
     pub clock_ms: u64,
     pub record_count: u64,
-    /// The ends of all topics, sorted by name.
-    pub topics: Vec<TopicEnd>,
+    pub cut_entry: Option<u64>,
+    pub format_2: Option<ClusterLimits>,
+    /// See [`super::Chunks::uncleaned`].
+    pub uncleaned: u64,
+    pub copied_bytes: u64,
     pub groups: Groups,
     pub producers: Forgotten,
 }
 
 impl Checkpoint {
-    /// Marks all records up to `applied` as deleted, for a node that was restored from a snapshot. A snapshot contains
-    /// no records.
-    #[must_use]
-    pub fn without_records(mut self) -> Self {
-        self.cut = self.applied;
-        self
-    }
-
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(256 + self.topics.len() * 48);
-        self.put(&mut out);
+        let mut out = BytesMut::with_capacity(256);
+        self.put(&mut out, None);
         out.freeze()
     }
 
-    pub(super) fn put(&self, out: &mut BytesMut) {
-        out.put_u8(VERSION);
+    /// Writes the checkpoint. With `ends`, it has the version that the first release reads.
+    pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
+        out.put_u8(if ends.is_some() {
+            VERSION_WITH_ENDS
+        } else {
+            VERSION
+        });
         put_log_id(out, self.applied);
         put_log_id(out, self.membership.0);
         self.membership.1.put(out);
@@ -64,11 +54,21 @@ impl Checkpoint {
         put_varint(out, self.lamport);
         put_varint(out, self.clock_ms);
         put_varint(out, self.record_count);
-        put_varint(out, self.topics.len() as u64);
-        for topic in &self.topics {
-            put_bytes(out, topic.name.as_bytes());
-            put_varint(out, topic.high_watermark);
-            put_varint(out, topic.last_log_index);
+        if let Some(ends) = ends {
+            put_varint(out, ends.len() as u64);
+            for topic in ends {
+                put_bytes(out, topic.name.as_bytes());
+                put_varint(out, topic.high_watermark);
+                put_varint(out, topic.last_log_index);
+            }
+        } else {
+            put_option(out, self.cut_entry);
+            put_varint(out, self.uncleaned);
+            put_varint(out, self.copied_bytes);
+            out.put_u8(u8::from(self.format_2.is_some()));
+            if let Some(limits) = self.format_2 {
+                limits.put(out);
+            }
         }
         self.groups.put(out);
         self.producers.encode(out);
@@ -76,14 +76,14 @@ impl Checkpoint {
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let checkpoint = Self::read(&mut reader)?;
+        let (checkpoint, _) = Self::read(&mut reader)?;
         reader.finish("checkpoint")?;
         Ok(checkpoint)
     }
 
-    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    pub(super) fn read(reader: &mut Reader) -> Result<(Self, Option<Vec<TopicEnd>>), DecodeError> {
         let version = reader.u8("checkpoint version")?;
-        if version != VERSION {
+        if version != VERSION && version != VERSION_WITH_ENDS {
             return Err(DecodeError::Unknown {
                 what: "checkpoint version",
                 found: u64::from(version),
@@ -98,20 +98,29 @@ impl Checkpoint {
             lamport: reader.varint("checkpoint lamport")?,
             clock_ms: reader.varint("checkpoint clock")?,
             record_count: reader.varint("checkpoint records")?,
-            topics: Vec::new(),
-            groups: Groups::default(),
-            producers: Forgotten::default(),
+            ..Self::default()
         };
-        for _ in 0..reader.count("checkpoint topics")? {
-            checkpoint.topics.push(TopicEnd {
-                name: reader.string("topic name")?.into(),
-                high_watermark: reader.varint("topic high watermark")?,
-                last_log_index: reader.varint("topic last index")?,
-            });
+        let mut ends = None;
+        if version == VERSION_WITH_ENDS {
+            ends = Some(reader.list("checkpoint topics", |reader| {
+                Ok(TopicEnd {
+                    name: reader.string("topic name")?.into(),
+                    high_watermark: reader.varint("topic high watermark")?,
+                    last_log_index: reader.varint("topic last index")?,
+                })
+            })?);
+        } else {
+            checkpoint.cut_entry = reader.option("cut entry")?;
+            checkpoint.uncleaned = reader.varint("first uncleaned entry")?;
+            checkpoint.copied_bytes = reader.varint("copied bytes")?;
+            checkpoint.format_2 = reader
+                .flag("log format")?
+                .then(|| ClusterLimits::read(reader))
+                .transpose()?;
         }
         checkpoint.groups = Groups::read(reader)?;
         checkpoint.producers = Forgotten::read(reader)?;
-        Ok(checkpoint)
+        Ok((checkpoint, ends))
     }
 }
 

@@ -15,7 +15,7 @@ use bytes::{BufMut, BytesMut};
 use hashbrown::HashTable;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    record::Record,
+    record::{Extras, Record},
     rpc::PublishOutcome,
 };
 
@@ -105,9 +105,9 @@ impl DedupWindow {
     }
 
     /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Otherwise returns
-    /// `None`.
-    pub fn known_outcome(&self, record: &Record) -> Option<PublishOutcome> {
-        let key = key(record);
+    /// `None`. Each `generation` of a topic has its own ids.
+    pub fn known_outcome(&self, record: &Record, generation: u64) -> Option<PublishOutcome> {
+        let key = key(record, generation);
         let Some(number) = self
             .numbers
             .find(hash_key(key), |number| self.at(*number).key == key)
@@ -125,9 +125,9 @@ impl DedupWindow {
     }
 
     /// Adds the id of a record that was stored at `offset`.
-    pub fn remember(&mut self, record: &Record, offset: u64, clock_ms: u64) {
+    pub fn remember(&mut self, record: &Record, generation: u64, offset: u64, clock_ms: u64) {
         self.put(Remembered {
-            key: key(record),
+            key: key(record, generation),
             content: content(record),
             offset,
             clock_ms,
@@ -200,13 +200,17 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
     (number - forgotten) as usize
 }
 
-fn key(record: &Record) -> Key {
+fn key(record: &Record, generation: u64) -> Key {
     let numbered = numbered(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
     let mut hasher = blake3::Hasher::new();
     hasher.update(record.topic.as_bytes());
     hasher.update(&[0]);
     hasher.update(named.as_bytes());
+    if generation > 0 {
+        hasher.update(&[0]);
+        hasher.update(&generation.to_le_bytes());
+    }
     let hash = hasher.finalize();
     let mut words = hash.as_bytes().chunks_exact(8).map(word);
     let (first, second) = (words.next().unwrap_or(0), words.next().unwrap_or(0));
@@ -221,8 +225,19 @@ fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-fn content(record: &Record) -> u64 {
+/// Hashes what a retry must repeat. That does not include the expectations, or the other records of an atomic batch.
+pub(super) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
+    if let Some(extras) = &record.extras {
+        let repeated = Extras {
+            expect_key: None,
+            with_next: false,
+            ..Extras::clone(extras)
+        };
+        if repeated != Extras::default() {
+            hasher.update(&repeated.encode());
+        }
+    }
     for (name, value) in &record.headers {
         for segment in [name, value] {
             hasher.update(&(segment.len() as u64).to_le_bytes());
@@ -264,14 +279,14 @@ mod tests {
     #[test]
     fn an_id_is_forgotten_when_it_is_older_than_the_window() {
         let mut window = DedupWindow::default();
-        window.remember(&record("a"), 1, 1_000);
+        window.remember(&record("a"), 0, 1, 1_000);
         window.expire(1_000 + WindowLimits::DEFAULT.age_ms);
         assert_eq!(
-            window.known_outcome(&record("a")),
+            window.known_outcome(&record("a"), 0),
             Some(PublishOutcome::Duplicate { offset: 1 })
         );
         window.expire(1_001 + WindowLimits::DEFAULT.age_ms);
-        assert_eq!(window.known_outcome(&record("a")), None);
+        assert_eq!(window.known_outcome(&record("a"), 0), None);
         assert!(window.is_empty());
     }
 
@@ -279,28 +294,28 @@ mod tests {
     fn a_forgotten_sequence_number_is_refused_as_expired() {
         let id = |number: u64| record(&format!("e4db4a4bdd913d3d-{number}"));
         let mut window = DedupWindow::default();
-        window.remember(&id(1), 1, 1_000);
-        window.remember(&id(2), 2, 1_000);
-        window.remember(&id(4), 3, 500_000);
+        window.remember(&id(1), 0, 1, 1_000);
+        window.remember(&id(2), 0, 2, 1_000);
+        window.remember(&id(4), 0, 3, 500_000);
         assert_eq!(
-            window.known_outcome(&id(2)),
+            window.known_outcome(&id(2), 0),
             Some(PublishOutcome::Duplicate { offset: 2 })
         );
         window.expire(1_001 + WindowLimits::DEFAULT.age_ms);
         assert_eq!(window.len(), 1);
         for forgotten in [1, 2] {
             assert_eq!(
-                window.known_outcome(&id(forgotten)),
+                window.known_outcome(&id(forgotten), 0),
                 Some(PublishOutcome::Expired)
             );
         }
         assert_eq!(
-            window.known_outcome(&id(3)),
+            window.known_outcome(&id(3), 0),
             None,
             "it is above the highest forgotten number"
         );
         assert_eq!(
-            window.known_outcome(&id(4)),
+            window.known_outcome(&id(4), 0),
             Some(PublishOutcome::Duplicate { offset: 3 })
         );
         let elsewhere = Record {
@@ -308,7 +323,7 @@ mod tests {
             ..id(1)
         };
         assert_eq!(
-            window.known_outcome(&elsewhere),
+            window.known_outcome(&elsewhere, 0),
             None,
             "sequence numbers are separate for each topic"
         );
@@ -318,13 +333,13 @@ mod tests {
     fn a_full_window_forgets_the_oldest_id() {
         let mut window = DedupWindow::default();
         for n in 0..WindowLimits::DEFAULT.ids as u64 {
-            window.remember(&record(&n.to_string()), n, 0);
+            window.remember(&record(&n.to_string()), 0, n, 0);
         }
-        window.remember(&record("a"), 7, 0);
+        window.remember(&record("a"), 0, 7, 0);
         assert_eq!(window.len(), WindowLimits::DEFAULT.ids);
-        assert_eq!(window.known_outcome(&record("0")), None);
+        assert_eq!(window.known_outcome(&record("0"), 0), None);
         let known = |offset| Some(PublishOutcome::Duplicate { offset });
-        assert_eq!(window.known_outcome(&record("1")), known(1));
-        assert_eq!(window.known_outcome(&record("a")), known(7));
+        assert_eq!(window.known_outcome(&record("1"), 0), known(1));
+        assert_eq!(window.known_outcome(&record("a"), 0), known(7));
     }
 }

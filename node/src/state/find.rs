@@ -1,6 +1,8 @@
 //! Finding a topic's records in the log by offset.
 
-use super::{State, topics::SegmentRange};
+use wiber_protocol::upkeep::Copied;
+
+use super::{ChunkPlace, SegmentRange, State, Tables};
 use crate::state::index_segment::{Position, Run};
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
@@ -14,6 +16,49 @@ pub enum Found {
 }
 
 impl State {
+    /// Returns the chunk that contains the stored record at `offset`, or `None` if the record is in its original entry.
+    pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
+        self.chunks.covering(self.topics.get(topic)?.chunk_index(offset)?)
+    }
+
+    /// Returns whether a record from the log is still stored or delayed.
+    pub fn is_live(&self, copied: &Copied) -> bool {
+        let Copied {
+            origin,
+            offset,
+            record,
+            ..
+        } = copied;
+        if record.extras().delay.is_some() {
+            return self
+                .delayed
+                .get(&record.topic, &record.id)
+                .is_some_and(|waiting| waiting.origin == *origin);
+        }
+        self.topics
+            .get(&record.topic)
+            .is_some_and(|topic| topic.holds(*offset, origin.log_index))
+    }
+
+    /// Returns the offset of the first record of `topic` in a log entry, or `None` if the records belong to a topic that
+    /// is gone. `tables` are those of the entry's segment, if that is sealed.
+    pub fn base_offset(&self, topic: &str, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
+        let topic = self
+            .topics
+            .get(topic)
+            .filter(|topic| topic.created_index <= log_index)?;
+        let Some(tables) = tables else {
+            return Some(topic.first_offset_in_growing(log_index));
+        };
+        let segment = tables.first_index();
+        tables.base_offset(
+            topic
+                .segment_range_from(segment)
+                .filter(|range| range.segment == segment)?,
+            log_index,
+        )
+    }
+
     /// Finds up to `limit` log entries that contain records of `topic` from `offset` on, all from one index segment.
     /// Starts at the topic's oldest stored record if `offset` is before it.
     pub fn find(&self, topic: &str, offset: u64, limit: usize) -> Found {

@@ -274,6 +274,23 @@ impl Groups {
         }
     }
 
+    /// Deletes all groups of a topic.
+    pub(super) fn delete_topic(&mut self, topic: &str) {
+        self.count -= self.by_topic.remove(topic).map_or(0, |groups| groups.len());
+    }
+
+    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    pub(super) fn restart_topic(&mut self, topic: &str) {
+        for group in self
+            .by_topic
+            .get_mut(topic)
+            .into_iter()
+            .flat_map(BTreeMap::values_mut)
+        {
+            group.seek(1);
+        }
+    }
+
     fn get_mut(&mut self, topic: &str, group: &str) -> Option<&mut GroupState> {
         self.by_topic.get_mut(topic)?.get_mut(group)
     }

@@ -13,14 +13,13 @@
 //!
 //! `entry` counts the segment's log entries from 0. `first offset` counts from the topic's first offset in the segment.
 
-use std::sync::Arc;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use super::{
     checkpoint::Checkpoint,
     dedup::{Remembered, WindowLimits},
+    delta::Delta,
     recent::Recent,
 };
 
@@ -80,19 +79,10 @@ pub struct SegmentMeta {
     pub last: LogId,
     /// The total size of the encoded entries.
     pub bytes: u64,
+    /// The weight of all records in the entries, see [`super::Survey`].
+    pub weight: u64,
     /// The replicated clock after the last entry, in milliseconds.
     pub clock_ms: u64,
-}
-
-/// The records of one topic in an index segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentTopic {
-    pub name: Arc<str>,
-    /// The topic's first offset in the segment.
-    pub base_offset: u64,
-    /// The total size of the topic's message bodies in the segment.
-    pub bytes: u64,
-    pub runs: RunRange,
 }
 
 /// A topic's rows in the table `runs` of a sealed segment.
@@ -107,6 +97,11 @@ pub struct RunRange {
 pub(super) struct GrowingSegment {
     pub first_index: u64,
     pub bytes: u64,
+    pub weight: u64,
+    /// The share of `bytes` that belongs to topics without settings.
+    pub retained_bytes: u64,
+    /// The first log entry that was not cleaned when the segment began.
+    pub uncleaned: u64,
     /// The number of message ids that this segment added to the dedup window.
     pub ids: usize,
     pub recent: Recent,
@@ -278,6 +273,27 @@ impl Tables {
             .collect()
     }
 
+    /// Returns the offset of a topic's first record in the log entry `log_index`.
+    pub(super) fn base_offset(&self, range: super::SegmentRange, log_index: u64) -> Option<u64> {
+        let mut first = range.runs.first as usize;
+        let mut beyond = first + self.rows_in(range.runs);
+        while first < beyond {
+            let middle = first.midpoint(beyond);
+            let run = self.run(middle, range.base_offset);
+            match run.log_index.cmp(&log_index) {
+                std::cmp::Ordering::Less => first = middle + 1,
+                std::cmp::Ordering::Equal => return Some(run.base_offset),
+                std::cmp::Ordering::Greater => beyond = middle,
+            }
+        }
+        None
+    }
+
+    /// Returns the log index of the segment's first entry.
+    pub(super) fn first_index(&self) -> u64 {
+        self.first_index
+    }
+
     /// Returns the number of rows in `runs`, without rows beyond the end of the table.
     pub(super) fn rows_in(&self, runs: RunRange) -> usize {
         let left = self.run_count.saturating_sub(runs.first as usize);
@@ -358,14 +374,13 @@ impl Tables {
 #[derive(Clone, Debug)]
 pub struct SealedSegment {
     pub meta: SegmentMeta,
-    /// The topics with records in the segment, sorted by name.
-    pub topics: Vec<SegmentTopic>,
+    pub delta: Delta,
     pub tables: Tables,
     /// The ids of this segment's messages that are still remembered at the end of the segment, oldest first. They are
     /// needed to detect duplicates.
     pub ids: Vec<Remembered>,
-    /// The number of message ids that are remembered at the end of the segment, including those from earlier segments.
-    pub remembered: usize,
+    /// The disk space to reserve for a snapshot at the end of the segment.
+    pub snapshot_bytes: u64,
     /// The state after the segment's last entry.
     pub after: Checkpoint,
 }
@@ -375,8 +390,7 @@ impl SealedSegment {
     pub fn size_bytes(&self) -> usize {
         size_of_val(&*self.ids)
             + self.tables.bytes().len()
-            + size_of_val(&*self.topics)
-            + size_of_val(&*self.after.topics)
+            + self.delta.size_bytes()
             + self.after.groups.size_bytes()
             + self.after.producers.size_bytes()
     }

@@ -19,6 +19,8 @@ pub enum Job {
     /// kind.
     Cut {
         at: LogId,
+        /// See [`State::cut_entry`].
+        cut_entry: Option<u64>,
         /// The segments that retention deleted before their files were written, oldest first. The snapshot needs their
         /// contents.
         unsaved: Vec<Arc<SealedSegment>>,
@@ -31,6 +33,18 @@ impl Job {
             (Self::Save(a), Self::Save(b)) => Arc::ptr_eq(a, b),
             (Self::Cut { at: a, .. }, Self::Cut { at: b, .. }) => a == b,
             _ => false,
+        }
+    }
+
+    /// Returns the log entry that must be on disk before the job begins. Otherwise, a power failure could leave entries
+    /// in the index that the log has lost, or lose the copies of deleted records.
+    pub fn needed_entry(&self) -> Option<u64> {
+        match self {
+            Self::Cut {
+                cut_entry: Some(entry),
+                ..
+            } => Some(*entry),
+            _ => self.segments().last().map(|segment| segment.meta.last.index),
         }
     }
 

@@ -113,7 +113,11 @@ impl State {
     /// at the segment whose first log index is `segment`.
     fn ranges_from(&self, pattern: &Pattern, segment: u64) -> Vec<(Arc<str>, SegmentRange)> {
         let mut segment_ranges: Vec<(Arc<str>, SegmentRange)> = Vec::new();
-        for (name, topic) in self.topics.shared().filter(|(name, _)| pattern.matches(name)) {
+        for (name, topic) in self
+            .topics
+            .candidates(pattern)
+            .filter(|(name, _)| pattern.matches(name))
+        {
             let Some(segment_range) = topic.segment_range_from(segment) else {
                 continue;
             };
@@ -129,10 +133,10 @@ impl State {
 
     /// Returns the matching topics that have records at or after the log index `from`, each with its log entries in the
     /// growing segment.
-    fn runs_from<'a>(&'a self, pattern: &Pattern, from: u64) -> Vec<(Arc<str>, &'a [Run])> {
+    fn runs_from<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Vec<(Arc<str>, &'a [Run])> {
         let topics = self
             .topics
-            .shared()
+            .candidates(pattern)
             .filter(|(name, topic)| topic.last_log_index >= from && pattern.matches(name));
         topics
             .map(|(name, topic)| (name.clone(), topic.growing_runs()))

@@ -3,50 +3,74 @@
 //!
 //! The records stay in the log. The state has only an index of them (`index_segment.rs`).
 
+mod admission;
+mod ages;
 mod checkpoint;
+mod chunks;
 mod dedup;
+mod delayed;
+mod delta;
 mod find;
 mod forgotten;
+mod format_1;
 mod groups;
 mod index_segment;
 mod jobs;
+mod journal;
 mod matching;
 mod places;
 mod recent;
+mod records;
 mod snapshot;
+mod survey;
+mod table;
 #[cfg(test)]
 mod tests;
+mod topic;
+mod topic_changes;
 mod topics;
+mod upkeep;
 
 use std::{collections::VecDeque, sync::Arc};
 
 use wiber_protocol::{
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
-    group_op::{GroupAction, GroupOp},
     ids::LogId,
     membership::Membership,
-    record::{Batch, Record},
+    record::Batch,
     rpc::PublishOutcome,
+    upkeep::{ClusterLimits, Upkeep},
 };
 
 use crate::platform::mutant::{self, Mutant};
 
-pub use checkpoint::{Checkpoint, TopicEnd};
+pub use ages::{Age, Ages};
+pub use checkpoint::Checkpoint;
+pub use chunks::{ChunkPlace, Chunks};
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
+pub use delayed::{Delayed, Due, Waiting};
+pub use delta::Delta;
 pub use find::Found;
 pub use forgotten::Forgotten;
 pub use groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS};
-pub use index_segment::{
-    EntryNote, Position, RunRange, SealedSegment, SegmentMeta, SegmentTopic, StateLimits, Tables,
-};
+pub use index_segment::{EntryNote, Position, RunRange, SealedSegment, SegmentMeta, StateLimits, Tables};
 pub use jobs::Job;
 pub use matching::{Matched, Matching};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use snapshot::Snapshot;
-pub use topics::{MAX_TOPICS, SegmentRange, Topic, Topics};
+pub use survey::{Survey, Usage};
+pub use table::{Row, Table};
+pub use topic::{SegmentRange, Topic};
+pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
 
+use delta::Sum;
 use index_segment::GrowingSegment;
+use topic::Since;
+
+/// An index segment is also sealed when this many topics and delayed records have changed in it, so that sealing takes
+/// only milliseconds. Log format 1 has fewer topics.
+const CHANGES_PER_SEGMENT: usize = 32_768;
 
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +80,7 @@ pub enum Change {
     Records(Batch),
     Membership(Membership),
     Cut(Cut),
+    Upkeep(Upkeep),
 }
 
 impl Change {
@@ -64,6 +89,7 @@ impl Change {
             EntryKind::Blank => Self::Nothing,
             EntryKind::Records => Self::Records(Batch::decode(entry.payload())?),
             EntryKind::Membership => Self::Membership(Membership::decode(entry.payload())?),
+            EntryKind::Upkeep => Self::Upkeep(Upkeep::decode(entry.payload())?),
             EntryKind::Cut => Self::Cut(Cut::decode(entry.payload())?),
         })
     }
@@ -74,6 +100,8 @@ impl Change {
 pub struct Applied {
     /// The outcome of each record of the batch, in order. Empty for entries without records.
     pub outcomes: Vec<PublishOutcome>,
+    /// The topics that were changed by a request or lost expired records.
+    pub trimmed: Vec<Arc<str>>,
 }
 
 /// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
@@ -91,8 +119,14 @@ pub struct State {
     pub applied: Option<LogId>,
     /// The current membership and the log entry that set it.
     pub membership: (Option<LogId>, Membership),
-    /// Retention has deleted all log entries up to this one.
+    /// All log entries up to this one are deleted.
     pub cut: Option<LogId>,
+    /// The index of the entry that decided the cut. `None` for a cut in log format 1, which needed no copies.
+    pub cut_entry: Option<u64>,
+    /// The cluster's limits, once the log has format 2.
+    format_2: Option<ClusterLimits>,
+    /// The size of all chunks that cleaning has written since the log began.
+    pub copied_bytes: u64,
     /// The Lamport time of the newest record.
     pub lamport: u64,
     /// The replicated clock in milliseconds. It never goes back.
@@ -102,6 +136,10 @@ pub struct State {
     pub dedup: DedupWindow,
     pub topics: Topics,
     pub groups: Groups,
+    pub delayed: Delayed,
+    pub chunks: Chunks,
+    pub ages: Ages,
+    garbage: Vec<Table>,
     pub limits: StateLimits,
     growing: GrowingSegment,
     /// The sealed segments, oldest first.
@@ -113,167 +151,117 @@ pub struct State {
 impl State {
     /// Restores the state from a snapshot and the saved index.
     ///
-    /// `segments` is the saved index, oldest segment first. It must cover every log entry that retention has not
-    /// deleted, up to the snapshot's last entry.
+    /// `segments` is the saved index, oldest segment first. It must cover every log entry from the cut up to the
+    /// snapshot's last entry.
     pub fn restore(
         limits: StateLimits,
         snapshot: Snapshot,
-        segments: impl IntoIterator<Item = (SegmentMeta, Vec<SegmentTopic>)>,
-    ) -> Self {
-        let Snapshot { checkpoint, ids } = snapshot;
+        segments: impl IntoIterator<Item = SegmentMeta>,
+    ) -> Result<Self, DecodeError> {
+        let Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        } = snapshot;
+        let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
         let mut state = Self {
             applied: checkpoint.applied,
             membership: checkpoint.membership,
             cut: checkpoint.cut,
+            cut_entry: checkpoint.cut_entry,
+            format_2: checkpoint.format_2,
+            copied_bytes: checkpoint.copied_bytes,
             lamport: checkpoint.lamport,
             clock_ms: checkpoint.clock_ms,
             record_count: checkpoint.record_count,
             groups: checkpoint.groups,
+            topics: std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?,
+            delayed: Delayed::new(sum.delayed),
+            chunks: Chunks {
+                uncleaned: checkpoint.uncleaned,
+                by_last_index: sum.chunks,
+            },
+            ages: sum.ages,
             dedup: DedupWindow::new(limits.window),
+            segments: segments
+                .into_iter()
+                .map(|meta| IndexSegment { meta, unsaved: None })
+                .collect(),
             limits,
             ..Self::default()
         };
-        for end in &checkpoint.topics {
-            state.topics.restore(end);
+        if !state.is_format_2() {
+            // A snapshot of format 1 is ahead of the checkpoints: it already shows the effect of its retention entry.
+            state.chunks.uncleaned = state.ages.expired_index().map_or(0, |index| index + 1);
         }
         state.dedup.producers = checkpoint.producers;
         for id in ids {
             state.dedup.put(id);
         }
         state.dedup.expire(state.clock_ms);
-        for (meta, topics) in segments {
-            state.topics.restore_segment(meta.first_index, &topics);
-            state.segments.push_back(IndexSegment { meta, unsaved: None });
-        }
-        state
+        Ok(state)
     }
 
     /// Applies the next log entry. `entry_bytes` is the size of the encoded entry.
     pub fn apply(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         self.applied = Some(log_id);
+        if self.growing.is_empty() {
+            self.growing.uncleaned = self.chunks.uncleaned;
+        }
         self.growing.push(log_id.index, entry_bytes, self.lamport);
-        let mut outcomes = Vec::new();
+        if !self.is_format_2() {
+            self.growing.retained_bytes += entry_bytes;
+        }
+        let mut applied = Applied::default();
         match change {
             Change::Nothing => {}
-            Change::Records(batch) => outcomes = self.apply_batch(log_id, batch),
+            Change::Records(batch) => applied = self.apply_batch(log_id.index, entry_bytes, batch),
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
             Change::Cut(cut) => self.apply_cut(*cut),
+            Change::Upkeep(step) => self.apply_upkeep(log_id.index, entry_bytes, step),
         }
-        if self.growing.is_full(self.limits) {
+        let changes = self.topics.changed() + self.delayed.by_name.changed();
+        if self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT {
             self.seal(log_id);
         }
-        Applied { outcomes }
-    }
-
-    /// Applies the records of a batch. Rejected records and changes to consumer groups get no offset, and readers skip
-    /// them. Dead letters are the exception: they are stored like messages.
-    fn apply_batch(&mut self, log_id: LogId, batch: &Batch) -> Vec<PublishOutcome> {
-        self.clock_ms = self.clock_ms.max(batch.clock_ms);
-        self.dedup.expire(self.clock_ms);
-        let records = (0_u32..).zip(&batch.records);
-        records
-            .map(|(ordinal, record)| self.apply_record(log_id.index, ordinal, record))
-            .collect()
-    }
-
-    /// Deletes the oldest index segments, up to the one that ends at `cut.last_index`. If none ends there, deletes
-    /// nothing.
-    fn apply_cut(&mut self, cut: Cut) {
-        self.clock_ms = self.clock_ms.max(cut.clock_ms);
-        self.dedup.expire(self.clock_ms);
-        let ends_there = |segment: &IndexSegment| segment.meta.last.index == cut.last_index;
-        if let Some(at) = self.segments.iter().position(ends_there) {
-            let last = self.segments[at].meta.last;
-            self.segments.drain(..=at);
-            self.cut = Some(last);
-            self.topics.delete_up_to(last.index);
-            let mut unsaved = Vec::new();
-            self.jobs.retain(|job| {
-                let is_covered = match job {
-                    Job::Save(segment) => segment.meta.last <= last,
-                    Job::Cut { .. } => true,
-                };
-                if is_covered {
-                    unsaved.extend_from_slice(job.segments());
-                }
-                !is_covered
-            });
-            self.jobs.push_front(Job::Cut { at: last, unsaved });
-        }
-    }
-
-    fn apply_record(&mut self, log_index: u64, ordinal: u32, record: &Record) -> PublishOutcome {
-        if let Some(op) = &record.group_op
-            && !record.is_message()
-        {
-            self.growing.reject(log_index, ordinal);
-            let high_watermark = self.topics.high_watermark(&record.topic);
-            return self.groups.change(&record.topic, op, high_watermark);
-        }
-        if let Some(outcome) = self.rejection(record) {
-            self.growing.reject(log_index, ordinal);
-            return outcome;
-        }
-        if let Some((topic, group, offset)) = dead_letter(record) {
-            self.groups.dead_lettered(topic, group, offset);
-        }
-        let (offset, new_run) = self
-            .topics
-            .add(&record.topic, log_index, record.body.len() as u64);
-        if let Some(topic) = new_run {
-            self.growing.add_run(log_index, offset, topic);
-        }
-        self.lamport = next_lamport(self.lamport, record.lamport);
-        self.record_count += 1;
-        if record.client_id {
-            self.dedup.remember(record, offset, self.clock_ms);
-            self.growing.ids += 1;
-        }
-        PublishOutcome::Published {
-            offset,
-            lamport: self.lamport,
-        }
-    }
-
-    /// Returns the reason to reject a message, or `None` to store it. The id is checked before the expected offset, so
-    /// that a retry of a stored message counts as a duplicate.
-    fn rejection(&self, record: &Record) -> Option<PublishOutcome> {
-        if let Some((topic, group, offset)) = dead_letter(record)
-            && let Some(outcome) = self.groups.dead_letter_refusal(topic, group, offset)
-        {
-            return Some(outcome);
-        }
-        if record.client_id
-            && let Some(outcome) = self.dedup.known_outcome(record)
-        {
-            return Some(outcome);
-        }
-        if let Some(expected) = record.expect {
-            let end = self.topics.high_watermark(&record.topic);
-            if end != expected {
-                return Some(PublishOutcome::OffsetMismatch { end });
-            }
-        }
-        self.topics
-            .are_full_for(&record.topic)
-            .then_some(PublishOutcome::TooManyTopics)
+        applied
     }
 
     /// Seals the growing segment, which ends with the log entry `last`, and begins a new one.
     fn seal(&mut self, last: LogId) {
         let grown = std::mem::replace(&mut self.growing, GrowingSegment::starting_at(last.index + 1));
-        let (topics, runs) = self.topics.seal(grown.first_index);
+        let since = Since {
+            segment: grown.first_index,
+            uncleaned: grown.uncleaned,
+        };
+        let (topics, runs) = self
+            .topics
+            .seal(since, (!self.is_format_2()).then_some(self.clock_ms));
+        let age = (grown.retained_bytes > 0).then_some(Age {
+            last_index: last.index,
+            bytes: grown.retained_bytes,
+            clock_ms: self.clock_ms,
+            lamport: self.lamport,
+        });
+        self.ages.kept.extend(age);
         let segment = Arc::new(SealedSegment {
             meta: SegmentMeta {
                 first_index: grown.first_index,
                 last,
                 bytes: grown.bytes,
+                weight: grown.weight,
                 clock_ms: self.clock_ms,
             },
-            topics,
+            delta: Delta {
+                expired: self.ages.expired_index(),
+                ages: age.into_iter().collect(),
+                chunks: self.chunks.by_last_index.take_changes(),
+                delayed: self.delayed.by_name.take_changes(),
+                topics,
+            },
             tables: grown.tables(runs.into_iter()),
             ids: self.dedup.newest(grown.ids).collect(),
-            remembered: self.dedup.len(),
+            snapshot_bytes: self.snapshot_bytes(),
             after: self.checkpoint(),
         });
         self.segments.push_back(IndexSegment {
@@ -288,12 +276,12 @@ impl State {
         self.segments.iter().map(|segment| &segment.meta)
     }
 
-    /// Returns the size in bytes of the log entries that are not in a sealed segment yet.
+    /// Returns the bytes in the growing segment that count for the cluster's `retention`.
     pub fn growing_bytes(&self) -> u64 {
-        self.growing.bytes
+        self.growing.retained_bytes
     }
 
-    /// Returns the state without the index and without the remembered message ids.
+    /// Returns the small parts of the state.
     pub fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             applied: self.applied,
@@ -302,7 +290,10 @@ impl State {
             lamport: self.lamport,
             clock_ms: self.clock_ms,
             record_count: self.record_count,
-            topics: self.topics.ends(),
+            cut_entry: self.cut_entry,
+            format_2: self.format_2,
+            uncleaned: self.chunks.uncleaned,
+            copied_bytes: self.copied_bytes,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
                 Forgotten::default()
             } else {
@@ -310,16 +301,6 @@ impl State {
             },
             groups: self.groups.clone(),
         }
-    }
-}
-
-/// If `record` is a dead letter, returns the topic of the original record, the consumer group, and the offset of the
-/// original record.
-fn dead_letter(record: &Record) -> Option<(&str, &str, u64)> {
-    let GroupOp { group, action } = record.group_op.as_ref()?;
-    match action {
-        GroupAction::DeadLetter { topic, offset } => Some((topic, group, *offset)),
-        _ => None,
     }
 }
 

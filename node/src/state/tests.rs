@@ -1,8 +1,11 @@
 //! Tests of the decisions that `apply` makes.
 
 use proptest::prelude::*;
+use wiber_protocol::record::Record;
 
 use super::*;
+
+const MAX_TOPICS: usize = 10_000;
 
 fn record(topic: &str, id: &str, body: &str, lamport: u64) -> Record {
     Record {
@@ -107,13 +110,9 @@ fn forgotten_sequence_numbers_survive_a_snapshot() {
     state.apply(at(1), 100, &batch(0, 1));
     state.apply(at(2), 100, &batch(WindowLimits::DEFAULT.age_ms + 1, 2));
     assert_eq!(state.dedup.len(), 1, "the first id is older than the window");
-    let bytes = Snapshot {
-        checkpoint: state.checkpoint(),
-        ids: state.dedup.newest(1).collect(),
-    }
-    .encode();
+    let bytes = state.snapshot().encode().unwrap();
     let snapshot = Snapshot::decode(&bytes).expect("a valid snapshot");
-    let mut restored = State::restore(StateLimits::default(), snapshot, []);
+    let mut restored = State::restore(StateLimits::default(), snapshot, []).unwrap();
     for state in [&mut state, &mut restored] {
         let outcomes = state
             .apply(at(3), 100, &batch(WindowLimits::DEFAULT.age_ms + 2, 1))

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use bytes::{BufMut, BytesMut};
 
-use super::Record;
+use super::{Extras, Record};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, varint_len, zigzag},
     group_op::GroupOp,
@@ -20,7 +20,10 @@ const FLAG_BINARY_SAFE: u8 = 4;
 const FLAG_EXPECT: u8 = 8;
 /// The flag of a record that changes a consumer group.
 const FLAG_GROUP_OP: u8 = 16;
-const ALL_FLAGS: u8 = FLAG_CLIENT_ID | FLAG_SYNCHRONISED | FLAG_BINARY_SAFE | FLAG_EXPECT | FLAG_GROUP_OP;
+/// The flag of a record with [`Extras`].
+const FLAG_EXTRAS: u8 = 32;
+const ALL_FLAGS: u8 =
+    FLAG_EXTRAS | FLAG_CLIENT_ID | FLAG_SYNCHRONISED | FLAG_BINARY_SAFE | FLAG_EXPECT | FLAG_GROUP_OP;
 
 /// The topic and node names of a batch, each listed once, in the order of their first use.
 #[derive(Default)]
@@ -64,8 +67,8 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Returns the number of bytes that [`put_record`] writes.
-pub(super) fn record_len(record: &Record, topic: u64, node: u64) -> usize {
+/// Returns the size of the encoded record without its extras, in bytes.
+fn record_len(record: &Record, topic: u64, node: u64) -> usize {
     let bytes_len = |text: &str| varint_len(text.len() as u64) + text.len();
     let headers: usize = record
         .headers
@@ -89,8 +92,12 @@ pub(super) fn record_len(record: &Record, topic: u64, node: u64) -> usize {
         + record.body.len()
 }
 
+/// Writes the length of a record, and then the record.
 pub(super) fn put_record(out: &mut BytesMut, record: &Record, topic: u64, node: u64) {
-    let mut flags = 0;
+    let extras = record.extras.as_deref().map(Extras::encode);
+    let extras = extras.as_deref().unwrap_or_default();
+    put_varint(out, (record_len(record, topic, node) + extras.len()) as u64);
+    let mut flags = if extras.is_empty() { 0 } else { FLAG_EXTRAS };
     if record.client_id {
         flags |= FLAG_CLIENT_ID;
     }
@@ -126,6 +133,7 @@ pub(super) fn put_record(out: &mut BytesMut, record: &Record, topic: u64, node: 
         put_varint(out, op.encoded_len() as u64);
         op.put(out);
     }
+    out.put_slice(extras);
     out.put_slice(&record.body);
 }
 
@@ -154,6 +162,9 @@ pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Reco
     let group_op = (flags & FLAG_GROUP_OP != 0)
         .then(|| GroupOp::decode(reader.bytes("group op")?))
         .transpose()?;
+    let extras = (flags & FLAG_EXTRAS != 0)
+        .then(|| Extras::read(&mut reader).map(Box::new))
+        .transpose()?;
     let body = reader.rest();
     Ok(Record {
         topic,
@@ -169,6 +180,7 @@ pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Reco
         binary_safe: flags & FLAG_BINARY_SAFE != 0,
         expect,
         group_op,
+        extras,
         body,
     })
 }

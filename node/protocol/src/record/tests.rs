@@ -41,6 +41,7 @@ fn record() -> impl Strategy<Value = Record> {
                     binary_safe,
                     expect,
                     group_op,
+                    extras: None,
                     body: body.into(),
                 }
             },
@@ -51,6 +52,7 @@ fn record() -> impl Strategy<Value = Record> {
 #[test]
 fn the_encoding_of_a_batch_is_fixed() {
     let record = |topic: &str, id: &str, node: &str| Record {
+        extras: None,
         topic: topic.into(),
         id: id.to_owned(),
         client_id: true,

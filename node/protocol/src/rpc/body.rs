@@ -136,7 +136,8 @@ pub enum PublishOutcome {
         offset: u64,
         lamport: u64,
     },
-    /// The id was published before with the same content. `offset` is the offset of the stored record.
+    /// The id was published before with the same content. `offset` is the offset of the stored record, or 0 for
+    /// a delayed record.
     Duplicate {
         offset: u64,
     },
@@ -160,6 +161,36 @@ pub enum PublishOutcome {
     /// The consumer group refused the change, for example because it acknowledges records that were never delivered.
     /// Nothing was changed.
     OutOfGroupRange,
+    /// The change to the topic is in effect. It deleted `removed` records.
+    TopicChanged {
+        removed: u64,
+    },
+    /// The topic does not exist. Nothing was changed.
+    NoSuchTopic,
+    /// The topic already exists with other settings. Nothing was changed.
+    TopicExists,
+    /// The topic's setting `deny_delete` forbids the change.
+    DeleteDenied,
+    /// The topic cannot restart at offset 1 in the log entry that has its last record. A retry succeeds.
+    TopicBusy,
+    /// The record does not fit into the topic's `max_bytes` or `max_records`. Nothing was stored.
+    TopicFull,
+    /// The key's value has this offset and not the expected one. 0 means no value. Nothing was stored.
+    KeyMismatch {
+        offset: u64,
+    },
+    /// The cluster already has the maximum number of tracked records. Nothing was stored.
+    TooManyTracked,
+    /// The cluster already has the maximum number of delayed records. Nothing was stored.
+    TooManyDelayed,
+    /// The record is stored, and gets its offset when it is due.
+    Delayed,
+    /// No delayed record has this id: it was delivered, cancelled or never published.
+    NotDelayed,
+    /// Nothing was stored, because another record of the atomic batch was refused or is a duplicate.
+    BatchRefused,
+    /// The record needs log format 2, and the log has format 1. Nothing was stored.
+    NeedsFormat2,
 }
 
 /// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are

@@ -10,13 +10,6 @@ use crate::{
     membership::{Member, Membership},
 };
 
-pub(super) fn unknown(what: &'static str, found: u8) -> DecodeError {
-    DecodeError::Unknown {
-        what,
-        found: u64::from(found),
-    }
-}
-
 pub(super) fn put_log_id(out: &mut BytesMut, log_id: Option<LogId>) {
     out.put_u8(u8::from(log_id.is_some()));
     if let Some(log_id) = log_id {
@@ -87,7 +80,7 @@ pub(super) fn put_members(out: &mut BytesMut, members: &[Member]) {
 }
 
 pub(super) fn read_members(reader: &mut Reader) -> Result<Vec<Member>, DecodeError> {
-    read_list(reader, "members", read_member)
+    reader.list("members", read_member)
 }
 
 pub(super) fn put_formed(out: &mut BytesMut, formed: &FormedCluster) {
@@ -173,6 +166,25 @@ pub(super) fn put_outcome(out: &mut BytesMut, outcome: PublishOutcome) {
         PublishOutcome::TooManyGroups => out.put_u8(7),
         PublishOutcome::OutOfGroupRange => out.put_u8(8),
         PublishOutcome::Expired => out.put_u8(9),
+        PublishOutcome::TopicChanged { removed } => {
+            out.put_u8(10);
+            put_varint(out, removed);
+        }
+        PublishOutcome::NoSuchTopic => out.put_u8(11),
+        PublishOutcome::TopicExists => out.put_u8(12),
+        PublishOutcome::DeleteDenied => out.put_u8(13),
+        PublishOutcome::TopicBusy => out.put_u8(14),
+        PublishOutcome::TopicFull => out.put_u8(15),
+        PublishOutcome::KeyMismatch { offset } => {
+            out.put_u8(16);
+            put_varint(out, offset);
+        }
+        PublishOutcome::TooManyTracked => out.put_u8(17),
+        PublishOutcome::TooManyDelayed => out.put_u8(18),
+        PublishOutcome::Delayed => out.put_u8(19),
+        PublishOutcome::NotDelayed => out.put_u8(20),
+        PublishOutcome::BatchRefused => out.put_u8(21),
+        PublishOutcome::NeedsFormat2 => out.put_u8(22),
     }
 }
 
@@ -195,19 +207,23 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
         7 => PublishOutcome::TooManyGroups,
         8 => PublishOutcome::OutOfGroupRange,
         9 => PublishOutcome::Expired,
-        other => return Err(unknown("outcome", other)),
+        10 => PublishOutcome::TopicChanged {
+            removed: reader.varint("removed")?,
+        },
+        11 => PublishOutcome::NoSuchTopic,
+        12 => PublishOutcome::TopicExists,
+        13 => PublishOutcome::DeleteDenied,
+        14 => PublishOutcome::TopicBusy,
+        15 => PublishOutcome::TopicFull,
+        16 => PublishOutcome::KeyMismatch {
+            offset: reader.varint("offset")?,
+        },
+        17 => PublishOutcome::TooManyTracked,
+        18 => PublishOutcome::TooManyDelayed,
+        19 => PublishOutcome::Delayed,
+        20 => PublishOutcome::NotDelayed,
+        21 => PublishOutcome::BatchRefused,
+        22 => PublishOutcome::NeedsFormat2,
+        other => return Err(DecodeError::unknown("outcome", other)),
     })
-}
-
-pub(super) fn read_list<T>(
-    reader: &mut Reader,
-    what: &'static str,
-    mut read: impl FnMut(&mut Reader) -> Result<T, DecodeError>,
-) -> Result<Vec<T>, DecodeError> {
-    let count = reader.count(what)?;
-    let mut list = Vec::with_capacity(count.min(1024));
-    for _ in 0..count {
-        list.push(read(reader)?);
-    }
-    Ok(list)
 }

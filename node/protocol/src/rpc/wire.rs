@@ -16,8 +16,8 @@ use super::{
     },
     fields::{
         put_formed, put_hello, put_log_id, put_member, put_members, put_outcome, put_vote, read_formed,
-        read_hello, read_list, read_log_id, read_mark, read_member, read_members, read_outcome, read_vote,
-        read_vote_reply, read_vote_request, unknown,
+        read_hello, read_log_id, read_mark, read_member, read_members, read_outcome, read_vote,
+        read_vote_reply, read_vote_request,
     },
 };
 use crate::{
@@ -155,9 +155,9 @@ impl Request {
             READ_INDEX => Self::ReadIndex,
             HELLO => Self::Hello(read_hello(reader)?),
             HISTORY => Self::History(HistoryRequest {
-                at: read_list(reader, "history indexes", |reader| reader.u64("history index"))?,
+                at: reader.list("history indexes", |reader| reader.u64("history index"))?,
             }),
-            other => return Err(unknown("request kind", other)),
+            other => return Err(DecodeError::unknown("request kind", other)),
         })
     }
 }
@@ -295,15 +295,15 @@ impl Response {
                     None
                 }),
                 2 => JoinReply::Refused(reader.string("join refusal")?),
-                other => return Err(unknown("join reply", other)),
+                other => return Err(DecodeError::unknown("join reply", other)),
             }),
             APPEND => Self::Append(match reader.u8("append reply")? {
                 0 => AppendReply::Stored(read_log_id(reader)?),
-                1 => {
-                    AppendReply::Conflict(read_log_id(reader)?.ok_or_else(|| unknown("append conflict", 0))?)
-                }
+                1 => AppendReply::Conflict(
+                    read_log_id(reader)?.ok_or_else(|| DecodeError::unknown("append conflict", 0_u8))?,
+                ),
                 2 => AppendReply::HigherVote(read_vote(reader)?),
-                other => return Err(unknown("append reply", other)),
+                other => return Err(DecodeError::unknown("append reply", other)),
             }),
             VOTE => Self::Vote(read_vote_reply(reader)?),
             PRE_VOTE => Self::PreVote(read_vote_reply(reader)?),
@@ -317,15 +317,15 @@ impl Response {
                     expected: read_log_id(reader)?,
                     actual: read_log_id(reader)?,
                 },
-                other => return Err(unknown("transfer reply", other)),
+                other => return Err(DecodeError::unknown("transfer reply", other)),
             }),
             SNAPSHOT => Self::Snapshot(read_vote(reader)?),
             FORWARD => Self::Forward(match reader.u8("forward reply")? {
-                0 => ForwardReply::Done(read_list(reader, "forward outcomes", read_outcome)?),
+                0 => ForwardReply::Done(reader.list("forward outcomes", read_outcome)?),
                 1 => ForwardReply::NotLeader,
                 2 => ForwardReply::Unknown(reader.string("forward reason")?),
                 3 => ForwardReply::NoRoom,
-                other => return Err(unknown("forward reply", other)),
+                other => return Err(DecodeError::unknown("forward reply", other)),
             }),
             READ_INDEX => Self::ReadIndex(match reader.u8("read index reply")? {
                 0 => {
@@ -337,15 +337,15 @@ impl Response {
                 }
                 1 => ReadIndexReply::NotLeader,
                 2 => ReadIndexReply::Failed(reader.string("read index reason")?),
-                other => return Err(unknown("read index reply", other)),
+                other => return Err(DecodeError::unknown("read index reply", other)),
             }),
             HELLO => Self::Hello(read_hello(reader)?),
             HISTORY => Self::History(HistoryReply {
                 committed: read_log_id(reader)?,
-                marks: read_list(reader, "log marks", read_mark)?,
+                marks: reader.list("log marks", read_mark)?,
             }),
             REFUSED => Self::Refused(reader.string("refusal")?),
-            other => return Err(unknown("response kind", other)),
+            other => return Err(DecodeError::unknown("response kind", other)),
         })
     }
 }
@@ -355,6 +355,6 @@ fn read_append(reader: &mut Reader) -> Result<AppendRequest, DecodeError> {
         vote: read_vote(reader)?,
         prev: read_log_id(reader)?,
         leader_commit: read_log_id(reader)?,
-        entries: read_list(reader, "append entries", |reader| reader.bytes("append entry"))?,
+        entries: reader.list("append entries", |reader| reader.bytes("append entry"))?,
     })
 }

@@ -15,12 +15,17 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
         // Leave the segments unsaved. Otherwise, the restarted node would sync the directory, which would hide the bug.
         add_unsaved_segments(&mut node, &mut model, 3);
         node.commit(&model.cut(1).expect("two segments to delete"));
-        let Some(Job::Cut { at, unsaved }) = node.state.jobs().1.cloned() else {
+        let Some(Job::Cut {
+            at,
+            cut_entry,
+            unsaved,
+        }) = node.state.jobs().1.cloned()
+        else {
             panic!("the first job should be the retention cut");
         };
         node.disk.fail_next(DiskOp::DirSync);
         node.index
-            .cut(at, &unsaved)
+            .cut(at, None, &unsaved)
             .expect_err("the sync of the directory fails");
         node.disk.end_process();
         let mut node = node.restart();

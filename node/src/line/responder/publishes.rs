@@ -17,7 +17,7 @@ use super::{
 use crate::{
     metrics::{count, count_many},
     publish::{COMMIT_TIMEOUT, PublishResult},
-    state::{MAX_GROUPS, MAX_TOPICS},
+    state::MAX_GROUPS,
 };
 
 impl Responder {
@@ -146,7 +146,11 @@ impl Responder {
             PublishOutcome::Expired => Reply::IdExpired { id },
             PublishOutcome::OffsetMismatch { end } => Reply::OffsetMismatch { end },
             PublishOutcome::TooManyTopics => Reply::TooManyTopics {
-                max: MAX_TOPICS as u64,
+                max: self
+                    .clients
+                    .replica
+                    .get()
+                    .map_or(0, |replica| replica.state.read().cluster_limits().topics),
             },
             of_group => match request {
                 Some(Request::Group(op)) => group_reply(topic, op, of_group),

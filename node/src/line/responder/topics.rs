@@ -37,7 +37,7 @@ impl Responder {
                 topic: name.to_owned(),
                 high_watermark: topic.high_watermark,
                 log_start_offset: topic.log_start_offset,
-                bytes: topic.bytes,
+                bytes: topic.bytes(),
                 ..TopicLine::default()
             };
             topics.into_iter().map(line).collect()

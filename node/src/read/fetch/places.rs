@@ -11,7 +11,7 @@ use crate::{
 
 impl SegmentTables {
     /// Returns the tables of the segment. Blocks if they must be read from the segment's file.
-    pub(super) fn read(self, index: &Index) -> io::Result<Tables> {
+    pub(crate) fn read(self, index: &Index) -> io::Result<Tables> {
         match self.unsaved {
             Some(tables) => Ok(tables),
             None => index.tables(self.segment),

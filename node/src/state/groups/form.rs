@@ -66,7 +66,7 @@ fn put_state(out: &mut BytesMut, state: &GroupState) {
 fn read_state(reader: &mut Reader) -> Result<GroupState, DecodeError> {
     let settings = GroupSettings {
         ack_timeout_ms: reader.varint("group ack timeout")?,
-        max_deliveries: read_u32(reader, "group max deliveries")?,
+        max_deliveries: reader.varint_u32("group max deliveries")?,
     };
     let next_offset = reader.varint("group offset")?;
     let mut state = GroupState {
@@ -80,17 +80,8 @@ fn read_state(reader: &mut Reader) -> Result<GroupState, DecodeError> {
     }
     for _ in 0..reader.count("group deliveries")? {
         let offset = next_offset.saturating_add(reader.varint("group delivered offset")?);
-        let count = read_u32(reader, "group delivery count")?;
+        let count = reader.varint_u32("group delivery count")?;
         state.deliveries.insert(offset, count);
     }
     Ok(state)
-}
-
-fn read_u32(reader: &mut Reader, what: &'static str) -> Result<u32, DecodeError> {
-    let found = reader.varint(what)?;
-    u32::try_from(found).map_err(|_| DecodeError::TooLarge {
-        what,
-        found,
-        limit: u64::from(u32::MAX),
-    })
 }

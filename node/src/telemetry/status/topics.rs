@@ -19,7 +19,7 @@ pub(super) fn recent_topics(state: &State, limit: usize) -> Vec<TopicStatus> {
         name: name.to_owned(),
         high_watermark: topic.high_watermark,
         log_start_offset: topic.log_start_offset,
-        bytes: topic.bytes,
+        bytes: topic.bytes(),
     });
     shown.collect()
 }

@@ -6,7 +6,7 @@ use wiber_protocol::{
 };
 
 use super::*;
-use crate::state::MAX_TOPICS;
+use wiber_protocol::upkeep::ClusterLimits;
 
 #[test]
 fn a_change_of_a_group_gets_no_offset_and_no_lamport_time() {
@@ -115,7 +115,11 @@ fn a_dead_letter_beyond_the_maximum_number_of_topics_acknowledges_nothing() {
     let mut log = Log::with_messages(1);
     log.change(create(1, 1));
     log.change(deliver(1..=1));
-    log.apply((1..MAX_TOPICS).map(|n| message(&n.to_string())).collect());
+    log.apply(
+        (1..ClusterLimits::FORMAT_1.topics)
+            .map(|n| message(&n.to_string()))
+            .collect(),
+    );
     assert_eq!(log.apply_one(dead_letter(1)), PublishOutcome::TooManyTopics);
     assert_eq!((log.group().deliveries(1), log.group().dead_letters()), (1, 0));
 }

@@ -199,9 +199,9 @@ proptest! {
         let read = Checkpoint::decode(checkpoint.encode()).expect("a valid checkpoint");
         prop_assert_eq!(read.encode(), checkpoint.encode());
         prop_assert_eq!(&read, &checkpoint);
-        let snapshot = Snapshot { checkpoint, ids: Vec::new() };
-        let snapshot = Snapshot::decode(&snapshot.encode()).expect("a valid snapshot");
-        let restored = State::restore(log.state.limits, snapshot, []);
+        let snapshot = log.state.snapshot();
+        let snapshot = Snapshot::decode(&snapshot.encode().unwrap()).expect("a valid snapshot");
+        let restored = State::restore(log.state.limits, snapshot, []).unwrap();
         prop_assert_eq!(&restored.groups, &log.state.groups);
     }
 }

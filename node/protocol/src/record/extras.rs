@@ -1,0 +1,168 @@
+//! The fields of a record that need log format 2.
+//!
+//! ```text
+//! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
+//!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
+//! ```
+
+use bytes::{Bytes, BytesMut};
+
+use crate::{
+    codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
+    topic_op::TopicOp,
+};
+
+/// Maximum length of a record's key, in bytes.
+pub const MAX_KEY_BYTES: usize = 256;
+
+const KEY: u64 = 1;
+const ENDS_KEY: u64 = 1 << 1;
+const EXPECT_KEY: u64 = 1 << 2;
+const TTL: u64 = 1 << 3;
+const WITH_NEXT: u64 = 1 << 4;
+const DELAY: u64 = 1 << 5;
+const AT: u64 = 1 << 6;
+const RELEASES: u64 = 1 << 7;
+const TOPIC_OP: u64 = 1 << 8;
+
+/// When a delayed record is added to its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delay {
+    /// After this many milliseconds of the cluster's running time.
+    ForMs(u64),
+    /// At this cluster time, in microseconds since the Unix epoch.
+    UntilUs(i64),
+}
+
+/// The place at which a record was first written to the log. Cleaning does not change it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin {
+    pub log_index: u64,
+    /// The position in the entry's batch.
+    pub ordinal: u32,
+}
+
+/// The fields of a record that need log format 2.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Extras {
+    pub key: Option<String>,
+    /// Whether the record is a tombstone: its key has no value from now on.
+    pub ends_key: bool,
+    /// If set, the record is stored only if the value of its key has this offset. 0 means that the key has no value.
+    pub expect_key: Option<u64>,
+    /// The record is deleted after this many milliseconds of the cluster's running time in its topic.
+    pub ttl_ms: Option<u64>,
+    /// Whether this record and the next one belong to one atomic batch.
+    pub with_next: bool,
+    /// If set, the record gets no offset. When it is due, the leader publishes a copy with `releases`.
+    pub delay: Option<Delay>,
+    /// The delayed record that this record is the copy of.
+    pub releases: Option<Origin>,
+    /// If set, the record is no message but a change to its topic.
+    pub topic_op: Option<TopicOp>,
+}
+
+impl Origin {
+    pub fn put(self, out: &mut BytesMut) {
+        put_varint(out, self.log_index);
+        put_varint(out, self.ordinal.into());
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            log_index: reader.varint("origin index")?,
+            ordinal: reader.varint_u32("origin position")?,
+        })
+    }
+}
+
+impl Extras {
+    pub(super) const NONE: &Self = &Self {
+        key: None,
+        ends_key: false,
+        expect_key: None,
+        ttl_ms: None,
+        with_next: false,
+        delay: None,
+        releases: None,
+        topic_op: None,
+    };
+
+    /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != *Self::NONE).then(|| Box::new(self))
+    }
+
+    /// Returns whether the record can be deleted from the middle of its topic, so that nodes must track it in memory.
+    pub fn is_tracked(&self) -> bool {
+        self.key.is_some() || self.ttl_ms.is_some()
+    }
+
+    /// Returns the approximate size in bytes.
+    pub(super) fn size_bytes(&self) -> usize {
+        match &self.topic_op {
+            Some(_) => self.encode().len(),
+            None => self.key.as_ref().map_or(0, String::len),
+        }
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let flags = [
+            (KEY, self.key.is_some()),
+            (ENDS_KEY, self.ends_key),
+            (EXPECT_KEY, self.expect_key.is_some()),
+            (TTL, self.ttl_ms.is_some()),
+            (WITH_NEXT, self.with_next),
+            (DELAY, matches!(self.delay, Some(Delay::ForMs(_)))),
+            (AT, matches!(self.delay, Some(Delay::UntilUs(_)))),
+            (RELEASES, self.releases.is_some()),
+            (TOPIC_OP, self.topic_op.is_some()),
+        ];
+        let mut out = BytesMut::with_capacity(64);
+        put_varint(
+            &mut out,
+            flags.iter().map(|(flag, is_set)| flag * u64::from(*is_set)).sum(),
+        );
+        if let Some(key) = &self.key {
+            put_bytes(&mut out, key.as_bytes());
+        }
+        let delay = self.delay.map(|delay| match delay {
+            Delay::ForMs(ms) => ms,
+            Delay::UntilUs(us) => zigzag(us),
+        });
+        for number in [self.expect_key, self.ttl_ms, delay].into_iter().flatten() {
+            put_varint(&mut out, number);
+        }
+        if let Some(origin) = self.releases {
+            origin.put(&mut out);
+        }
+        if let Some(op) = &self.topic_op {
+            op.put(&mut out);
+        }
+        out.freeze()
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let flags = reader.varint("record extras")?;
+        let has = |flag| flags & flag != 0;
+        if flags >= TOPIC_OP << 1 || (has(DELAY) && has(AT)) {
+            return Err(DecodeError::unknown("record extras", flags));
+        }
+        let key = has(KEY).then(|| reader.string("record key")).transpose()?;
+        let mut number = |flag, what| has(flag).then(|| reader.varint(what)).transpose();
+        let expect_key = number(EXPECT_KEY, "key expectation")?;
+        let ttl_ms = number(TTL, "time to live")?;
+        let delay = number(DELAY, "delay")?.map(Delay::ForMs);
+        let at = number(AT, "delivery time")?.map(|us| Delay::UntilUs(unzigzag(us)));
+        Ok(Self {
+            key,
+            ends_key: has(ENDS_KEY),
+            expect_key,
+            ttl_ms,
+            with_next: has(WITH_NEXT),
+            delay: delay.or(at),
+            releases: has(RELEASES).then(|| Origin::read(reader)).transpose()?,
+            topic_op: has(TOPIC_OP).then(|| TopicOp::read(reader)).transpose()?,
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! The payload of [`crate::entry::EntryKind::Upkeep`]: the leader's decisions about limits, retention and cleaning.
+//! These entries need log format 2.
+//!
+//! ```text
+//! upkeep = step: u8 · by step:
+//!          limits          topics: varint · tracked_records: varint · delayed_records: varint
+//!          expire, cut     last_index: varint
+//!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
+//! place  = log_index - first_index: varint · ordinal: varint · term: varint · offset: varint
+//! ```
+//! In the batch of a chunk, each record has its final Lamport time.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::{
+    codec::{DecodeError, Reader, put_varint},
+    record::{Batch, Origin, Record},
+};
+
+const LIMITS: u8 = 0;
+const EXPIRE: u8 = 1;
+const CHUNK: u8 = 2;
+const CUT: u8 = 3;
+
+/// The limits of a cluster. They are in the log, so that nodes of all versions refuse the same records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterLimits {
+    pub topics: u64,
+    /// The limit of stored records in all topics that use keys or a time to live. Each takes memory.
+    pub tracked_records: u64,
+    pub delayed_records: u64,
+}
+
+/// A decision of the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Upkeep {
+    /// Sets the limits. The first such entry switches the log to format 2.
+    Limits(ClusterLimits),
+    /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
+    /// an index segment.
+    Expire {
+        last_index: u64,
+    },
+    Chunk(Chunk),
+    /// Deletes the log up to this entry, which is the end of an index segment. Later chunks contain all of its live
+    /// records.
+    Cut {
+        last_index: u64,
+    },
+}
+
+/// Copies of all live records that were first written to the log entries `first_index..=last_index`, in their order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Chunk {
+    pub first_index: u64,
+    pub last_index: u64,
+    pub records: Vec<Copied>,
+}
+
+/// A record in a [`Chunk`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copied {
+    pub origin: Origin,
+    /// The term of the log entry in `origin`.
+    pub term: u64,
+    /// The offset, or 0 for a delayed record.
+    pub offset: u64,
+    /// The record. If it has an offset, its field `lamport` is its final Lamport time.
+    pub record: Record,
+}
+
+impl Default for ClusterLimits {
+    fn default() -> Self {
+        Self {
+            topics: 2_000_000,
+            tracked_records: 20_000_000,
+            delayed_records: 1_000_000,
+        }
+    }
+}
+
+impl ClusterLimits {
+    /// The limits of a log in format 1.
+    pub const FORMAT_1: Self = Self {
+        topics: 10_000,
+        tracked_records: 0,
+        delayed_records: 0,
+    };
+
+    pub fn put(self, out: &mut BytesMut) {
+        for limit in [self.topics, self.tracked_records, self.delayed_records] {
+            put_varint(out, limit);
+        }
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            topics: reader.varint("topic limit")?,
+            tracked_records: reader.varint("tracked record limit")?,
+            delayed_records: reader.varint("delayed record limit")?,
+        })
+    }
+}
+
+impl Upkeep {
+    pub fn encode(self) -> Bytes {
+        let mut out = BytesMut::new();
+        match self {
+            Self::Limits(limits) => {
+                out.put_u8(LIMITS);
+                limits.put(&mut out);
+            }
+            Self::Expire { last_index } => {
+                out.put_u8(EXPIRE);
+                put_varint(&mut out, last_index);
+            }
+            Self::Chunk(chunk) => {
+                out.put_u8(CHUNK);
+                chunk.put(&mut out);
+            }
+            Self::Cut { last_index } => {
+                out.put_u8(CUT);
+                put_varint(&mut out, last_index);
+            }
+        }
+        out.freeze()
+    }
+
+    pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(payload);
+        let step = match reader.u8("upkeep step")? {
+            LIMITS => Self::Limits(ClusterLimits::read(&mut reader)?),
+            EXPIRE => Self::Expire {
+                last_index: reader.varint("expiry index")?,
+            },
+            CHUNK => return Chunk::read(reader).map(Self::Chunk),
+            CUT => Self::Cut {
+                last_index: reader.varint("cut index")?,
+            },
+            other => return Err(DecodeError::unknown("upkeep step", other)),
+        };
+        reader.finish("upkeep")?;
+        Ok(step)
+    }
+
+    /// Returns whether an encoded decision is a [`Chunk`], without decoding it.
+    pub fn is_chunk(payload: &[u8]) -> bool {
+        payload.first() == Some(&CHUNK)
+    }
+}
+
+impl Chunk {
+    fn put(self, out: &mut BytesMut) {
+        for number in [self.first_index, self.last_index, self.records.len() as u64] {
+            put_varint(out, number);
+        }
+        for copied in &self.records {
+            let log_index = copied.origin.log_index.wrapping_sub(self.first_index);
+            Origin {
+                log_index,
+                ..copied.origin
+            }
+            .put(out);
+            put_varint(out, copied.term);
+            put_varint(out, copied.offset);
+        }
+        let records = self.records.into_iter().map(|copied| copied.record).collect();
+        out.put_slice(&Batch { clock_ms: 0, records }.encode());
+    }
+
+    fn read(mut reader: Reader) -> Result<Self, DecodeError> {
+        let first_index = reader.varint("chunk start")?;
+        let last_index = reader.varint("chunk end")?;
+        let places = reader.list("chunk records", |reader| {
+            let mut origin = Origin::read(reader)?;
+            origin.log_index = origin.log_index.wrapping_add(first_index);
+            Ok((
+                origin,
+                reader.varint("origin term")?,
+                reader.varint("copied offset")?,
+            ))
+        })?;
+        let records = Batch::decode(reader.rest())?.records;
+        if records.len() != places.len() {
+            return Err(DecodeError::unknown(
+                "number of chunk records",
+                records.len() as u64,
+            ));
+        }
+        let copied = |((origin, term, offset), record)| Copied {
+            origin,
+            term,
+            offset,
+            record,
+        };
+        Ok(Self {
+            first_index,
+            last_index,
+            records: places.into_iter().zip(records).map(copied).collect(),
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! Collects the live records at the start of the log into chunks. Blocks on the disk.
+
+use std::io;
+
+use wiber_protocol::upkeep::{Chunk, Copied};
+
+use crate::{
+    platform::mutant::{self, Mutant},
+    read::live::LiveReader,
+};
+
+/// A chunk is full at this size. Publishes wait behind a chunk, so it is small. The live records of one entry always
+/// stay together.
+const CHUNK_BYTES: usize = 64 << 10;
+/// A chunk ends after reading this many times its size, even if most records were dead.
+const READS_PER_CHUNK: usize = 16;
+
+/// One round of copying: first the older chunks in the log up to `last_index`, then the original entries.
+#[derive(Clone)]
+pub(crate) struct Round {
+    reader: LiveReader,
+    last_index: u64,
+    chunk_bytes: usize,
+    /// The chunks with lower addresses are done.
+    next_address: u64,
+}
+
+impl Round {
+    pub(crate) fn new(reader: LiveReader, last_index: u64) -> Self {
+        let quarter_segment = usize::try_from(reader.state.read().limits.segment_bytes / 4);
+        let chunk_bytes = quarter_segment.map_or(CHUNK_BYTES, |bytes| bytes.clamp(1, CHUNK_BYTES));
+        Self {
+            reader,
+            last_index,
+            chunk_bytes,
+            next_address: 0,
+        }
+    }
+
+    /// Returns the next chunk, or `None` at the end of the round. The previous chunk must be applied first.
+    pub(crate) fn next_chunk(&mut self) -> io::Result<Option<Chunk>> {
+        let mut chunk = match self.copy_chunks()? {
+            None => self.copy_entries()?,
+            some => some,
+        };
+        if let Some(chunk) = chunk
+            .as_mut()
+            .filter(|_| mutant::is_broken(Mutant::CleaningSkipsRecord))
+        {
+            chunk.records.pop();
+        }
+        Ok(chunk)
+    }
+
+    /// Copies the next old chunk. If it has shrunk, the following chunks are joined to it.
+    fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
+        let places: Vec<_> = {
+            let state = self.reader.state.read();
+            let places = state.chunks.starting_at(self.next_address);
+            places
+                .skip_while(|place| place.entry > self.last_index)
+                .take(READS_PER_CHUNK)
+                .collect()
+        };
+        let Some(first) = places.first() else {
+            self.next_address = u64::MAX;
+            return Ok(None);
+        };
+        let mut chunk = Chunk {
+            first_index: first.first_index,
+            ..Chunk::default()
+        };
+        for place in places {
+            chunk.records.extend(self.reader.in_chunk(place)?);
+            chunk.last_index = place.last_index;
+            if size_bytes(&chunk.records) >= self.chunk_bytes / 2 {
+                break;
+            }
+        }
+        self.next_address = chunk.last_index + 1;
+        Ok(Some(chunk))
+    }
+
+    fn copy_entries(&self) -> io::Result<Option<Chunk>> {
+        let first_index = self.reader.state.read().chunks.uncleaned;
+        let (mut next, mut records, mut bytes, mut read_bytes) = (first_index, Vec::new(), 0, 0);
+        while next <= self.last_index
+            && bytes < self.chunk_bytes
+            && read_bytes < READS_PER_CHUNK * self.chunk_bytes
+        {
+            for entry in self.reader.entries(next, self.last_index, self.chunk_bytes)? {
+                let live = self.reader.in_entry(&entry)?;
+                next += 1;
+                read_bytes += entry.bytes().len();
+                bytes += size_bytes(&live);
+                records.extend(live);
+                if bytes >= self.chunk_bytes {
+                    break;
+                }
+            }
+        }
+        Ok((next > first_index).then(|| Chunk {
+            first_index,
+            last_index: next - 1,
+            records,
+        }))
+    }
+}
+
+fn size_bytes(records: &[Copied]) -> usize {
+    const NUMBERS_BYTES: usize = 32;
+    records
+        .iter()
+        .map(|copied| copied.record.size_bytes() + NUMBERS_BYTES)
+        .sum()
+}

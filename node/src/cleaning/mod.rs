@@ -1,0 +1,157 @@
+//! Cleaning returns the disk space of deleted records, as in a log-structured file system (Rosenblum and Ousterhout,
+//! 1992). The leader copies the live records at the start of the log to its end, and then cuts the start off.
+//!
+//! Each step is a log entry, and the next step follows from the state alone. So a new leader just continues. A cut is
+//! proposed only after a new survey has found no live record before it.
+
+mod copy;
+mod plan;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use wiber_protocol::upkeep::Upkeep;
+
+pub(crate) use self::{
+    copy::Round,
+    plan::{Plan, decide},
+};
+use crate::{
+    leadership::Leader,
+    platform::runtime,
+    raft::{Decision, Proposal},
+    replica::Replica,
+    state::{State, Survey},
+};
+
+/// How often the leader checks whether cleaning may be worthwhile.
+const PERIOD: Duration = Duration::from_secs(1);
+/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took.
+const PAUSE_PER_WORK: u32 = 40;
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The reason why cleaning stopped before it was done.
+#[derive(Debug, thiserror::Error)]
+enum Interrupted {
+    #[error("the entry was not committed")]
+    NotCommitted,
+    #[error("the disk has no space for copies")]
+    DiskFull,
+    #[error("cannot read the log: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+/// The facts that a survey's result depends on. A survey visits every topic, so it waits until these change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Situation {
+    segments: usize,
+    expired: Option<u64>,
+    /// The dead bytes, in eighths of a segment.
+    dead: u64,
+}
+
+impl Situation {
+    /// Returns `None` if there is certainly nothing to clean.
+    fn of(state: &State) -> Option<Self> {
+        let situation = Self {
+            segments: state.segments().count(),
+            expired: state.ages.expired.map(|age| age.last_index),
+            dead: state
+                .usage()
+                .dead_bytes
+                .div_ceil((state.limits.segment_bytes / 8).max(1)),
+        };
+        (state.is_format_2() && state.is_complete() && situation.dead > 0).then_some(situation)
+    }
+}
+
+/// Cleans the log while this node is the leader. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let (mut clean_in, mut is_reported) = (None, false);
+    loop {
+        sleep(PERIOD).await;
+        let Leader::Own { term } = replica.leader() else {
+            continue;
+        };
+        let situation = Situation::of(&replica.state.read());
+        if situation.is_none() || situation == clean_in {
+            continue;
+        }
+        match clean(&replica, term).await {
+            Ok(()) => (clean_in, is_reported) = (situation, false),
+            Err(error) if is_reported || matches!(error, Interrupted::NotCommitted) => {
+                tracing::debug!(target: "storage", "cleaning is paused: {error}");
+            }
+            Err(error) => {
+                is_reported = true;
+                tracing::warn!(target: "storage", "cleaning is paused, and is tried again every second: {error}");
+            }
+        }
+    }
+}
+
+/// Cleans until nothing more is worth it.
+async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
+    loop {
+        let began = Instant::now();
+        let mut survey = Survey::new(&replica.state.read());
+        while survey.step(&replica.state.read()) {
+            tokio::task::yield_now().await;
+        }
+        let snapshot_bytes = replica.state.read().delta_bytes();
+        match decide(&survey.finish(), snapshot_bytes) {
+            None => {
+                // Surveys without a result must take only a small part of the leader's time.
+                sleep((began.elapsed() * PAUSE_PER_WORK).min(10 * PERIOD)).await;
+                return Ok(());
+            }
+            Some(Plan::Cut(last_index)) => {
+                tracing::info!(target: "storage", "cleaning deletes the log up to entry {last_index}");
+                commit(replica, term, Upkeep::Cut { last_index }.into()).await?;
+            }
+            Some(Plan::Copy(last_index)) => copy(replica, term, last_index).await?,
+        }
+    }
+}
+
+async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Interrupted> {
+    let mut round = Round::new(replica.live_reader(), last_index);
+    let (mut records, mut has_copied) = (0, false);
+    loop {
+        if !replica.log.log().has_disk_space() {
+            return Err(Interrupted::DiskFull);
+        }
+        let began = Instant::now();
+        let read = runtime::blocking(move || {
+            let proposal = round.next_chunk()?.map(|chunk| Upkeep::Chunk(chunk).into());
+            Ok::<_, Interrupted>((round, proposal))
+        });
+        let (rest, proposal) = read.await??;
+        round = rest;
+        match proposal {
+            Some(proposal) => commit(replica, term, proposal).await?,
+            None if has_copied => return Ok(()),
+            // The state changed after the survey. The caller waits before it tries again.
+            None => return Err(Interrupted::NotCommitted),
+        }
+        has_copied = true;
+        let (record_count, usage) = {
+            let state = replica.state.read();
+            (state.record_count, state.usage())
+        };
+        if std::mem::replace(&mut records, record_count) != record_count {
+            // The pause halves with each multiple of the live bytes that is dead, so that cleaning keeps up.
+            let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
+                .saturating_sub(1)
+                .min(31);
+            sleep((began.elapsed() * (PAUSE_PER_WORK >> urgency)).min(LONGEST_PAUSE)).await;
+        }
+    }
+}
+
+async fn commit(replica: &Replica, term: u64, proposal: Proposal) -> Result<(), Interrupted> {
+    match replica.raft.commit(proposal, term).await {
+        Decision::Applied(_) => Ok(()),
+        _ => Err(Interrupted::NotCommitted),
+    }
+}

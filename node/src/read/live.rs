@@ -1,0 +1,126 @@
+//! Reads all live records of a log entry or a chunk, whatever their topics. These functions block on the disk, and lock
+//! the state only in between.
+
+use std::{collections::BTreeMap, io, sync::Arc};
+
+use parking_lot::RwLock;
+use wiber_protocol::{
+    entry::Entry,
+    record::Origin,
+    upkeep::{Copied, Upkeep},
+};
+use wiber_storage::Log;
+
+use crate::{
+    index::Index,
+    replica::Replica,
+    state::{Change, ChunkPlace, NoteAt, State, next_lamport},
+};
+
+/// The parts of a replica that a blocking read needs.
+#[derive(Clone)]
+pub(crate) struct LiveReader {
+    pub state: Arc<RwLock<State>>,
+    pub index: Arc<Index>,
+    pub log: Log,
+}
+
+impl Replica {
+    pub(crate) fn live_reader(&self) -> LiveReader {
+        LiveReader {
+            state: self.state.clone(),
+            index: self.index.clone(),
+            log: self.log.log().clone(),
+        }
+    }
+}
+
+impl LiveReader {
+    /// Reads the entries from `first` up to `last`, until they reach `max_bytes`. Fails with `NotFound` if the first one
+    /// is deleted.
+    pub(crate) fn entries(&self, first: u64, last: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
+        let read = self.log.read(first, last + 1, max_bytes)?;
+        if read.first().is_none_or(|entry| entry.index != first) {
+            return Err(deleted(first));
+        }
+        read.into_iter()
+            .map(|stored| Entry::decode(stored.bytes).map_err(invalid))
+            .collect()
+    }
+
+    pub(crate) fn entry(&self, log_index: u64) -> io::Result<Entry> {
+        Ok(self.entries(log_index, log_index, 1)?.swap_remove(0))
+    }
+
+    /// Returns the live records of a chunk, including delayed ones.
+    pub(crate) fn in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
+        let change = Change::decode(&self.entry(place.entry)?).map_err(invalid)?;
+        let Change::Upkeep(Upkeep::Chunk(mut chunk)) = change else {
+            return Err(invalid(format!("log entry {} is not a chunk", place.entry)));
+        };
+        let state = self.state.read();
+        chunk.records.retain(|copied| state.is_live(copied));
+        Ok(chunk.records)
+    }
+
+    /// Returns the live records that were first written to an applied entry, including delayed ones. Fails with
+    /// `NotFound` if the entry was deleted in the meantime.
+    pub(crate) fn in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
+        let Change::Records(batch) = Change::decode(entry).map_err(invalid)? else {
+            return Ok(Vec::new());
+        };
+        let log_index = entry.log_id.index;
+        let mut tables = None;
+        // The index may need a file, which is read without the lock. The state can change meanwhile, so ask again.
+        let (state, note) = loop {
+            let state = self.state.read();
+            if log_index < state.first_index() {
+                return Err(deleted(log_index));
+            }
+            match (state.note(log_index), &tables) {
+                (NoteAt::IndexSegment(segment), None) => {
+                    drop(state);
+                    tables = Some(segment.read(&self.index)?);
+                }
+                (NoteAt::IndexSegment(_), Some(tables)) => break (state, tables.note(log_index)),
+                (NoteAt::Here(note), _) => break (state, Some(note)),
+                (NoteAt::Beyond { .. }, _) => break (state, None),
+            }
+        };
+        let note = note.ok_or_else(|| invalid(format!("the index lacks log entry {log_index}")))?;
+        let (mut lamport, mut next_offsets, mut live) = (note.lamport_before, BTreeMap::new(), Vec::new());
+        for (ordinal, record) in (0_u32..).zip(batch.records) {
+            let origin = Origin { log_index, ordinal };
+            let mut copied = Copied {
+                origin,
+                term: entry.log_id.term,
+                offset: 0,
+                record,
+            };
+            if note.rejected.binary_search(&ordinal).is_err() {
+                lamport = next_lamport(lamport, copied.record.lamport);
+                let next = next_offsets.entry(copied.record.topic.clone());
+                let next =
+                    next.or_insert_with_key(|topic| state.base_offset(topic, log_index, tables.as_ref()));
+                let Some(next) = next else { continue };
+                (copied.offset, copied.record.lamport) = (*next, lamport);
+                *next += 1;
+            }
+            if state.is_live(&copied) {
+                live.push(copied);
+            }
+        }
+        Ok(live)
+    }
+}
+
+fn deleted(log_index: u64) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("log entry {log_index} is deleted"),
+    )
+}
+
+fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

@@ -1,0 +1,172 @@
+//! Decides whether messages may be stored, without changing the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
+
+use super::{State, Topic, dedup::content, records::dead_letter};
+
+/// What the earlier records of an atomic batch will take once they are stored.
+#[derive(Default)]
+pub(super) struct Claims<'a> {
+    /// Whether more records follow. A single record needs no claims.
+    is_batch: bool,
+    new_topics: BTreeSet<&'a str>,
+    tracked: u64,
+    /// The records and bytes of each topic that refuses new records when it is full.
+    sizes: BTreeMap<&'a str, (u64, u64)>,
+    /// The topic and key of each record that displaces older ones.
+    keys: BTreeSet<(&'a str, &'a str)>,
+}
+
+impl State {
+    /// Returns the outcomes of an atomic batch that must not be stored, or `None` to store all of its records. All
+    /// expectations refer to the state before the batch.
+    pub(super) fn batch_refusal(&self, records: &[Record]) -> Option<Vec<PublishOutcome>> {
+        let mut claims = Claims {
+            is_batch: true,
+            ..Claims::default()
+        };
+        let mut ids = BTreeSet::new();
+        let refusals = records.iter().map(|record| {
+            let extras = record.extras();
+            let is_publish =
+                record.group_op.is_none() && extras.topic_op.is_none() && extras.releases.is_none();
+            if !is_publish || extras.delay.is_some() {
+                Some(PublishOutcome::BatchRefused)
+            } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
+                Some(PublishOutcome::Conflict)
+            } else {
+                self.refusal(record, &mut claims)
+            }
+        });
+        let refusals: Vec<_> = refusals.collect();
+        let outcomes = refusals
+            .iter()
+            .map(|refusal| refusal.unwrap_or(PublishOutcome::BatchRefused));
+        refusals.iter().any(Option::is_some).then(|| outcomes.collect())
+    }
+
+    /// Returns the reason to refuse a message, or `None` to store it. The id is checked before the expectations, so
+    /// that a retry of a stored message counts as a duplicate.
+    pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
+        let extras = record.extras();
+        if record.extras.is_some() && !self.is_format_2() {
+            return Some(PublishOutcome::NeedsFormat2);
+        }
+        if let Some(origin) = extras.releases {
+            // The record was acknowledged when it was delayed, so no limit may refuse it now.
+            let waiting = self.delayed.get(&record.topic, &record.id);
+            return waiting
+                .is_none_or(|waiting| waiting.origin != origin)
+                .then_some(PublishOutcome::NotDelayed);
+        }
+        if let Some((topic, group, offset)) = dead_letter(record)
+            && let Some(outcome) = self.groups.dead_letter_refusal(topic, group, offset)
+        {
+            return Some(outcome);
+        }
+        let topic = self.topics.get(&record.topic);
+        self.repetition(record, topic)
+            .or_else(|| unmet_expectation(record, topic))
+            .or_else(|| self.exceeded_limit(record, topic, claims))
+    }
+
+    fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+        if record.extras().delay.is_some()
+            && let Some(waiting) = self.delayed.get(&record.topic, &record.id)
+        {
+            let is_retry = waiting.content == content(record);
+            return Some(if is_retry {
+                PublishOutcome::Duplicate { offset: 0 }
+            } else {
+                PublishOutcome::Conflict
+            });
+        }
+        let generation = topic.map_or(0, Topic::generation);
+        record
+            .client_id
+            .then(|| self.dedup.known_outcome(record, generation))?
+    }
+
+    fn exceeded_limit<'a>(
+        &self,
+        record: &'a Record,
+        topic: Option<&Topic>,
+        claims: &mut Claims<'a>,
+    ) -> Option<PublishOutcome> {
+        let (extras, limits) = (record.extras(), self.cluster_limits());
+        let topic = topic.filter(|topic| topic.exists());
+        if topic.is_none() {
+            claims.new_topics.insert(&record.topic);
+            if (self.topics.len() + claims.new_topics.len()) as u64 > limits.topics {
+                return Some(PublishOutcome::TooManyTopics);
+            }
+        }
+        if extras.delay.is_some() && self.delayed.count() >= limits.delayed_records {
+            return Some(PublishOutcome::TooManyDelayed);
+        }
+        let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));
+        if extras.is_tracked() && displaced.is_none() {
+            claims.tracked += 1;
+            if self.topics.totals().tracked_records + claims.tracked > limits.tracked_records {
+                return Some(PublishOutcome::TooManyTracked);
+            }
+        }
+        // A refused dead letter would block its consumer group.
+        let is_full = record.group_op.is_none() && !fits(record, topic?, displaced, claims);
+        is_full.then_some(PublishOutcome::TopicFull)
+    }
+}
+
+fn unmet_expectation(record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+    let end = topic.map_or(0, |topic| topic.high_watermark);
+    if record.expect.is_some_and(|expected| expected != end) {
+        return Some(PublishOutcome::OffsetMismatch { end });
+    }
+    let (expected, key) = (record.extras().expect_key?, record.extras().key.as_deref()?);
+    let offset = topic
+        .and_then(|topic| topic.table()?.value(key))
+        .map_or(0, |row| row.offset);
+    (offset != expected).then_some(PublishOutcome::KeyMismatch { offset })
+}
+
+/// Returns the size of the stored record that `record` replaces because of `keep_per_key`.
+fn displaced_bytes<'a>(record: &'a Record, topic: &Topic, claims: &mut Claims<'a>) -> Option<u64> {
+    let extras = record.extras();
+    let (key, keep, table) = (
+        extras.key.as_deref()?,
+        topic.bounds().keep_per_key?,
+        topic.table()?,
+    );
+    let is_claimed = claims.is_batch && !claims.keys.insert((&record.topic, key));
+    if is_claimed || (!extras.ends_key && table.version_count(key) < keep) {
+        return None;
+    }
+    Some(table.get(table.versions(key).next()?)?.bytes.into())
+}
+
+fn fits<'a>(
+    record: &'a Record,
+    topic: &Topic,
+    displaced_bytes: Option<u64>,
+    claims: &mut Claims<'a>,
+) -> bool {
+    let (bounds, size) = (topic.bounds(), record.body.len() as u64);
+    if bounds.discard == Discard::Old {
+        return bounds.max_bytes.is_none_or(|max| size <= max);
+    }
+    let (records, bytes) = claims
+        .sizes
+        .entry(&record.topic)
+        .or_insert((topic.records(), topic.bytes()));
+    *records += u64::from(displaced_bytes.is_none());
+    *bytes = *bytes + size - displaced_bytes.unwrap_or(0);
+    // A topic can be over a bound that was lowered. It still takes records that do not make it larger.
+    bounds
+        .max_records
+        .is_none_or(|max| *records <= max.max(topic.records()))
+        && bounds
+            .max_bytes
+            .is_none_or(|max| *bytes <= max.max(topic.bytes()))
+}

@@ -1,0 +1,87 @@
+//! Where cleaning has copied records to.
+//!
+//! The index of the log entry to which a record was first written stays its address for ever. A *chunk* is a log entry
+//! with copies of all live records of a range of such addresses. The ranges do not overlap, so reading the chunks by
+//! address returns the records in their original order, wherever the chunks are in the log.
+
+use wiber_protocol::upkeep::Chunk;
+
+use super::journal::Journaled;
+
+/// A chunk in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChunkPlace {
+    /// The range of addresses that the chunk covers.
+    pub first_index: u64,
+    pub last_index: u64,
+    /// The index of the chunk's own log entry.
+    pub entry: u64,
+}
+
+/// All chunks.
+#[derive(Clone, Debug, Default)]
+pub struct Chunks {
+    /// The first log entry that is not cleaned. Every live record with a lower address is in a chunk.
+    pub uncleaned: u64,
+    pub(super) by_last_index: Journaled<u64, ChunkPlace>,
+}
+
+impl Chunks {
+    /// Returns the chunks that end at or after the address `log_index`, sorted by address.
+    pub fn starting_at(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
+        self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)
+    }
+
+    /// Returns the chunk that covers the address `log_index`.
+    pub fn covering(&self, log_index: u64) -> Option<ChunkPlace> {
+        self.starting_at(log_index)
+            .next()
+            .filter(|chunk| chunk.first_index <= log_index)
+    }
+
+    /// Adds the chunk in the log entry `entry`. It must begin at the first entry that is not cleaned, or replace whole
+    /// chunks. Otherwise it was planned from an outdated state, and this function returns false.
+    pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
+        let Chunk {
+            first_index,
+            last_index,
+            ..
+        } = *chunk;
+        let overlapped = self
+            .starting_at(first_index)
+            .take_while(|old| old.first_index <= last_index);
+        let overlapped: Vec<_> = overlapped.collect();
+        let is_inside = |old: &ChunkPlace| first_index <= old.first_index && old.last_index <= last_index;
+        let replaces = last_index < self.uncleaned && overlapped.iter().all(is_inside);
+        if !(replaces || first_index == self.uncleaned) || !(first_index..entry).contains(&last_index) {
+            return false;
+        }
+        for old in overlapped {
+            self.by_last_index.remove(&old.last_index);
+        }
+        if !chunk.records.is_empty() {
+            self.by_last_index.insert(
+                last_index,
+                ChunkPlace {
+                    first_index,
+                    last_index,
+                    entry,
+                },
+            );
+        }
+        self.uncleaned = self.uncleaned.max(last_index + 1);
+        true
+    }
+
+    /// Forgets the log entries up to `last_index`, which contain no live records any more.
+    pub(super) fn cut(&mut self, last_index: u64) {
+        self.uncleaned = self.uncleaned.max(last_index + 1);
+        let dead: Vec<_> = self
+            .starting_at(0)
+            .filter(|chunk| chunk.entry <= last_index)
+            .collect();
+        for chunk in dead {
+            self.by_last_index.remove(&chunk.last_index);
+        }
+    }
+}

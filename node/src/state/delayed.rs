@@ -1,0 +1,112 @@
+//! The delayed records. They are in the log but have no offset. When one is due, the leader publishes a copy
+//! (`timers.rs`), which removes it from this list. So a second copy from another leader is refused.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::record::Origin;
+
+use super::{journal::Journaled, survey::weight};
+
+/// The topic and the message id of a delayed record.
+pub(super) type Name = (Arc<str>, Arc<str>);
+
+/// When a delayed record is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Due {
+    /// A time of the replicated clock.
+    ClockMs(u64),
+    /// A cluster time, in microseconds since the Unix epoch.
+    ClusterUs(i64),
+}
+
+/// A delayed record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    pub due: Due,
+    pub origin: Origin,
+    /// The size of the body.
+    pub bytes: u64,
+    /// The hash of the content, which tells a retry from a conflict even after the dedup window.
+    pub(super) content: u64,
+}
+
+/// All delayed records.
+#[derive(Clone, Debug, Default)]
+pub struct Delayed {
+    pub(super) by_name: Journaled<Name, Waiting>,
+    /// The size of each record's body, in the order of delivery.
+    by_due: BTreeMap<(Due, Origin), u64>,
+    per_topic: BTreeMap<Arc<str>, u64>,
+    pub(super) weight: u64,
+    pub(super) encoded_bytes: u64,
+}
+
+impl Delayed {
+    pub(super) fn new(by_name: Journaled<Name, Waiting>) -> Self {
+        let mut delayed = Self::default();
+        for (name, waiting) in by_name.iter() {
+            delayed.file(name, *waiting);
+        }
+        Self { by_name, ..delayed }
+    }
+
+    pub fn count(&self) -> u64 {
+        self.by_name.len() as u64
+    }
+
+    pub fn count_in(&self, topic: &str) -> u64 {
+        self.per_topic.get(topic).copied().unwrap_or(0)
+    }
+
+    pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&Waiting> {
+        self.by_name.get(&(topic.clone(), id.into()))
+    }
+
+    /// Returns the due time, the origin and the size of the records, in the order of delivery from `start` on.
+    pub fn in_order(&self, start: (Due, Origin)) -> impl Iterator<Item = (Due, Origin, u64)> {
+        self.by_due
+            .range(start..)
+            .map(|((due, origin), bytes)| (*due, *origin, *bytes))
+    }
+
+    pub(super) fn insert(&mut self, name: Name, waiting: Waiting) {
+        self.file(&name, waiting);
+        self.by_name.insert(name, waiting);
+    }
+
+    fn file(&mut self, name: &Name, waiting: Waiting) {
+        self.by_due.insert((waiting.due, waiting.origin), waiting.bytes);
+        *self.per_topic.entry(name.0.clone()).or_default() += 1;
+        self.weight += weight(1, waiting.bytes);
+        self.encoded_bytes += encoded_bytes(name);
+    }
+
+    /// Returns whether the record was waiting.
+    pub(super) fn remove(&mut self, name: &Name) -> bool {
+        let Some(waiting) = self.by_name.remove(name) else {
+            return false;
+        };
+        self.by_due.remove(&(waiting.due, waiting.origin));
+        match self.per_topic.get_mut(&name.0).filter(|count| **count > 1) {
+            Some(count) => *count -= 1,
+            None => drop(self.per_topic.remove(&name.0)),
+        }
+        self.weight -= weight(1, waiting.bytes);
+        self.encoded_bytes -= encoded_bytes(name);
+        true
+    }
+
+    pub(super) fn remove_topic(&mut self, topic: &Arc<str>) {
+        let names = self
+            .by_name
+            .range((topic.clone(), "".into())..)
+            .map(|(name, _)| name.clone());
+        for name in names.take_while(|name| name.0 == *topic).collect::<Vec<_>>() {
+            self.remove(&name);
+        }
+    }
+}
+
+fn encoded_bytes((topic, id): &Name) -> u64 {
+    (topic.len() + id.len() + 40) as u64
+}

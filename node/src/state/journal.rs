@@ -1,0 +1,84 @@
+//! A sorted map that knows which keys changed, so that a checkpoint contains only those.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+};
+
+/// The new value of each changed key. `None` means that the key was removed.
+pub(super) type Changes<K, V> = Vec<(K, Option<V>)>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Journaled<K, V> {
+    map: BTreeMap<K, V>,
+    changed: BTreeSet<K>,
+}
+
+impl<K, V> Default for Journaled<K, V> {
+    fn default() -> Self {
+        Self {
+            map: BTreeMap::new(),
+            changed: BTreeSet::new(),
+        }
+    }
+}
+
+impl<K, V> Deref for Journaled<K, V> {
+    type Target = BTreeMap<K, V>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.map
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
+    /// Creates the map that results from these changes, oldest first.
+    pub(super) fn replay<'a>(changes: impl Iterator<Item = &'a (K, Option<V>)>) -> Self
+    where
+        K: 'a,
+        V: 'a,
+    {
+        let mut map = BTreeMap::new();
+        for (key, value) in changes {
+            match value {
+                Some(value) => map.insert(key.clone(), value.clone()),
+                None => map.remove(key),
+            };
+        }
+        Self {
+            map,
+            changed: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn insert(&mut self, key: K, value: V) {
+        self.changed.insert(key.clone());
+        self.map.insert(key, value);
+    }
+
+    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+        let (key, value) = self.map.remove_entry(key)?;
+        self.changed.insert(key);
+        Some(value)
+    }
+
+    pub(super) fn changed(&self) -> usize {
+        self.changed.len()
+    }
+
+    /// Returns the changes since the last call.
+    pub(super) fn take_changes(&mut self) -> Changes<K, V> {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        changed
+            .map(|key| (key.clone(), self.map.get(&key).cloned()))
+            .collect()
+    }
+
+    /// Returns the changes that turn an empty map into this one.
+    pub(super) fn whole(&self) -> Changes<K, V> {
+        self.map
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(value.clone())))
+            .collect()
+    }
+}

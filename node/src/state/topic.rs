@@ -1,0 +1,210 @@
+//! One topic: which records it has (this file), how that changes (`topic/change.rs`), and where the records are in the
+//! log (`topic/lookup.rs`).
+//!
+//! A stored record is either a row of the topic's [`Table`], or part of a [`Span`]. Neither changes when cleaning copies
+//! the record, so cleaning has no influence on any decision.
+
+mod change;
+mod form;
+mod lookup;
+
+use std::{collections::VecDeque, ops::Range};
+
+use wiber_protocol::topic_op::{Discard, TopicSettings};
+
+use self::lookup::CopiedRun;
+pub use self::lookup::SegmentRange;
+pub(super) use self::{change::Now, form::Since};
+use super::{Table, index_segment::Run};
+
+const DEFAULT_SETTINGS: &TopicSettings = &TopicSettings {
+    max_age_ms: None,
+    max_bytes: None,
+    max_records: None,
+    discard: Discard::Old,
+    keep_per_key: None,
+    deny_delete: false,
+    description: String::new(),
+};
+
+/// Records with consecutive offsets that have neither a key nor a time to live. All count as equally large, and as
+/// being as young as the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Span {
+    first: u64,
+    count: u32,
+    /// The total size of the bodies.
+    bytes: u32,
+    /// The replicated clock when the last record was stored.
+    clock_ms: u64,
+    /// The first log index of the index segment to which the records were first written.
+    segment: u64,
+}
+
+/// The state of one topic.
+#[derive(Clone, Debug, Default)]
+pub struct Topic {
+    /// The offset of the newest record, even if that is deleted. 0 before the first record.
+    pub high_watermark: u64,
+    /// All records below this offset are deleted. A record that is replaced under its key or that expires by its own
+    /// time to live leaves a gap and does not move this offset, so it ends no subscription.
+    pub log_start_offset: u64,
+    /// The index of the last log entry with a record of the topic.
+    pub last_log_index: u64,
+    /// The log entry at which the offsets began at 1, or 0 in log format 1. Records of this name in earlier entries
+    /// belong to a deleted topic.
+    pub created_index: u64,
+    /// Oldest first.
+    spans: VecDeque<Span>,
+    span_records: u64,
+    span_bytes: u64,
+    /// A range for each sealed segment with records of the topic, oldest first.
+    segment_ranges: Vec<SegmentRange>,
+    /// A run for each log entry in the growing segment with records of the topic, oldest first.
+    runs: Vec<Run>,
+    rare: Option<Box<Rare>>,
+    has_settings: bool,
+    /// Whether the topic changed in the growing segment.
+    pub(super) is_changed: bool,
+}
+
+/// The fields that most topics do not need.
+#[derive(Clone, Debug, Default)]
+struct Rare {
+    /// `None` for the default.
+    settings: Option<Box<TopicSettings>>,
+    table: Option<Box<Table>>,
+    /// Where cleaning has put the records of the spans, oldest first.
+    copied: Vec<CopiedRun>,
+    generation: u64,
+    deleted_ms: Option<u64>,
+}
+
+impl Span {
+    fn end(self) -> u64 {
+        self.first + u64::from(self.count)
+    }
+
+    /// Returns the size of `records` of the span's records.
+    fn bytes_of(self, records: u64) -> u64 {
+        u64::from(self.bytes) * records / u64::from(self.count)
+    }
+}
+
+impl Topic {
+    pub(super) fn new(created_index: u64) -> Self {
+        Self {
+            log_start_offset: 1,
+            created_index,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the settings. A topic without settings follows the cluster's `retention`.
+    pub fn settings(&self) -> Option<&TopicSettings> {
+        self.has_settings.then(|| self.bounds())
+    }
+
+    /// Returns the settings, or the default for a topic without settings.
+    pub(super) fn bounds(&self) -> &TopicSettings {
+        let own = self.rare.as_ref().and_then(|rare| rare.settings.as_deref());
+        own.unwrap_or(DEFAULT_SETTINGS)
+    }
+
+    pub fn table(&self) -> Option<&Table> {
+        self.rare.as_ref()?.table.as_deref()
+    }
+
+    /// Returns false for a deleted topic, which only remembers its last offset.
+    pub fn exists(&self) -> bool {
+        self.deleted_ms().is_none()
+    }
+
+    /// Returns the replicated clock when the topic was deleted.
+    pub(super) fn deleted_ms(&self) -> Option<u64> {
+        self.rare.as_ref()?.deleted_ms
+    }
+
+    /// Returns how often a topic of this name was deleted. Each generation has its own message ids.
+    pub fn generation(&self) -> u64 {
+        self.rare.as_ref().map_or(0, |rare| rare.generation)
+    }
+
+    /// Returns the number of stored records.
+    pub fn records(&self) -> u64 {
+        self.span_records + self.table().map_or(0, Table::records)
+    }
+
+    /// Returns the total size of the stored message bodies.
+    pub fn bytes(&self) -> u64 {
+        self.span_bytes + self.table().map_or(0, Table::bytes)
+    }
+
+    /// Returns whether some offsets between the first and the newest one have no record.
+    pub fn has_gaps(&self) -> bool {
+        self.log_start_offset + self.records() <= self.high_watermark
+    }
+
+    /// Returns whether the record that was first written to the entry `log_index` with this `offset` is still stored.
+    pub fn holds(&self, offset: u64, log_index: u64) -> bool {
+        log_index >= self.created_index && self.next_stored(offset) == Some(offset)
+    }
+
+    /// Returns the offset of the first stored record at or after `offset`.
+    pub fn next_stored(&self, offset: u64) -> Option<u64> {
+        if !self.has_gaps() {
+            return Some(offset.max(self.log_start_offset)).filter(|next| *next <= self.high_watermark);
+        }
+        let span = self.spans_from(offset).next().map(|span| span.first.max(offset));
+        let row = self.table().and_then(|table| table.starting_at(offset).next());
+        span.into_iter().chain(row.map(|row| row.offset)).min()
+    }
+
+    /// Returns the offset of the last stored record below `offset`.
+    pub fn previous_stored(&self, offset: u64) -> Option<u64> {
+        let span = self
+            .spans
+            .partition_point(|span| span.first < offset)
+            .checked_sub(1);
+        let span = span.map(|at| self.spans[at].end().min(offset) - 1);
+        span.max(self.table().and_then(|table| Some(table.before(offset)?.offset)))
+    }
+
+    /// Counts the stored records with these offsets.
+    pub fn count(&self, offsets: Range<u64>) -> u64 {
+        let (start, end) = (
+            offsets.start.max(self.log_start_offset),
+            offsets.end.min(self.high_watermark + 1),
+        );
+        if start >= end || !self.has_gaps() {
+            return end.saturating_sub(start);
+        }
+        let spans = self.spans_from(start).take_while(|span| span.first < end);
+        let in_spans: u64 = spans
+            .map(|span| span.end().min(end) - span.first.max(start))
+            .sum();
+        in_spans + self.table().map_or(0, |table| table.count(start..end))
+    }
+
+    /// Returns the spans that end after `offset`.
+    fn spans_from(&self, offset: u64) -> impl Iterator<Item = &Span> {
+        self.spans
+            .range(self.spans.partition_point(|span| span.end() <= offset)..)
+    }
+
+    fn rare_mut(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
+    }
+
+    fn table_mut(&mut self) -> Option<&mut Table> {
+        self.rare.as_mut()?.table.as_deref_mut()
+    }
+}
+
+/// Appends an item. A list's first allocation has no spare capacity, because most topics need only one item.
+fn push_tightly<T>(list: &mut Vec<T>, item: T) {
+    if list.is_empty() {
+        list.reserve_exact(1);
+    }
+    list.push(item);
+}

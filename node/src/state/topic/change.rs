@@ -1,0 +1,275 @@
+//! Adds records to a topic, and deletes them by its settings, by their time to live and on request.
+
+use wiber_protocol::{
+    record::Record,
+    topic_op::{Discard, TopicSettings},
+};
+
+use super::{DEFAULT_SETTINGS, Span, Topic, push_tightly};
+use crate::state::{Row, Table, index_segment::Run};
+
+/// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
+/// spans however large the topic is.
+const SPANS_PER_BOUND: u64 = 1_024;
+/// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer misses
+/// the end of the key.
+const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// The log entry that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::state) struct Now {
+    pub log_index: u64,
+    /// The first log index of the growing segment.
+    pub segment: u64,
+    pub clock_ms: u64,
+}
+
+impl Topic {
+    /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
+    /// log entry.
+    pub(in crate::state) fn add(&mut self, record: &Record, now: Now) -> bool {
+        self.high_watermark += 1;
+        self.last_log_index = now.log_index;
+        let is_first = self.runs.last().is_none_or(|run| run.log_index != now.log_index);
+        if is_first {
+            let run = Run {
+                base_offset: self.high_watermark,
+                log_index: now.log_index,
+            };
+            push_tightly(&mut self.runs, run);
+        }
+        let bytes = u32::try_from(record.body.len()).expect("a log entry is far smaller than 4 GiB");
+        if record.extras().is_tracked() {
+            self.add_row(record, bytes, now);
+        } else {
+            self.add_to_span(bytes, now);
+        }
+        self.discard_oldest();
+        is_first
+    }
+
+    fn add_row(&mut self, record: &Record, bytes: u32, now: Now) {
+        let (extras, offset, keep) = (record.extras(), self.high_watermark, self.bounds().keep_per_key);
+        let default_ttl = (extras.ends_key && keep.is_some()).then_some(TOMBSTONE_TTL_MS);
+        let table = self.rare_mut().table.get_or_insert_default();
+        table.push(Row {
+            offset,
+            log_index: now.log_index,
+            clock_ms: now.clock_ms,
+            ttl_ms: extras.ttl_ms.or(default_ttl).unwrap_or(0),
+            bytes,
+            key: extras.key.as_deref().map(Into::into),
+            ends_key: extras.ends_key,
+        });
+        if let (Some(key), Some(keep)) = (&extras.key, keep) {
+            table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
+        }
+    }
+
+    fn add_to_span(&mut self, bytes: u32, now: Now) {
+        let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_BOUND).max(1));
+        let bounds = self.bounds();
+        let (step_bytes, step_records) = (
+            step(bounds.max_bytes).min(u32::MAX.into()),
+            step(bounds.max_records),
+        );
+        let step_ms = step(bounds.max_age_ms);
+        let offset = self.high_watermark;
+        let open = self.spans.back_mut().filter(|span| {
+            span.end() == offset
+                && span.segment == now.segment
+                && u64::from(span.count) < step_records
+                && u64::from(span.bytes) + u64::from(bytes) <= step_bytes
+                && span.clock_ms / step_ms == now.clock_ms / step_ms
+        });
+        let Some(span) = open else {
+            return self.push_span(Span {
+                first: offset,
+                count: 1,
+                bytes,
+                clock_ms: now.clock_ms,
+                segment: now.segment,
+            });
+        };
+        span.count += 1;
+        span.bytes += bytes;
+        span.clock_ms = now.clock_ms;
+        self.span_records += 1;
+        self.span_bytes += u64::from(bytes);
+    }
+
+    pub(super) fn push_span(&mut self, span: Span) {
+        if self.spans.is_empty() {
+            self.spans.reserve_exact(1);
+        }
+        self.spans.push_back(span);
+        self.span_records += u64::from(span.count);
+        self.span_bytes += u64::from(span.bytes);
+    }
+
+    /// Returns the oldest records: the first span, or the first row in the form of a span.
+    fn oldest(&self) -> Option<Span> {
+        let row = self.table().and_then(Table::first).map(|row| Span {
+            first: row.offset,
+            count: 1,
+            bytes: row.bytes,
+            clock_ms: row.clock_ms,
+            segment: row.log_index,
+        });
+        row.into_iter()
+            .chain(self.spans.front().copied())
+            .min_by_key(|span| span.first)
+    }
+
+    /// Deletes the oldest records until the topic is within `max_records` and `max_bytes`.
+    fn discard_oldest(&mut self) {
+        let TopicSettings {
+            max_bytes,
+            max_records,
+            discard: Discard::Old,
+            ..
+        } = *self.bounds()
+        else {
+            return;
+        };
+        loop {
+            let records = max_records.map_or(0, |max| self.records().saturating_sub(max));
+            let bytes = max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
+            if records == 0 && bytes == 0 {
+                return;
+            }
+            let Some(oldest) = self.oldest() else { return };
+            let count = u64::from(oldest.count);
+            let for_bytes = bytes.saturating_mul(count).div_ceil(oldest.bytes.max(1).into());
+            self.trim(oldest.first + records.max(for_bytes).min(count));
+        }
+    }
+
+    /// Deletes the records below `start`.
+    pub(super) fn trim(&mut self, start: u64) {
+        let start = start.min(self.high_watermark + 1).max(self.log_start_offset);
+        self.log_start_offset = start;
+        while let Some(span) = self.spans.front_mut().filter(|span| span.first < start) {
+            let records = start.min(span.end()) - span.first;
+            let bytes = span.bytes_of(records);
+            self.span_records -= records;
+            self.span_bytes -= bytes;
+            let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
+            span.first += records;
+            span.count -= narrow(records);
+            span.bytes -= narrow(bytes);
+            if span.count == 0 {
+                self.spans.pop_front();
+            }
+        }
+        if let Some(table) = self.table_mut() {
+            table.trim(start);
+        }
+    }
+
+    /// Applies the cluster's retention, which has deleted the records up to the end of a segment at `last_index`.
+    pub(in crate::state) fn expire_up_to(&mut self, last_index: u64) {
+        while !self.has_settings
+            && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
+        {
+            self.trim(oldest.end());
+        }
+    }
+
+    /// Returns the time of the replicated clock at which the next record expires.
+    pub(in crate::state) fn due_ms(&self) -> Option<u64> {
+        let by_ttl = self
+            .table()
+            .and_then(Table::next_expiry)
+            .map(|(due_ms, _)| due_ms);
+        by_ttl.into_iter().chain(self.too_old_ms()).min()
+    }
+
+    fn too_old_ms(&self) -> Option<u64> {
+        let max_age_ms = self.bounds().max_age_ms?;
+        Some(self.oldest()?.clock_ms.saturating_add(max_age_ms))
+    }
+
+    /// Deletes the records that expire at [`Self::due_ms`].
+    pub(in crate::state) fn expire_next(&mut self) {
+        if self.too_old_ms() == self.due_ms() {
+            return self.trim(self.oldest().map_or(0, Span::end));
+        }
+        let keeps_values = self.bounds().keep_per_key.is_some();
+        let Some(table) = self.table_mut() else { return };
+        let expired = table.next_expiry().and_then(|(_, offset)| table.remove(offset));
+        // An older value must not become current again.
+        if let Some(Row {
+            key: Some(key),
+            offset,
+            ..
+        }) = expired
+            && keeps_values
+        {
+            table.trim_key(&key, offset, 0);
+        }
+    }
+
+    /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
+    /// [`Self::due_ms`].
+    pub(in crate::state) fn configure(&mut self, settings: TopicSettings) {
+        let new_keep = settings
+            .keep_per_key
+            .filter(|keep| self.bounds().keep_per_key != Some(*keep));
+        self.set_settings(Some(settings));
+        if let (Some(keep), Some(table)) = (new_keep, self.table_mut()) {
+            for key in table.keys_with_more_than(keep) {
+                table.trim_key(&key, u64::MAX, keep);
+            }
+        }
+        self.discard_oldest();
+    }
+
+    pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
+        self.has_settings = settings.is_some();
+        let own = settings
+            .filter(|settings| settings != DEFAULT_SETTINGS)
+            .map(Box::new);
+        if own.is_some() || self.rare.is_some() {
+            self.rare_mut().settings = own;
+        }
+    }
+
+    /// Deletes the records below `before` that have this key, or any key. Returns the table if all records are deleted,
+    /// so that the caller can free its memory on another thread.
+    pub(in crate::state) fn purge(&mut self, before: u64, key: Option<&str>) -> Option<Box<Table>> {
+        if let Some(key) = key {
+            self.table_mut()?.trim_key(key, before, 0);
+            return None;
+        }
+        let emptied = self.rare.as_mut().filter(|_| before > self.high_watermark);
+        let table = emptied.and_then(|rare| rare.table.take());
+        self.trim(before);
+        table
+    }
+
+    /// Turns a purged topic into a deleted one.
+    pub(in crate::state) fn delete(&mut self, clock_ms: u64) {
+        self.set_settings(None);
+        let rare = self.rare_mut();
+        rare.generation += 1;
+        rare.deleted_ms = Some(clock_ms);
+    }
+
+    /// Makes a deleted topic exist again. Its offsets continue.
+    pub(in crate::state) fn revive(&mut self) {
+        if let Some(rare) = &mut self.rare {
+            rare.deleted_ms = None;
+        }
+    }
+
+    /// Makes a deleted topic exist again, with offsets from 1.
+    pub(in crate::state) fn restart(&mut self, log_index: u64) {
+        let generation = self.generation();
+        *self = Self {
+            is_changed: self.is_changed,
+            ..Self::new(log_index)
+        };
+        self.rare_mut().generation = generation;
+    }
+}

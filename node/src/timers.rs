@@ -1,0 +1,166 @@
+//! The leader's timers: it publishes delayed records when they are due, and moves the replicated clock while nobody
+//! publishes.
+//!
+//! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
+//! appends empty batches long before something is due. Otherwise, frequent restarts would delay it for ever.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use wiber_protocol::{
+    entry::EntryKind,
+    record::{Batch, Extras, Origin, Record},
+};
+
+use crate::{
+    leadership::Leader,
+    platform::runtime,
+    publish::{BATCH_BYTES, Stamper},
+    raft::{Decision, Proposal},
+    read::live::LiveReader,
+    replica::Replica,
+    state::{Due, State},
+};
+
+/// How often the leader checks its timers. A record expires or is delivered at most about this late.
+const PERIOD: Duration = Duration::from_millis(50);
+/// The clock is written after a hundredth of the time until the next timer, but within these limits.
+const SHORTEST_TICK_MS: u64 = 1_000;
+const LONGEST_TICK_MS: u64 = 60_000;
+/// Maximum number of delayed records in one log entry, for each of the two clocks.
+const RELEASES: usize = 256;
+
+/// Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
+    let mut applied = replica.watermarks.applied();
+    loop {
+        let has_timers = |state: &State| state.due_ms().is_some() || state.delayed.count() > 0;
+        applied.mark_unchanged();
+        if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
+            return;
+        }
+        tokio::time::sleep(PERIOD).await;
+        while let Leader::Own { term } = replica.leader() {
+            match fire(&replica, &stamper, term).await {
+                Ok(true) => {}
+                Ok(false) => break,
+                // Cleaning has just moved a delayed record.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                Err(error) => {
+                    tracing::error!(target: "storage", "cannot read a delayed record, next attempt in a second: {error}");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+        }
+    }
+}
+
+/// Appends an entry if one is needed. Returns whether more was already due.
+async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
+    let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
+    // The earliest time that it can be now, so that no record is delivered early.
+    let cluster_us = moment
+        .synchronised
+        .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
+    let (due, needs_tick) = {
+        let state = replica.state.read();
+        (
+            due_records(&state, clock_ms, cluster_us),
+            needs_tick(&state, clock_ms),
+        )
+    };
+    if (due.is_empty() && !needs_tick) || !replica.log.log().has_disk_space() {
+        return Ok(false);
+    }
+    let reader = replica.live_reader();
+    let copies = runtime::blocking(move || copies(&reader, &due)).await??;
+    let moment = stamper.moment();
+    let records: Vec<_> = copies
+        .into_iter()
+        .map(|copy| stamper.restamp(&moment, copy))
+        .collect();
+    let has_records = !records.is_empty();
+    let proposal = Proposal {
+        kind: EntryKind::Records,
+        records: u32::try_from(records.len()).unwrap_or(u32::MAX),
+        payload: Batch { clock_ms, records }.encode(),
+        trace: (0, false),
+    };
+    let is_applied = matches!(replica.raft.commit(proposal, term).await, Decision::Applied(_));
+    let state = replica.state.read();
+    let has_more = has_records && !due_records(&state, clock_ms, cluster_us).is_empty();
+    Ok(is_applied && (has_more || state.due_ms().is_some_and(|due_ms| due_ms <= clock_ms)))
+}
+
+fn needs_tick(state: &State, clock_ms: u64) -> bool {
+    let delayed_ms = match state
+        .delayed
+        .in_order((Due::ClockMs(0), Origin::default()))
+        .next()
+    {
+        Some((Due::ClockMs(ms), ..)) => Some(ms),
+        _ => None,
+    };
+    state
+        .due_ms()
+        .into_iter()
+        .chain(delayed_ms)
+        .min()
+        .is_some_and(|due_ms| {
+            let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
+            clock_ms >= due_ms.min(state.clock_ms + tick_ms)
+        })
+}
+
+/// Returns the delayed records for the next log entry, in the order of delivery.
+pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
+    let between = |earliest, now| {
+        let mut total = 0;
+        let records = state
+            .delayed
+            .in_order((earliest, Origin::default()))
+            .take(RELEASES);
+        records.map_while(move |(due, origin, bytes)| {
+            let fits = total < BATCH_BYTES as u64 / 2;
+            total += bytes;
+            (due <= now && fits).then_some(origin)
+        })
+    };
+    let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
+    between(Due::ClockMs(0), Due::ClockMs(clock_ms))
+        .chain(by_cluster_time.into_iter().flatten())
+        .collect()
+}
+
+/// Reads delayed records, and returns the copies that deliver them. Leaves out cancelled records. Blocks.
+pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
+    let mut found: BTreeMap<Origin, Option<Record>> = due.iter().map(|origin| (*origin, None)).collect();
+    for origin in due {
+        if found[origin].is_some() {
+            continue;
+        }
+        let chunk = reader.state.read().chunks.covering(origin.log_index);
+        let live = match chunk {
+            Some(place) => reader.in_chunk(place)?,
+            None => reader.in_entry(&reader.entry(origin.log_index)?)?,
+        };
+        for copied in live {
+            if let Some(place) = found.get_mut(&copied.origin) {
+                let record = copied.record;
+                let extras = Extras {
+                    delay: None,
+                    releases: Some(copied.origin),
+                    ..record.extras().clone()
+                };
+                // The body is copied, because it would keep its whole log entry in memory.
+                let body = record.body.to_vec().into();
+                *place = Some(Record {
+                    client_id: false,
+                    extras: extras.boxed(),
+                    body,
+                    ..record
+                });
+            }
+        }
+    }
+    Ok(due.iter().filter_map(|origin| found.remove(origin)?).collect())
+}
