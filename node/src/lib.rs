@@ -16,6 +16,7 @@ mod index;
 mod leader_clock;
 pub mod leadership;
 pub mod line;
+mod log_format;
 pub mod membership;
 pub mod metrics;
 pub mod new_cluster;

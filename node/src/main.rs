@@ -150,6 +150,7 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
     let start = Start {
         machine,
         config,
+        cluster_limits: file.limits.of_cluster(),
         timings: Timings::of(file.network),
         own: node::member(&spec),
         host_names: vec![spec.host, own_entry.host],

@@ -19,6 +19,7 @@ use wiber_protocol::{
     config::{ClusterConfig, Retention},
     membership::Member,
     status::Formation,
+    upkeep::ClusterLimits,
 };
 use wiber_storage::LogOptions;
 
@@ -39,14 +40,16 @@ use crate::{
         other_clusters::OtherClusters,
         rejoin,
     },
-    metrics::Counters,
     peer::{self, handlers::Handlers, server::Server},
     platform::{connection_limits::ConnectionLimits, machine::Machine, ports::Ports, runtime},
     publish::Stamper,
     read::catch_up,
     replica::{Replica, ReplicaCell},
     retention,
-    rpc::{addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names},
+    rpc::{
+        addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names,
+        peer_formats::PeerFormats,
+    },
     security::{Gate, Security, SignedProbes},
     shared_identity::SharedIdentity,
     state::StateLimits,
@@ -60,6 +63,8 @@ use crate::{
 pub struct Start {
     pub machine: Machine,
     pub config: ClusterConfig,
+    /// The limits that this node gives the cluster while it leads.
+    pub cluster_limits: ClusterLimits,
     pub timings: &'static Timings,
     pub own: Member,
     /// The names of this node's host. Its HTTP port refuses requests to other names.
@@ -110,6 +115,7 @@ pub struct Node {
     index_dir: PathBuf,
     state_limits: StateLimits,
     retention: Retention,
+    cluster_limits: ClusterLimits,
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
     host_names: Vec<String>,
@@ -144,17 +150,17 @@ impl Node {
             start.lamport.clone(),
             start.run_seed,
         );
-        let counters = Arc::new(Counters::default());
         let local = Arc::new(Local {
             member: start.own.clone(),
             run: start.run_seed,
             rejected: watch::Sender::new(None),
             identity,
+            peer_formats: PeerFormats::default(),
             clock: clock.clock().clone(),
             cluster_clock: clock.clone(),
             lamport: start.lamport.clone(),
             trace: trace.clone(),
-            counters: counters.clone(),
+            counters: Arc::default(),
             timings: start.timings,
         });
         let configured: Vec<Member> = start.config.nodes.iter().map(member).collect();
@@ -165,8 +171,7 @@ impl Node {
             stop_links.clone(),
             Arc::new(Addresses::new(&configured)),
         ));
-        let names = known_names(&local);
-        let replica = ReplicaCell::default();
+        let (names, replica) = (known_names(&local), ReplicaCell::default());
         let formation = Arc::new(Mutex::new(first_formation(&local)));
         let refused = Arc::default();
         let board = Arc::new(StatusBoard {
@@ -193,7 +198,7 @@ impl Node {
             stamper: Arc::new(stamper),
             coordinators: Arc::default(),
             trace,
-            counters,
+            counters: local.counters.clone(),
             cursors: Arc::default(),
             lines: LineCache::default(),
             memory_budget: MemoryBudget::new(),
@@ -213,6 +218,7 @@ impl Node {
             index_dir: start.index_dir,
             state_limits: start.state_limits,
             retention: start.config.retention,
+            cluster_limits: start.cluster_limits,
             disk_space: watch::Sender::new(true),
             host_names: start.host_names,
             configured,
@@ -388,6 +394,7 @@ impl Node {
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, retention::propose(replica(), self.retention));
+        spawn_until(ended, crate::log_format::run(replica()));
         spawn_until(ended, crate::cleaning::run(replica()));
         spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));
     }

@@ -106,6 +106,8 @@ struct PendingBatch {
     records: Vec<Record>,
     /// The total size of the records.
     bytes: usize,
+    /// The original positions of the records that were taken out because they need log format 2, in rising order.
+    refused: Vec<usize>,
 }
 
 impl PendingBatch {
@@ -135,6 +137,24 @@ impl PendingBatch {
             .all(|(_, submission)| submission.reply.is_closed())
     }
 
+    /// Takes out the records that need log format 2, including the last record of each atomic batch. Their outcome will
+    /// be [`PublishOutcome::NeedsFormat2`]. If no record is left, answers the submitters and returns `None`.
+    fn without_format_2(mut self) -> Option<Self> {
+        let (mut position, mut is_in_atomic_batch) = (0, false);
+        self.records.retain(|record| {
+            let is_refused = is_in_atomic_batch || record.extras.is_some();
+            is_in_atomic_batch = record.extras().with_next;
+            self.refused.extend(is_refused.then_some(position));
+            position += 1;
+            !is_refused
+        });
+        if self.records.is_empty() {
+            self.finish_each(Vec::new(), PublishResult::Committed);
+            return None;
+        }
+        Some(self)
+    }
+
     /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock.
     fn encode(&mut self, clock_ms: u64) -> Bytes {
         let records = std::mem::take(&mut self.records);
@@ -152,11 +172,16 @@ impl PendingBatch {
     /// batch, in order.
     fn finish_each(
         self,
-        outcomes: Vec<PublishOutcome>,
+        mut outcomes: Vec<PublishOutcome>,
         result: impl Fn(Vec<PublishOutcome>) -> PublishResult,
     ) {
-        if outcomes.len() != self.submissions.iter().map(|(count, _)| count).sum::<usize>() {
+        if outcomes.len() + self.refused.len()
+            != self.submissions.iter().map(|(count, _)| count).sum::<usize>()
+        {
             return self.finish(&PublishResult::Unknown);
+        }
+        for position in self.refused {
+            outcomes.insert(position, PublishOutcome::NeedsFormat2);
         }
         let mut outcomes = outcomes.into_iter();
         for (count, submission) in self.submissions {
@@ -259,7 +284,33 @@ impl Queues {
 
 #[cfg(test)]
 mod tests {
+    use wiber_protocol::record::Extras;
+
     use super::*;
+
+    #[test]
+    fn an_atomic_batch_is_refused_whole_in_format_1_and_its_neighbours_are_stored() {
+        let record = |with_next| Record {
+            extras: Extras {
+                with_next,
+                ..Extras::default()
+            }
+            .boxed(),
+            ..Record::default()
+        };
+        let (submission, mut result) = Submission::new(1, [false, true, false, false].map(record).into());
+        let mut batch = PendingBatch::default();
+        batch.add(submission);
+        let batch = batch.without_format_2().expect("two plain records");
+        assert_eq!(batch.records, [false, false].map(record));
+        let [first, last] = [1, 2].map(|offset| PublishOutcome::Duplicate { offset });
+        batch.finish_each(vec![first, last], PublishResult::Committed);
+        let refused = PublishOutcome::NeedsFormat2;
+        assert_eq!(
+            result.try_recv(),
+            Ok(PublishResult::Committed(vec![first, refused, refused, last]))
+        );
+    }
 
     #[test]
     fn headers_count_towards_the_size_of_a_batch() {

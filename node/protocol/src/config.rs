@@ -11,12 +11,14 @@
 //! Keys that later versions add are optional, so that existing files stay valid.
 
 mod encoding;
+mod limits;
 mod read;
 mod rules;
 mod security;
 
 use serde::Deserialize;
 
+pub use self::limits::LimitsEntry;
 use self::read::Fault;
 pub use self::rules::is_node_id;
 pub use self::security::{TlsDir, TlsEntry, UserEntry};
@@ -65,7 +67,7 @@ pub struct ConfigFile {
     #[serde(default)]
     pub retention: Retention,
     #[serde(default)]
-    pub limits: Limits,
+    pub limits: LimitsEntry,
     #[serde(default)]
     pub network: NetworkKind,
     pub tls: Option<TlsEntry>,
@@ -209,7 +211,9 @@ impl ConfigFile {
         ClusterConfig {
             nodes: self.nodes.iter().map(NodeEntry::spec).collect(),
             retention: self.retention,
-            limits: self.limits,
+            limits: Limits {
+                max_message_bytes: self.limits.max_message_bytes,
+            },
         }
     }
 }

@@ -105,6 +105,9 @@ impl Joining {
             Some(Admission::Refuse(reason)) => return JoinReply::Refused(reason),
             None => return JoinReply::NotLeader(None),
         }
+        if let Some(reason) = replica.log_format.join_refusal(join.raft_id, name) {
+            return JoinReply::Refused(reason);
+        }
         replica.links.addresses.announce(join.member.clone());
         if let Some(slot) = self.busy.begin(join.raft_id, name) {
             let requested = self.requested.clone();
@@ -168,6 +171,10 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     }
     let name = join.member.name.clone();
     if !has(|state, id| state.member(id).is_some()) {
+        let _format = replica.log_format.members_lock.lock().await;
+        if let Some(reason) = replica.log_format.join_refusal(id, &name) {
+            anyhow::bail!(reason);
+        }
         tracing::info!(target: "raft", "adding {name} as a learner, with Raft id {id}");
         replica.raft.add_learner(id, join.member).await?;
     }

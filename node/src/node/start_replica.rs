@@ -8,12 +8,13 @@ use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::ClusterId, status::Formation};
 use wiber_storage::{LogOptions, OpenError, Stamp};
 
-use super::{Node, flushes::FlushObserver};
+use super::{Node, flushes::FlushObserver, spawn_until};
 use crate::{
     clock::RunningTime,
     history::{Histories, deleted::DeletedEntries},
     index::{self, IndexWriter},
     leader_clock::LeaderClock,
+    log_format::LogFormat,
     membership::moves,
     platform::{atomic_file::DiskFiles, runtime},
     publish::{Batcher, Forwarder, Publisher},
@@ -21,6 +22,7 @@ use crate::{
     rates::Rates,
     replica::Replica,
     retention,
+    state::State,
     watermark::Watermarks,
 };
 
@@ -99,6 +101,25 @@ impl Node {
         })
     }
 
+    /// Starts to save the versions of the other nodes, on which the format of the log depends.
+    fn start_log_format(
+        &self,
+        raft: &Raft,
+        state: &Arc<RwLock<State>>,
+        ended: &CancellationToken,
+    ) -> Arc<LogFormat> {
+        let (local, files) = (self.local.clone(), self.machine.atomic_files());
+        let path = self.log_dir.with_file_name("peers.json");
+        spawn_until(ended, async move { local.peer_formats.keep(files, path).await });
+        Arc::new(LogFormat {
+            raft: raft.clone(),
+            state: state.clone(),
+            local: self.local.clone(),
+            configured: self.cluster_limits,
+            members_lock: tokio::sync::Mutex::default(),
+        })
+    }
+
     /// Opens the log and the index. Then starts the Raft engine and the tasks that publish records, write the index and
     /// purge the log.
     pub(super) async fn start_replica(
@@ -151,15 +172,12 @@ impl Node {
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
         let backups = watch::Sender::new(0);
         let purging = retention::purge(raft.clone(), histories.clone(), cuts, backups.subscribe());
-        runtime::spawn(ended.clone().run_until_cancelled_owned(async move {
-            if let Err(error) = purging.await {
-                let reason = format!("cannot delete old log entries: {error}");
-                drop(fatal.send(reason).await);
-            }
-        }));
+        spawn_until(ended, purge_log(purging, fatal));
         let (publisher, queues) = Publisher::new();
         let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));
+        let log_format = self.start_log_format(&raft, &state, ended);
         let batcher = Batcher {
+            log_format: log_format.clone(),
             raft: raft.clone(),
             log: store.log().clone(),
             clock: leader_clock.clone(),
@@ -168,6 +186,7 @@ impl Node {
             flushed,
         };
         let forwarder = Forwarder {
+            log_format: log_format.clone(),
             links: self.links.clone(),
             raft: raft.clone(),
             timings,
@@ -177,6 +196,7 @@ impl Node {
             own,
             raft,
             log: store,
+            log_format,
             index,
             state,
             watermarks,
@@ -203,6 +223,17 @@ impl Node {
         self.replica.set(replica.clone());
         *self.formation.lock() = Formation::Formed;
         Ok(replica)
+    }
+}
+
+/// Stops the node if `purging` fails.
+async fn purge_log(
+    purging: impl Future<Output = Result<(), impl std::fmt::Display>>,
+    fatal: mpsc::Sender<String>,
+) {
+    if let Err(error) = purging.await {
+        let reason = format!("cannot delete old log entries: {error}");
+        drop(fatal.send(reason).await);
     }
 }
 

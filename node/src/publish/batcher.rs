@@ -15,6 +15,7 @@ use wiber_storage::{Log, UNFLUSHED_BYTES};
 use super::{BATCHES_IN_FLIGHT, PendingBatch, PublishResult, Submission};
 use crate::{
     leader_clock::LeaderClock,
+    log_format::{Demand, LogFormat, NewTopics, Switch},
     metrics::Counters,
     raft::{Decision, EngineStopped, Proposal, Proposed, Raft},
     trace::Trace,
@@ -27,6 +28,7 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 pub struct Batcher {
     pub raft: Raft,
     pub log: Log,
+    pub log_format: Arc<LogFormat>,
     pub clock: Arc<LeaderClock>,
     pub trace: Trace,
     pub counters: Arc<Counters>,
@@ -76,6 +78,7 @@ impl Batcher {
             followers_first: false,
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
+        let mut new_topics = NewTopics::default();
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
@@ -109,6 +112,9 @@ impl Batcher {
                 self.await_lease(term, &batch).await;
                 term_with_lease = Some(term);
             }
+            let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
+                continue;
+            };
             let clock_ms = self.clock.now_ms(term);
             let traced = self.trace.allow_local(EventKind::Append);
             let proposal = Proposal {
@@ -142,6 +148,34 @@ impl Batcher {
                 drop(slot);
             });
         }
+    }
+
+    /// Switches the log to format 2 if the batch has a use for that. Returns the part of the batch that the log can store,
+    /// or `None` if all submitters are answered.
+    async fn fit_format(
+        &self,
+        term: u64,
+        batch: PendingBatch,
+        new_topics: &mut NewTopics,
+    ) -> Option<PendingBatch> {
+        let format = &self.log_format;
+        if format.is_format_2() {
+            return Some(batch);
+        }
+        let demand = new_topics.demand(&batch.records, &format.state.read().topics);
+        let is_preferred = demand == Demand::Preferred || format.has_own_limits();
+        if !(demand == Demand::Required || (is_preferred && format.obstacle().is_none())) {
+            return Some(batch);
+        }
+        while self.raft.votes_in(term) && !batch.is_abandoned() {
+            match format.switch(term).await {
+                Switch::Done => return Some(batch),
+                Switch::Blocked => return batch.without_format_2(),
+                Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
+            }
+        }
+        batch.finish(&PublishResult::NotLeader);
+        None
     }
 
     /// Waits while more than [`UNFLUSHED_BYTES`] of this node's log are not flushed to disk yet.

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use wiber_protocol::rpc::{ForwardReply, ForwardRequest, Request, Response};
+use wiber_protocol::rpc::{FORMAT_2_FRAMES, ForwardReply, ForwardRequest, Request, Response};
 
 use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult};
 use crate::{
+    log_format::LogFormat,
     raft::Raft,
     rpc::{
         link::{Link, LinkError, Presence},
@@ -22,6 +23,7 @@ use crate::{
 pub struct Forwarder {
     pub links: Arc<Links>,
     pub raft: Raft,
+    pub log_format: Arc<LogFormat>,
     pub timings: &'static Timings,
 }
 
@@ -80,9 +82,15 @@ impl Forwarder {
             let mut presence = link.presence();
             let known = presence.wait_for(|presence| *presence != Presence::Unknown);
             drop(tokio::time::timeout(self.timings.forward_connect, known).await);
-            if !link.is_connected() {
+            let Some(connected) = link.connected() else {
                 batch.finish(&PublishResult::Unreachable(member));
                 continue;
+            };
+            if connected.frames() < FORMAT_2_FRAMES && !self.log_format.is_format_2() {
+                let Some(rest) = batch.without_format_2() else {
+                    continue;
+                };
+                batch = rest;
             }
             let forward = ForwardRequest {
                 term,

@@ -28,7 +28,7 @@ use wiber_protocol::{
 };
 
 use self::worker::Worker;
-use super::addresses::Addresses;
+use super::{addresses::Addresses, peer_formats::PeerFormats};
 use crate::{
     clock::{Clock, ClusterClock, Lamport},
     metrics::Counters,
@@ -53,6 +53,7 @@ pub struct Local {
     /// then stops.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
+    pub peer_formats: PeerFormats,
     pub clock: Arc<dyn Clock>,
     pub cluster_clock: Arc<ClusterClock>,
     pub lamport: Arc<Lamport>,

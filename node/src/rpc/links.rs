@@ -112,6 +112,7 @@ pub(crate) mod tests {
         clock::{ClusterClock, Lamport, SystemClock},
         identity::Identity,
         platform::{atomic_file::DiskFiles, transport::Connecting},
+        rpc::peer_formats::PeerFormats,
         shared_identity::SharedIdentity,
         timings::Timings,
         trace::Trace,
@@ -153,6 +154,7 @@ pub(crate) mod tests {
         let local = Local {
             member: at("n1"),
             run: 1,
+            peer_formats: PeerFormats::default(),
             rejected: watch::Sender::new(None),
             identity: SharedIdentity::new(identity, "/identity".into(), Arc::new(files)),
             clock,

@@ -7,6 +7,7 @@ pub(crate) mod inbound;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod names;
+pub(crate) mod peer_formats;
 
 /// Maximum number of appends that a leader sends to a peer before the first of them is answered. Also the maximum
 /// number of appends from one connection that the engine stores at the same time.

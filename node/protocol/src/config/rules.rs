@@ -7,11 +7,12 @@ use super::{MAX_NODE_ID_BYTES, MAX_PORT};
 use crate::{address, line::check_pattern, quantity, record::MAX_BODY_BYTES};
 
 const SWITCH: &str = "`true` or `false`";
+const COUNT: &str = "a whole number above 0 without quotes, such as 100000";
 const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orders.*", "logs.>"]"#;
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 26] = [
+pub(super) const EXPECTED: [(&str, &str); 29] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen` and `advertise`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -22,7 +23,10 @@ pub(super) const EXPECTED: [(&str, &str); 26] = [
     ("retention", "a mapping with `max_age` or `max_bytes`"),
     ("retention.max_age", "an age with its unit, such as 30m, 12h or 7d (ms, s, m, h, d)"),
     ("retention.max_bytes", "a size with its unit, such as 500MB or 10GiB (B, KB, MB, GB, TB, KiB, MiB, GiB, TiB)"),
-    ("limits", "a mapping with `max_message`"),
+    ("limits", "a mapping with `max_message`, `max_topics`, `max_tracked_records` or `max_delayed_records`"),
+    ("limits.max_topics", COUNT),
+    ("limits.max_tracked_records", COUNT),
+    ("limits.max_delayed_records", COUNT),
     ("limits.max_message", "a size of at most 1MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
     ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
@@ -53,6 +57,9 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
         "limits.max_message" => size_bytes(text).is_some_and(|size| size <= MAX_BODY_BYTES as u64),
+        "limits.max_topics" | "limits.max_tracked_records" | "limits.max_delayed_records" => {
+            value.as_u64().is_some_and(|count| count > 0)
+        }
         "tls.dir" => !text.is_empty(),
         "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "insecure" => value.is_bool(),
         "users" => value.is_sequence(),

@@ -103,6 +103,7 @@ impl Host {
                 ..STATE_LIMITS
             },
             lag_records: LAG_RECORDS,
+            cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
             log_options: LogOptions {
                 segment_bytes: SEGMENT_BYTES,
                 hot_tail_bytes: HOT_TAIL_BYTES,

@@ -238,6 +238,12 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
 
 async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local>) -> String {
     let mut heard_us = local.clock.monotonic_us();
+    // A process that is ending also closes connections without a hello. Only an answer shows an older version.
+    let mut without_hello = shared
+        .connected
+        .lock()
+        .clone()
+        .filter(|connected| connected.hello.is_none());
     loop {
         let frame = match timeout(SILENCE_CHECK, input.next()).await {
             Err(_) if !is_silent(&shared, &local, heard_us) => continue,
@@ -250,6 +256,9 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
             },
         };
         heard_us = local.clock.monotonic_us();
+        if let Some(connected) = without_hello.take() {
+            local.peer_formats.note(frame.header.from, connected.frames());
+        }
         let Body::Response(response) = frame.body else {
             return "the peer sent a request instead of an answer".to_owned();
         };

@@ -1,0 +1,40 @@
+//! The section `limits` of the configuration file.
+
+use serde::Deserialize;
+
+use super::{Limits, rules};
+use crate::upkeep::ClusterLimits;
+
+/// The section `limits`. For clients, [`Limits`] is enough.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LimitsEntry {
+    #[serde(rename = "max_message", deserialize_with = "rules::message_size")]
+    pub max_message_bytes: usize,
+    pub max_topics: u64,
+    pub max_tracked_records: u64,
+    pub max_delayed_records: u64,
+}
+
+impl Default for LimitsEntry {
+    fn default() -> Self {
+        let cluster = ClusterLimits::default();
+        Self {
+            max_message_bytes: Limits::default().max_message_bytes,
+            max_topics: cluster.topics,
+            max_tracked_records: cluster.tracked_records,
+            max_delayed_records: cluster.delayed_records,
+        }
+    }
+}
+
+impl LimitsEntry {
+    /// Returns the limits that a leader writes to the log.
+    pub fn of_cluster(self) -> ClusterLimits {
+        ClusterLimits {
+            topics: self.max_topics,
+            tracked_records: self.max_tracked_records,
+            delayed_records: self.max_delayed_records,
+        }
+    }
+}
