@@ -53,7 +53,7 @@ impl Message {
             body_bytes: text.len() as u64,
             id,
             headers: self.headers.clone(),
-            expect: None,
+            ..PublishCommand::default()
         });
         with_body(&line, text.as_bytes())
     }

@@ -111,6 +111,7 @@ impl Publish {
             id: Some(id),
             headers: self.headers.clone(),
             expect: self.expect,
+            ..PublishCommand::default()
         });
         with_body(&line, &self.body)
     }

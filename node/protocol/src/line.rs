@@ -16,23 +16,28 @@ mod http;
 mod listing;
 mod nodes;
 mod read_json;
+mod record_details;
 mod record_line;
 mod reply;
 mod splitter;
+mod topic_details;
 
 pub use command::{
-    Command, CommandError, LineError, Membership, PublishCommand, PublishError, ReadCommand, ReadStart,
-    SubscribeCommand, SubscribeStart, check_group, check_headers, check_id, check_message, check_pattern,
-    check_topic, decode_header, parse_seconds,
+    Command, CommandError, LineError, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand,
+    ReadSelect, ReadStart, SubscribeCommand, SubscribeStart, TopicCommand, check_group, check_headers,
+    check_id, check_key, check_message, check_pattern, check_setting, check_topic, decode_header,
+    parse_seconds,
 };
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};
 pub use nodes::NodesLine;
 pub use read_json::ReadJson;
+pub use record_details::RecordDetails;
 use record_line::Seconds;
 pub use record_line::{CLOCK_TYPE, HandedOut, RecordLine, RecordLineError, RecordView};
 pub use reply::{Ended, Reply};
 pub use splitter::{Line, LineSplitter};
+pub use topic_details::TopicDetails;
 
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id.
@@ -50,6 +55,12 @@ pub const MAX_READ_RECORDS: u64 = 10_000;
 pub const MAX_READ_BYTES: usize = 32 << 20;
 /// The number of records that a `READ` without a range returns.
 pub const DEFAULT_READ_RECORDS: u64 = 50;
+
+/// Maximum number of messages in one `BATCH`.
+pub const MAX_BATCH_RECORDS: usize = 1_000;
+/// Maximum total size of the bodies, ids, keys and headers in one `BATCH`, in bytes. Ids that the node generates do not
+/// count.
+pub const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Maximum number of topics that one `TOPICS` returns. The next `TOPICS` can start after the last name.
 pub const MAX_LISTED: u64 = 1_000;

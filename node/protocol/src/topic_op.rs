@@ -12,6 +12,7 @@
 //! ```
 
 use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint};
 
@@ -22,7 +23,9 @@ pub const MAX_DESCRIPTION_BYTES: usize = 1_024;
 pub const CONVERSATION_PREFIX: &str = "dm:";
 
 /// What a topic does with a new record when it has reached `max_bytes` or `max_records`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
 pub enum Discard {
     /// Deletes the oldest records.
     #[default]
@@ -32,7 +35,9 @@ pub enum Discard {
 }
 
 /// The settings of a topic. The default keeps all records for ever.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
 pub struct TopicSettings {
     /// Records are deleted at this age, in milliseconds of the cluster's running time.
     pub max_age_ms: Option<u64>,

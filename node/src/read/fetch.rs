@@ -75,6 +75,7 @@ impl Committed {
             headers: &self.record.headers,
             body: &self.record.body,
             binary_safe: self.record.binary_safe,
+            extras: self.record.extras(),
         }
     }
 }

@@ -6,6 +6,7 @@ use wiber_protocol::{
     config::UserEntry,
     line::{Command, HEADER_REPLY_TO},
     pattern::{MisplacedRest, Pattern},
+    topic_op::TopicOp,
 };
 
 /// The rights of a connection or of an HTTP request.
@@ -113,9 +114,14 @@ impl User {
             Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
                 require(self.manage.contain(topic), "manage", topic)
             }
-            // Listings leave out the topics that the user must not see.
+            Command::Topic(change) => match change.op {
+                TopicOp::Cancel { .. } => publish(change.topic),
+                _ => require(self.manage.contain(change.topic), "manage", change.topic),
+            },
+            // Listings leave out the topics that the user must not see. Each part of a batch is checked by itself.
             Command::Topics { .. }
             | Command::Groups { .. }
+            | Command::Batch { .. }
             | Command::Nodes
             | Command::Ping
             | Command::Unsub { .. }

@@ -59,7 +59,7 @@ pub struct GroupLine {
     pub members: Option<u64>,
 }
 
-const TOPIC: &str = "TOPIC ";
+pub(super) const TOPIC: &str = "TOPIC ";
 const GROUP: &str = "GROUP ";
 
 impl TopicLine {
@@ -84,12 +84,15 @@ impl GroupLine {
     }
 }
 
-fn write(kind: &str, line: &impl Serialize, out: &mut Vec<u8>) {
+pub(super) fn write(kind: &str, line: &impl Serialize, out: &mut Vec<u8>) {
     let json = serde_json::to_string(line).expect("JSON can represent every number and string");
     push_fmt(out, format_args!("{kind}{json}\n"));
 }
 
-fn parse<T: serde::de::DeserializeOwned>(kind: &str, line: &str) -> Option<Result<T, RecordLineError>> {
+pub(super) fn parse<T: serde::de::DeserializeOwned>(
+    kind: &str,
+    line: &str,
+) -> Option<Result<T, RecordLineError>> {
     let json = line.strip_prefix(kind)?;
     Some(serde_json::from_str(json).map_err(RecordLineError::from))
 }

@@ -12,11 +12,12 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::push_fmt;
+use crate::record::Extras;
 
 /// The only value of the field `clock_type`. It means that `logical_time` is a Lamport time.
 pub const CLOCK_TYPE: &str = "logical";
 
-const RECORD: &str = "RECORD ";
+pub(super) const RECORD: &str = "RECORD ";
 
 /// A committed record that is to be written as a reply line. `topic`, `id` and `node` contain no white space.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,8 @@ pub struct RecordView<'a> {
     pub node: &'a str,
     pub log_index: u64,
     pub headers: &'a [(String, String)],
+    /// The JSON document shows the key, the tombstone flag and the time to live.
+    pub extras: &'a Extras,
     pub body: &'a [u8],
     /// Whether the message was published with `PUBLISH`, so that it may contain any bytes. `MSG` and `HISTORY` lines
     /// escape its LF, CR and backslashes.
@@ -118,6 +121,15 @@ impl RecordView<'_> {
         if let Some(bound_us) = self.bound_us {
             let bound = Seconds(i64::try_from(bound_us).unwrap_or(i64::MAX));
             push_fmt(out, format_args!(r#""bound":{bound},"#));
+        }
+        if let Some(key) = &self.extras.key {
+            push_fmt(out, format_args!(r#""key":{},"#, json(key)));
+        }
+        if self.extras.ends_key {
+            out.extend_from_slice(br#""ends_key":true,"#);
+        }
+        if let Some(ttl_ms) = self.extras.ttl_ms {
+            push_fmt(out, format_args!(r#""ttl_ms":{ttl_ms},"#));
         }
         if !self.headers.is_empty() {
             let mut before = r#""headers":{"#;
@@ -243,7 +255,7 @@ pub struct RecordLine {
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "the form serde calls")]
-fn is_false(value: &bool) -> bool {
+pub(super) fn is_false(value: &bool) -> bool {
     !value
 }
 

@@ -1,6 +1,7 @@
 //! The reply lines of a node, except those that carry records. Nodes write them and clients parse them.
 
 mod parse;
+mod write;
 
 use std::fmt;
 
@@ -38,6 +39,12 @@ pub enum Reply<'a> {
     Subscribed {
         topic: &'a str,
         next_offset: Option<u64>,
+    },
+    /// The subscription with `--table` began. The table consists of records up to the offset `end`.
+    SubscribedTable {
+        topic: &'a str,
+        next_offset: u64,
+        end: u64,
     },
     /// The subscription to a pattern began. It delivers records with Lamport times greater than `logical_time`.
     SubscribedAfter {
@@ -147,6 +154,72 @@ pub enum Reply<'a> {
         start: u64,
         end: u64,
     },
+    /// The record is committed, and gets its offset when it is due. A retry gets this reply, too.
+    Delayed {
+        id: &'a str,
+    },
+    /// The node expects `count` `PUBLISH` commands, and answers them after the last one.
+    Batch {
+        count: u64,
+    },
+    TopicCreated {
+        topic: &'a str,
+    },
+    /// The settings are in effect. Lower bounds deleted `removed` records.
+    TopicSet {
+        topic: &'a str,
+        removed: u64,
+    },
+    TopicPurged {
+        topic: &'a str,
+        removed: u64,
+    },
+    TopicDeleted {
+        topic: &'a str,
+        removed: u64,
+    },
+    /// The delayed record with this id is deleted.
+    Cancelled {
+        id: &'a str,
+    },
+    /// The key's value has this offset, or 0 for none, and not the expected one. Nothing was published.
+    KeyMismatch {
+        offset: u64,
+    },
+    /// The record does not fit into the topic's bounds. Nothing was published.
+    TopicFull {
+        topic: &'a str,
+    },
+    /// The cluster has the maximum number of records with a key or a time to live. Nothing was published.
+    TooManyTracked {
+        max: u64,
+    },
+    TooManyDelayed {
+        max: u64,
+    },
+    /// Nothing was published, because of another message of the batch.
+    BatchRefused {
+        id: &'a str,
+    },
+    /// The topic exists with other settings.
+    TopicExists {
+        topic: &'a str,
+    },
+    NoSuchTopic {
+        topic: &'a str,
+    },
+    /// The topic's setting `deny_delete` forbids purging and deleting.
+    DeleteDenied {
+        topic: &'a str,
+    },
+    /// No delayed record has this id: it was delivered, cancelled or never published.
+    NotDelayed {
+        id: &'a str,
+    },
+    /// A notification, not a reply to a command: the subscription has delivered the whole table.
+    Live {
+        topic: &'a str,
+    },
     /// The node did not execute the command. A retry may succeed.
     Unavailable {
         reason: &'a str,
@@ -160,93 +233,7 @@ pub enum Reply<'a> {
 impl Reply<'_> {
     /// Appends the reply line to `out`, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) {
-        match *self {
-            Self::Pong => push_fmt(out, format_args!("PONG")),
-            Self::Bye => push_fmt(out, format_args!("OK bye")),
-            Self::Published {
-                id,
-                offset: Some(offset),
-                logical_time: Some(logical_time),
-            } => push_fmt(out, format_args!("OK published {id} {offset} {logical_time}")),
-            Self::Published { id, .. } => push_fmt(out, format_args!("OK published {id}")),
-            Self::Duplicate { id, offset: None } => push_fmt(out, format_args!("OK duplicate {id}")),
-            Self::Duplicate {
-                id,
-                offset: Some(offset),
-            } => push_fmt(out, format_args!("OK duplicate {id} {offset}")),
-            Self::Redirected { id } => push_fmt(out, format_args!("OK REDIRECTED {id}")),
-            Self::Redirect { host, port } => push_fmt(out, format_args!("REDIRECT {host} {port}")),
-            Self::Subscribed {
-                topic,
-                next_offset: Some(next),
-            } => push_fmt(out, format_args!("OK subscribed {topic} {next}")),
-            Self::Subscribed {
-                topic,
-                next_offset: None,
-            } => push_fmt(out, format_args!("OK subscribed {topic}")),
-            Self::SubscribedAfter {
-                pattern,
-                logical_time,
-            } => push_fmt(out, format_args!("OK subscribed {pattern} after {logical_time}")),
-            Self::Joined { topic, group } => {
-                push_fmt(out, format_args!("OK subscribed {topic} group {group}"));
-            }
-            Self::Unsubscribed { pattern } => push_fmt(out, format_args!("OK unsubscribed {pattern}")),
-            Self::NotSubscribed { pattern } => push_fmt(out, format_args!("ERR not_subscribed {pattern}")),
-            Self::Lag { pattern, records } => push_fmt(out, format_args!("LAG {pattern} {records}")),
-            Self::Ended { pattern, reason } => push_fmt(out, format_args!("ENDED {pattern} {reason}")),
-            Self::Skipped {
-                topic,
-                group,
-                first,
-                last,
-            } => push_fmt(out, format_args!("SKIPPED {topic} {group} {first} {last}")),
-            Self::HistoryEnd => push_fmt(out, format_args!("OK history_end")),
-            Self::ReadEnd {
-                high_watermark,
-                log_start_offset,
-                consistency,
-                next_offset,
-            } => push_fmt(
-                out,
-                format_args!(
-                    "OK read_end {high_watermark} {log_start_offset} {} {next_offset}",
-                    consistency.as_str()
-                ),
-            ),
-            Self::TopicsEnd { count } => push_fmt(out, format_args!("OK topics_end {count}")),
-            Self::GroupsEnd { count } => push_fmt(out, format_args!("OK groups_end {count}")),
-            Self::Acked { topic, group, offset } => {
-                push_fmt(out, format_args!("OK acked {topic} {group} {offset}"));
-            }
-            Self::Nacked { topic, group, offset } => {
-                push_fmt(out, format_args!("OK nacked {topic} {group} {offset}"));
-            }
-            Self::GroupDeleted { topic, group } => {
-                push_fmt(out, format_args!("OK group_deleted {topic} {group}"));
-            }
-            Self::GroupMoved {
-                topic,
-                group,
-                next_offset,
-            } => push_fmt(out, format_args!("OK group_moved {topic} {group} {next_offset}")),
-            Self::NotLeader => push_fmt(out, format_args!("ERR not_leader")),
-            Self::TimeoutWaitingCommit => push_fmt(out, format_args!("ERR timeout_waiting_commit")),
-            Self::IdConflict { id } => push_fmt(out, format_args!("ERR id_conflict {id}")),
-            Self::IdExpired { id } => push_fmt(out, format_args!("ERR id_expired {id}")),
-            Self::OffsetMismatch { end } => push_fmt(out, format_args!("ERR offset_mismatch {end}")),
-            Self::TooManyTopics { max } => push_fmt(out, format_args!("ERR too_many_topics {max}")),
-            Self::TooManyGroups { max } => push_fmt(out, format_args!("ERR too_many_groups {max}")),
-            Self::NoSuchGroup { topic, group } => push_fmt(out, format_args!("ERR no_group {topic} {group}")),
-            Self::NotDelivered { offset } => push_fmt(out, format_args!("ERR not_delivered {offset}")),
-            Self::OffsetOutOfRange { start, end } => {
-                push_fmt(out, format_args!("ERR offset_out_of_range {start} {end}"));
-            }
-            Self::Unavailable { reason } => {
-                push_fmt(out, format_args!("ERR unavailable {}", one_line(reason)));
-            }
-            Self::Refused { text } => push_fmt(out, format_args!("ERR {}", one_line(text))),
-        }
+        push_fmt(out, format_args!("{self}"));
         out.push(b'\n');
     }
 }
@@ -272,9 +259,4 @@ impl fmt::Display for Ended {
             Self::NoSuchGroup => f.write_str("no_group"),
         }
     }
-}
-
-/// Replaces line ends in an error text, because a reply is a single line.
-fn one_line(text: &str) -> String {
-    text.replace(['\r', '\n'], " ")
 }

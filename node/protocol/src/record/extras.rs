@@ -77,7 +77,8 @@ impl Origin {
 }
 
 impl Extras {
-    pub(super) const NONE: &Self = &Self {
+    /// The extras of a record that has none.
+    pub const NONE: &Self = &Self {
         key: None,
         ends_key: false,
         expect_key: None,

@@ -91,6 +91,7 @@ impl Shown {
                     headers: &[],
                     body: &stored.body,
                     binary_safe: stored.binary_safe,
+                    extras: wiber_protocol::record::Extras::NONE,
                 };
                 let mut expected = Vec::new();
                 if line.starts_with("MSG ") {

@@ -42,6 +42,7 @@ impl Reader {
         let command = match Command::parse(&text) {
             Ok(command) => command,
             Err(CommandError::Line(error)) => return more(self.refuse(error).await),
+            Err(CommandError::Batch(error)) => return finish(self.refuse(error).await),
             Err(CommandError::Publish(wrong)) => {
                 let refused = self.refuse(wrong.error).await;
                 // The body of the invalid `PUBLISH` must not be read as commands. If its length is unknown, close the

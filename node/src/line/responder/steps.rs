@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::{sync::oneshot, time::Instant};
-use wiber_protocol::line::{Command, Consistency, ReadStart, Reply, SubscribeStart};
+use wiber_protocol::line::{Command, Consistency, ReadSelect, ReadStart, Reply, SubscribeStart};
 
 use crate::{line::named::Named, publish::PublishResult};
 
@@ -44,6 +44,7 @@ pub(in crate::line) enum Step {
 pub(in crate::line) struct ReadStep {
     pub topic: String,
     pub start: ReadStart,
+    pub select: ReadSelect,
     pub limit: u64,
     pub max_bytes: usize,
     pub consistency: Consistency,
@@ -55,6 +56,7 @@ pub(in crate::line) struct SubscribeStep {
     pub pattern: String,
     pub start: SubscribeStart,
     pub order: Option<Duration>,
+    pub table: bool,
     pub member: Option<MemberStep>,
 }
 
@@ -74,8 +76,8 @@ pub(in crate::line) struct PublishStep {
 }
 
 impl Step {
-    /// Converts a command to a step. Returns `None` for publishes and changes of a group, which are submitted to the
-    /// leader instead.
+    /// Converts a command to a step. Returns `None` for publishes and changes of a group or topic, which are submitted
+    /// to the leader instead.
     pub(in crate::line) fn of(command: &Command<'_>) -> Option<Self> {
         let owned = |text: &str| text.to_owned();
         Some(match command {
@@ -85,6 +87,7 @@ impl Step {
                 pattern: owned(subscribe.pattern),
                 start: subscribe.start,
                 order: subscribe.order,
+                table: subscribe.table,
                 member: subscribe.group.as_ref().map(|member| MemberStep {
                     group: owned(member.group),
                     ack_timeout: member.ack_timeout,
@@ -103,6 +106,7 @@ impl Step {
             Command::Read(read) => Self::Read(ReadStep {
                 topic: owned(read.topic),
                 start: read.start,
+                select: read.select.clone(),
                 limit: read.limit,
                 max_bytes: read.max_bytes,
                 consistency: read.consistency,
@@ -129,6 +133,8 @@ impl Step {
             Command::Quit => Self::Quit,
             Command::Pub { .. }
             | Command::Publish(_)
+            | Command::Batch { .. }
+            | Command::Topic(_)
             | Command::Ack { .. }
             | Command::DeleteGroup { .. }
             | Command::SeekGroup { .. } => return None,

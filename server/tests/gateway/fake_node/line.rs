@@ -152,6 +152,7 @@ impl Connection {
                 id,
                 headers,
                 expect,
+                ..
             }) => {
                 self.announced = Some(Announced {
                     topic: topic.to_owned(),

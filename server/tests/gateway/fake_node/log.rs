@@ -41,6 +41,7 @@ impl Stored {
             headers: &self.headers,
             body: &self.body,
             binary_safe: self.binary_safe,
+            extras: wiber_protocol::record::Extras::NONE,
         };
         view.write_record_with(HandedOut { group, late: false }, out);
     }

@@ -29,6 +29,16 @@ pub fn decode_header(value: &str) -> Result<String, LineError> {
 /// Appends the option ` --header key=value`.
 pub(super) fn push_header(out: &mut Vec<u8>, key: &str, value: &str) {
     push_fmt(out, format_args!(" --header {key}="));
+    push_encoded(out, value);
+}
+
+/// Appends the option ` --name value` with a percent-encoded value.
+pub(super) fn push_encoded_option(out: &mut Vec<u8>, name: &str, value: &str) {
+    push_fmt(out, format_args!(" --{name} "));
+    push_encoded(out, value);
+}
+
+fn push_encoded(out: &mut Vec<u8>, value: &str) {
     for byte in value.bytes() {
         if byte.is_ascii_graphic() && byte != b'%' {
             out.push(byte);
@@ -62,7 +72,7 @@ fn check_key(key: &str) -> Result<(), LineError> {
     }
 }
 
-fn decode(value: &str) -> Option<String> {
+pub(super) fn decode(value: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(value.len());
     let mut rest = value.bytes();
     while let Some(byte) = rest.next() {

@@ -5,23 +5,29 @@
 
 mod headers;
 mod listing;
+mod options;
 mod publish;
 mod read;
+mod settings;
 mod subscribe;
+mod topic;
 mod words;
 
 use std::fmt;
 
 pub use self::{
     headers::{check_headers, decode_header},
+    options::PublishOptions,
     publish::{PublishCommand, PublishError},
-    read::{ReadCommand, ReadStart},
+    read::{ReadCommand, ReadSelect, ReadStart},
+    settings::check_setting,
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
-    words::{check_group, check_id, check_message, check_pattern, check_topic, parse_seconds},
+    topic::TopicCommand,
+    words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
 };
 use self::{
     listing::{parse_groups, parse_topics, write_groups, write_topics},
-    publish::{parse_pub, write_pub},
+    publish::{check_batch, parse_batch, parse_pub, write_pub},
     read::parse_history,
     words::{
         next_word, no_words, number, only_topic, push_option, push_words, take_group, take_number,
@@ -32,16 +38,21 @@ use self::{
 const USAGE_PING: LineError = LineError::Usage("PING");
 const USAGE_PUB: LineError = LineError::Usage("PUB <topic> [--id <id>] <message>");
 const USAGE_PUBLISH: LineError = LineError::Usage(
-    "PUBLISH <topic> <nbytes> [--id <id>] [--header <key>=<value>]... [--expect <offset>], then nbytes bytes",
+    "PUBLISH <topic> <nbytes> [--id <id>] [--header <key>=<value>]... [--expect <offset>] [--key <key> [--end-key] [--expect-key <offset>]] [--ttl <ms>] [--delay <ms> | --at <time>], then nbytes bytes",
 );
+const USAGE_BATCH: LineError = LineError::Usage("BATCH <n>, then n PUBLISH commands; n is 1 to 1000");
+const USAGE_TOPIC: LineError = LineError::Usage(
+    "TOPIC <topic> (--create [--from-one] [<settings>] | --set <settings> | --purge [--before <offset>] [--key <key>] | --delete) [--id <id>]",
+);
+const USAGE_CANCEL: LineError = LineError::Usage("CANCEL <topic> <message id> [--id <id>]");
 const USAGE_SUB: LineError = LineError::Usage("SUB <topic>");
 const USAGE_HISTORY: LineError = LineError::Usage("HISTORY <topic> <n>");
 const USAGE_QUIT: LineError = LineError::Usage("QUIT");
 const USAGE_READ: LineError = LineError::Usage(
-    "READ <topic> [--last <n> | --from <offset> | --since <time>] [--limit <n>] [--bytes <n>] [--strong | --local] [--json]",
+    "READ <topic> [--last <n> | --from <offset> | --since <time>] [--limit <n>] [--bytes <n>] [--strong | --local] [--json] [--key <key> | --table]",
 );
 const USAGE_SUBSCRIBE: LineError = LineError::Usage(
-    "SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]]",
+    "SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table]",
 );
 const USAGE_UNSUB: LineError = LineError::Usage("UNSUB <topic>");
 const USAGE_ACK: LineError = LineError::Usage("ACK <topic> <group> <offset> [--through <offset>]");
@@ -67,6 +78,10 @@ pub enum LineError {
 impl LineError {
     pub const NOT_UTF8: Self = Self::Usage("the line is not UTF-8 text");
     pub const TOO_LONG: Self = Self::Usage("a line has at most 1052672 bytes");
+    pub const BATCH_TOO_LARGE: Self =
+        Self::Usage("a batch has at most 2097152 bytes of messages, ids, keys and headers");
+    pub const DELAY_IN_BATCH: Self = Self::Usage("a message in a batch cannot have --delay or --at");
+    pub const NOT_IN_BATCH: Self = Self::Usage("a batch contains only PUBLISH commands");
 
     /// Appends the reply line, with its line end.
     pub fn write(self, out: &mut Vec<u8>) {
@@ -99,6 +114,11 @@ pub enum Command<'a> {
         text: &'a str,
     },
     Publish(PublishCommand<'a>),
+    /// Announces `count` `PUBLISH` commands, whose messages are stored all together or not at all.
+    Batch {
+        count: usize,
+    },
+    Topic(TopicCommand<'a>),
     Sub {
         topic: &'a str,
     },
@@ -159,6 +179,8 @@ pub enum CommandError {
     Line(LineError),
     /// An invalid `PUBLISH` line. The caller must skip the message that follows the line.
     Publish(PublishError),
+    /// An invalid `BATCH` line. The caller must stop reading, or else the batch's messages would be stored one by one.
+    Batch(LineError),
 }
 
 impl From<LineError> for CommandError {
@@ -171,7 +193,7 @@ impl CommandError {
     /// Returns the error that the node sends as its reply.
     pub fn line_error(self) -> LineError {
         match self {
-            Self::Line(error) => error,
+            Self::Line(error) | Self::Batch(error) => error,
             Self::Publish(error) => error.error,
         }
     }
@@ -193,6 +215,9 @@ impl<'a> Command<'a> {
         Ok(match verb {
             "PUB" => parse_pub(rest)?,
             "PUBLISH" => Self::Publish(PublishCommand::parse(rest).map_err(CommandError::Publish)?),
+            "BATCH" => parse_batch(rest).map_err(CommandError::Batch)?,
+            "TOPIC" => Self::Topic(TopicCommand::parse(rest)?),
+            "CANCEL" => Self::Topic(TopicCommand::parse_cancel(rest)?),
             "SUB" => Self::Sub {
                 topic: only_topic(rest, USAGE_SUB)?,
             },
@@ -232,6 +257,10 @@ impl<'a> Command<'a> {
             Self::Quit => push_words(out, &["QUIT"]),
             Self::Pub { topic, id, text } => write_pub(topic, *id, text, out)?,
             Self::Publish(publish) => publish.write(out)?,
+            Self::Batch { count } => {
+                check_batch(*count).map(|()| push_words(out, &["BATCH", &count.to_string()]))?;
+            }
+            Self::Topic(change) => change.write(out)?,
             Self::Sub { topic } => check_topic(topic).map(|()| push_words(out, &["SUB", topic]))?,
             Self::History { topic, count } => {
                 check_topic(topic)?;
@@ -285,16 +314,16 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Returns the error for a line that is not UTF-8. `PUBLISH` has its own error, because a message follows the line.
+/// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` have their own, because messages follow.
 fn not_utf8(line: &[u8]) -> CommandError {
     // `from_utf8_lossy` inserts no white space, so the first word is still the verb.
-    if next_word(&String::from_utf8_lossy(line)).0 == "PUBLISH" {
-        CommandError::Publish(PublishError {
+    match next_word(&String::from_utf8_lossy(line)).0 {
+        "PUBLISH" => CommandError::Publish(PublishError {
             error: LineError::NOT_UTF8,
             body_bytes: None,
-        })
-    } else {
-        LineError::NOT_UTF8.into()
+        }),
+        "BATCH" => CommandError::Batch(LineError::NOT_UTF8),
+        _ => LineError::NOT_UTF8.into(),
     }
 }
 

@@ -1,13 +1,14 @@
 //! The publish commands. The message of a `PUB` is the rest of its line. The message of a `PUBLISH` follows its line.
 
 use super::{
-    Command, LineError, USAGE_PUB, USAGE_PUBLISH,
+    Command, LineError, PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
     headers::{check_headers, parse_header, push_header},
     words::{
-        check_id, check_message, check_topic, next_word, number, once, push_option, push_words, take_number,
-        take_topic, take_word,
+        check, check_id, check_message, check_topic, next_word, no_words, number, push_option, push_words,
+        take_id, take_number, take_topic, take_word,
     },
 };
+use crate::line::MAX_BATCH_RECORDS;
 
 /// A `PUBLISH` line. The next `body_bytes` bytes of the connection are the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +21,7 @@ pub struct PublishCommand<'a> {
     pub headers: Vec<(String, String)>,
     /// The message is stored only if the topic's newest record has this offset.
     pub expect: Option<u64>,
+    pub options: PublishOptions,
 }
 
 /// The error for an invalid `PUBLISH` line.
@@ -54,16 +56,12 @@ impl<'a> PublishCommand<'a> {
     fn parse_options(topic: &'a str, body_bytes: u64, mut rest: &'a str) -> Result<Self, LineError> {
         check_topic(topic)?;
         let (mut id, mut expect, mut headers) = (None, None, Vec::new());
+        let mut options = PublishOptions::default();
         loop {
             let (option, after) = next_word(rest);
             rest = match option {
                 "" => break,
-                "--id" => {
-                    let (word, after) = take_word(after, USAGE_PUBLISH)?;
-                    check_id(word)?;
-                    once(&mut id, word, USAGE_PUBLISH)?;
-                    after
-                }
+                "--id" => take_id(after, &mut id, USAGE_PUBLISH)?,
                 "--header" => {
                     let (word, after) = take_word(after, USAGE_PUBLISH)?;
                     headers.push(parse_header(word)?);
@@ -72,15 +70,17 @@ impl<'a> PublishCommand<'a> {
                     after
                 }
                 "--expect" => take_number(after, &mut expect, USAGE_PUBLISH)?,
-                _ => return Err(USAGE_PUBLISH),
+                option => options.take(option, after)?,
             };
         }
+        options.check(expect)?;
         Ok(Self {
             topic,
             body_bytes,
             id,
             headers,
             expect,
+            options,
         })
     }
 
@@ -88,6 +88,7 @@ impl<'a> PublishCommand<'a> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         check_headers(&self.headers)?;
+        self.options.check(self.expect)?;
         if self.body_bytes == u64::MAX {
             return Err(USAGE_PUBLISH);
         }
@@ -101,8 +102,20 @@ impl<'a> PublishCommand<'a> {
         if let Some(expect) = self.expect {
             push_option(out, "expect", expect);
         }
+        self.options.write(out);
         Ok(())
     }
+}
+
+pub(super) fn parse_batch(rest: &str) -> Result<Command<'_>, LineError> {
+    let (count, rest) = take_word(rest, USAGE_BATCH)?;
+    no_words(rest, USAGE_BATCH)?;
+    let count = count.parse().map_err(|_| USAGE_BATCH)?;
+    check_batch(count).map(|()| Command::Batch { count })
+}
+
+pub(super) fn check_batch(count: usize) -> Result<(), LineError> {
+    check((1..=MAX_BATCH_RECORDS).contains(&count), USAGE_BATCH)
 }
 
 pub(super) fn parse_pub(rest: &str) -> Result<Command<'_>, LineError> {

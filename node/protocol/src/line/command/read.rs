@@ -2,12 +2,33 @@
 
 use super::{
     Command, LineError, USAGE_HISTORY, USAGE_READ,
+    headers::push_encoded_option,
     words::{
-        check_topic, next_word, no_words, number, once, parse_seconds, push_option, push_time, push_words,
-        take_number, take_topic, take_word,
+        check, check_key, check_topic, next_word, no_words, number, once, parse_seconds, push_option,
+        push_time, push_words, take_key, take_number, take_topic, take_word,
     },
 };
 use crate::line::{Consistency, DEFAULT_READ_RECORDS, MAX_HISTORY_RECORDS, MAX_READ_BYTES, MAX_READ_RECORDS};
+
+const KEY_START: LineError = LineError::Usage("--key cannot be combined with --since; use --last or --from");
+const TABLE_START: LineError =
+    LineError::Usage("--table cannot be combined with --last or --since; use --from and --limit");
+
+/// The records of a topic that a `READ` returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ReadSelect {
+    #[default]
+    All,
+    /// The current value of this key, or nothing after a tombstone. The start is ignored, and parsed as `Last(1)`.
+    Value(String),
+    /// The stored records of this key, including tombstones. The start is `Last` or `From`.
+    Versions(String),
+    /// The first page of the table: the newest record of each key, without tombstones. The start is ignored, and parsed
+    /// as `From(0)`.
+    Table,
+    /// A later page of the table, with tombstones. The start is `From`.
+    TableFrom,
+}
 
 /// The position at which a `READ` starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +42,11 @@ pub enum ReadStart {
 }
 
 /// A `READ` command. It returns at most [`MAX_READ_RECORDS`] records, even if the client asks for more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadCommand<'a> {
     pub topic: &'a str,
     pub start: ReadStart,
+    pub select: ReadSelect,
     /// Maximum number of records to return.
     pub limit: u64,
     /// Maximum size of the reply in bytes. A single record may be larger. If not all records fit, the newest ones are
@@ -35,12 +57,26 @@ pub struct ReadCommand<'a> {
     pub json: bool,
 }
 
+impl ReadSelect {
+    fn check(&self, start: ReadStart) -> Result<(), LineError> {
+        match self {
+            Self::All | Self::Table => Ok(()),
+            Self::Value(key) => check_key(key),
+            Self::Versions(key) => {
+                check_key(key).and(check(!matches!(start, ReadStart::Since(_)), KEY_START))
+            }
+            Self::TableFrom => check(matches!(start, ReadStart::From(_)), TABLE_START),
+        }
+    }
+}
+
 impl<'a> ReadCommand<'a> {
     /// Creates a read with strong consistency and the highest limits.
     pub fn new(topic: &'a str, start: ReadStart) -> Self {
         Self {
             topic,
             start,
+            select: ReadSelect::All,
             limit: MAX_READ_RECORDS,
             max_bytes: MAX_READ_BYTES,
             consistency: Consistency::Strong,
@@ -51,7 +87,7 @@ impl<'a> ReadCommand<'a> {
     pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
         let (topic, mut rest) = take_topic(rest, USAGE_READ)?;
         let (mut last, mut start, mut limit, mut bytes) = (None, None, None, None);
-        let (mut consistency, mut json) = (None, None);
+        let (mut consistency, mut json, mut key, mut table) = (None, None, None, None);
         loop {
             let (option, after) = next_word(rest);
             rest = match option {
@@ -68,6 +104,8 @@ impl<'a> ReadCommand<'a> {
                     once(&mut start, ReadStart::Since(parse_seconds(word)?), USAGE_READ)?;
                     after
                 }
+                "--key" => take_key(after, &mut key, USAGE_READ)?,
+                "--table" => once(&mut table, (), USAGE_READ).map(|()| after)?,
                 "--limit" => take_number(after, &mut limit, USAGE_READ)?,
                 "--bytes" => take_number(after, &mut bytes, USAGE_READ)?,
                 "--strong" => {
@@ -88,15 +126,26 @@ impl<'a> ReadCommand<'a> {
         let limit = limit.unwrap_or(MAX_READ_RECORDS).min(MAX_READ_RECORDS);
         let start = match (last, start) {
             (Some(_), Some(_)) => return Err(USAGE_READ),
-            (None, Some(start)) => start,
-            (last, None) => ReadStart::Last(last.unwrap_or(DEFAULT_READ_RECORDS).min(limit)),
+            (None, start) => start,
+            (Some(last), None) => Some(ReadStart::Last(last.min(limit))),
         };
+        let (select, start) = match (key, table, start) {
+            (Some(_), Some(()), _) => return Err(USAGE_READ),
+            (Some(key), None, None) => (ReadSelect::Value(key), ReadStart::Last(1)),
+            (Some(key), None, Some(start)) => (ReadSelect::Versions(key), start),
+            (None, Some(()), None) => (ReadSelect::Table, ReadStart::From(0)),
+            (None, Some(()), Some(start)) => (ReadSelect::TableFrom, start),
+            (None, None, None) => (ReadSelect::All, ReadStart::Last(DEFAULT_READ_RECORDS.min(limit))),
+            (None, None, Some(start)) => (ReadSelect::All, start),
+        };
+        select.check(start)?;
         let max_bytes = bytes.map_or(MAX_READ_BYTES, |bytes| {
             usize::try_from(bytes).unwrap_or(usize::MAX).min(MAX_READ_BYTES)
         });
         Ok(Self {
             topic,
             start,
+            select,
             limit,
             max_bytes,
             consistency: consistency.unwrap_or(Consistency::Strong),
@@ -106,8 +155,15 @@ impl<'a> ReadCommand<'a> {
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         check_topic(self.topic)?;
+        self.select.check(self.start)?;
         push_words(out, &["READ", self.topic]);
+        match &self.select {
+            ReadSelect::All => {}
+            ReadSelect::Value(key) | ReadSelect::Versions(key) => push_encoded_option(out, "key", key),
+            ReadSelect::Table | ReadSelect::TableFrom => push_words(out, &["", "--table"]),
+        }
         match self.start {
+            _ if matches!(self.select, ReadSelect::Value(_) | ReadSelect::Table) => {}
             ReadStart::Last(count) => push_option(out, "last", count.min(self.limit)),
             ReadStart::From(offset) => push_option(out, "from", offset),
             ReadStart::Since(us) => push_time(out, "since", us),

@@ -21,6 +21,8 @@ const ONE_TOPIC: LineError = LineError::Usage(
 const GROUP_OPTIONS: LineError =
     LineError::Usage("--ack-timeout, --max-deliveries, --max-in-flight and --limit need --group");
 const GROUP_ORDER: LineError = LineError::Usage("--group cannot be combined with --order or --after");
+const BAD_TABLE: LineError =
+    LineError::Usage("--table needs a single topic, and can only be combined with --from");
 const BAD_ORDER: LineError = LineError::Usage("--order is 1 to 60000 milliseconds");
 const BAD_LIMIT: LineError = LineError::Usage("--limit is a number of records from 1 up");
 const BAD_IN_FLIGHT: LineError = LineError::Usage("--max-in-flight is 1 to 1024 records");
@@ -71,6 +73,9 @@ pub struct SubscribeCommand<'a> {
     /// The node sorts the records by publish time, and holds each one back for at most this long. `None` means log
     /// order, without a delay.
     pub order: Option<Duration>,
+    /// Whether the subscription begins with the newest record of each key. Then `start` is `New` for the whole table,
+    /// or `From` to resume.
+    pub table: bool,
 }
 
 impl<'a> SubscribeCommand<'a> {
@@ -81,6 +86,7 @@ impl<'a> SubscribeCommand<'a> {
             start,
             group: None,
             order: None,
+            table: false,
         }
     }
 
@@ -89,7 +95,7 @@ impl<'a> SubscribeCommand<'a> {
         let (pattern, mut rest) = take_word(rest, usage)?;
         let (mut start, mut group, mut order) = (None, None, None);
         let (mut ack_timeout, mut max_deliveries, mut max_in_flight) = (None, None, None);
-        let mut limit = None;
+        let (mut limit, mut table) = (None, None);
         loop {
             let (option, after) = next_word(rest);
             let mut value = None;
@@ -119,6 +125,7 @@ impl<'a> SubscribeCommand<'a> {
                     once(&mut group, word, usage)?;
                     after
                 }
+                "--table" => once(&mut table, (), usage).map(|()| after)?,
                 "--order" => take_number(after, &mut order, usage)?,
                 "--ack-timeout" => take_number(after, &mut ack_timeout, usage)?,
                 "--max-deliveries" => take_number(after, &mut max_deliveries, usage)?,
@@ -150,6 +157,7 @@ impl<'a> SubscribeCommand<'a> {
             start: start.unwrap_or_default(),
             group,
             order: order.map(Duration::from_millis),
+            table: table.is_some(),
         };
         command.check().map(|()| command)
     }
@@ -163,6 +171,13 @@ impl<'a> SubscribeCommand<'a> {
             return Err(BAD_ORDER);
         }
         let is_one_topic = Pattern::new(self.pattern).is_ok_and(|pattern| pattern.is_literal());
+        let fits_table = is_one_topic
+            && self.group.is_none()
+            && self.order.is_none()
+            && matches!(self.start, SubscribeStart::New | SubscribeStart::From(_));
+        if self.table && !fits_table {
+            return Err(BAD_TABLE);
+        }
         if !is_one_topic && (self.group.is_some() || matches!(self.start, SubscribeStart::From(_))) {
             return Err(ONE_TOPIC);
         }
@@ -195,6 +210,9 @@ impl<'a> SubscribeCommand<'a> {
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         push_words(out, &["SUBSCRIBE", self.pattern]);
+        if self.table {
+            push_words(out, &["", "--table"]);
+        }
         match self.start {
             SubscribeStart::New => {}
             SubscribeStart::Beginning => push_words(out, &["", "--start"]),

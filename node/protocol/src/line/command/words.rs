@@ -1,11 +1,11 @@
 //! Splits a command line into words and checks topics, ids, numbers and times.
 
-use super::LineError;
+use super::{LineError, headers::decode};
 use crate::{
     group_op::MAX_GROUP_BYTES,
     line::{Seconds, push_fmt},
     pattern::Pattern,
-    record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_TOPIC_BYTES},
+    record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_KEY_BYTES, MAX_TOPIC_BYTES},
 };
 
 const BAD_TOPIC: LineError =
@@ -16,6 +16,9 @@ const BAD_ID: LineError =
     LineError::Usage("an id has 1 to 256 bytes and no white space or control characters");
 const BAD_GROUP: LineError =
     LineError::Usage("a group has 1 to 64 bytes and no white space or control characters");
+const BAD_KEY: LineError = LineError::Usage("a key has 1 to 256 bytes");
+const BAD_ENCODING: LineError =
+    LineError::Usage("keys and descriptions are UTF-8 with %20 for a space and %25 for %");
 const BAD_TIME: LineError = LineError::Usage("a time is Unix seconds, such as 1795378200.123456");
 const LONG_MESSAGE: LineError = LineError::Usage("a message has at most 1048576 bytes");
 
@@ -87,6 +90,34 @@ pub(super) fn take_number<'a>(
     Ok(rest)
 }
 
+/// Like [`take_number`], for a message id.
+pub(super) fn take_id<'a>(
+    rest: &'a str,
+    slot: &mut Option<&'a str>,
+    usage: LineError,
+) -> Result<&'a str, LineError> {
+    let (word, rest) = take_word(rest, usage)?;
+    check_id(word)?;
+    once(slot, word, usage).map(|()| rest)
+}
+
+/// Like [`take_number`], for a percent-encoded key.
+pub(super) fn take_key<'a>(
+    rest: &'a str,
+    slot: &mut Option<String>,
+    usage: LineError,
+) -> Result<&'a str, LineError> {
+    let (word, rest) = take_word(rest, usage)?;
+    let key = decoded(word)?;
+    check_key(&key)?;
+    once(slot, key, usage).map(|()| rest)
+}
+
+/// Decodes a percent-encoded key or description.
+pub(super) fn decoded(word: &str) -> Result<String, LineError> {
+    decode(word).ok_or(BAD_ENCODING)
+}
+
 /// Parses a whole number from 0 up. A number above `u64::MAX` becomes `u64::MAX`.
 pub(super) fn number(word: &str) -> Result<u64, LineError> {
     let digits = word.strip_prefix('+').unwrap_or(word);
@@ -139,7 +170,7 @@ fn is_word(text: &str, max_bytes: usize) -> bool {
         && !text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-fn check(is_right: bool, error: LineError) -> Result<(), LineError> {
+pub(super) fn check(is_right: bool, error: LineError) -> Result<(), LineError> {
     if is_right { Ok(()) } else { Err(error) }
 }
 
@@ -157,6 +188,11 @@ pub fn check_pattern(pattern: &str) -> Result<(), LineError> {
 /// Checks that `id` is a valid message id.
 pub fn check_id(id: &str) -> Result<(), LineError> {
     check(is_word(id, MAX_ID_BYTES), BAD_ID)
+}
+
+/// Checks that `key` is a valid key of a record.
+pub fn check_key(key: &str) -> Result<(), LineError> {
+    check((1..=MAX_KEY_BYTES).contains(&key.len()), BAD_KEY)
 }
 
 /// Checks that `group` is a valid consumer-group name.

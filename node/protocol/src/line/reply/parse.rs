@@ -18,6 +18,7 @@ impl<'a> Reply<'a> {
                 })
             }
             "ERR" => Some(Self::parse_err(rest)),
+            "LIVE" if !rest.is_empty() => Some(Self::Live { topic: rest }),
             "LAG" => {
                 let (pattern, records) = rest.split_once(' ')?;
                 Some(Self::Lag {
@@ -73,11 +74,34 @@ impl<'a> Reply<'a> {
                     topic: first?,
                     group: word()?,
                 },
+                next if word() == Some("table") => Self::SubscribedTable {
+                    topic: first?,
+                    next_offset: number(next)?,
+                    end: number(word())?,
+                },
                 next => Self::Subscribed {
                     topic: first?,
                     next_offset: number(next),
                 },
             },
+            "delayed" => Self::Delayed { id: first? },
+            "batch" => Self::Batch {
+                count: number(first)?,
+            },
+            "topic_created" => Self::TopicCreated { topic: first? },
+            "topic_set" => Self::TopicSet {
+                topic: first?,
+                removed: number(word())?,
+            },
+            "topic_purged" => Self::TopicPurged {
+                topic: first?,
+                removed: number(word())?,
+            },
+            "topic_deleted" => Self::TopicDeleted {
+                topic: first?,
+                removed: number(word())?,
+            },
+            "cancelled" => Self::Cancelled { id: first? },
             "unsubscribed" => Self::Unsubscribed { pattern: first? },
             "read_end" => Self::ReadEnd {
                 high_watermark: number(first)?,
@@ -136,6 +160,15 @@ impl<'a> Reply<'a> {
             ("offset_out_of_range", range) => {
                 parse_range(range).map(|(start, end)| Self::OffsetOutOfRange { start, end })
             }
+            ("key_mismatch", offset) => offset.parse().ok().map(|offset| Self::KeyMismatch { offset }),
+            ("topic_full", topic) if !topic.is_empty() => Some(Self::TopicFull { topic }),
+            ("too_many_tracked", max) => max.parse().ok().map(|max| Self::TooManyTracked { max }),
+            ("too_many_delayed", max) => max.parse().ok().map(|max| Self::TooManyDelayed { max }),
+            ("batch_refused", id) if !id.is_empty() => Some(Self::BatchRefused { id }),
+            ("topic_exists", topic) if !topic.is_empty() => Some(Self::TopicExists { topic }),
+            ("no_topic", topic) if !topic.is_empty() => Some(Self::NoSuchTopic { topic }),
+            ("delete_denied", topic) if !topic.is_empty() => Some(Self::DeleteDenied { topic }),
+            ("not_delayed", id) if !id.is_empty() => Some(Self::NotDelayed { id }),
             ("unavailable", reason) => Some(Self::Unavailable { reason }),
             _ => None,
         };

@@ -236,6 +236,7 @@ pub(super) fn view(body: &[u8], binary_safe: bool) -> RecordView<'_> {
         headers: &[],
         body,
         binary_safe,
+        extras: crate::record::Extras::NONE,
     }
 }
 
@@ -383,6 +384,7 @@ fn the_longest_reply_lines_are_within_the_limit() {
             headers: &headers,
             body: &body,
             binary_safe: true,
+            extras: crate::record::Extras::NONE,
         };
         let how = HandedOut {
             group: Some((&word[..64], u32::MAX)),

@@ -60,7 +60,7 @@ fn read_accepts_its_options_in_any_order() {
         "READ t --all",
     ] {
         let usage = "ERR usage: READ <topic> [--last <n> | --from <offset> | --since <time>] [--limit <n>] [--bytes <n>] \
-                     [--strong | --local] [--json]";
+                     [--strong | --local] [--json] [--key <key> | --table]";
         answers(line, usage);
     }
     answers("READ t --last x", "ERR n_must_be_int");
@@ -221,7 +221,7 @@ fn an_invalid_subscribe_is_explained() {
         "SUBSCRIBE t --start --from 1",
     ] {
         let usage = "ERR usage: SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] \
-                     [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]]";
+                     [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table]";
         answers(line, usage);
     }
     answers("SUBSCRIBE t --from x", "ERR n_must_be_int");

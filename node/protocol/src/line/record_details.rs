@@ -1,0 +1,68 @@
+//! A `RECORD` line with all of its fields. [`RecordLine`] cannot gain fields, because programs build it with struct
+//! literals.
+
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    RecordLine, RecordLineError,
+    record_line::{RECORD, is_false},
+};
+
+/// A record with its key and its time to live. It dereferences to the other fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(
+    feature = "schema",
+    schemars(rename = "Record", description = "A stored message.")
+)]
+#[non_exhaustive]
+pub struct RecordDetails {
+    #[serde(flatten)]
+    pub line: RecordLine,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Whether the record is a tombstone: its key has no value from now on.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub ends_key: bool,
+    /// The time to live that the publisher set, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
+impl RecordDetails {
+    /// Parses a `RECORD` line without its line end.
+    pub fn parse(line: &str) -> Result<Self, RecordLineError> {
+        // `flatten` buffers all fields before it reads them. Most records do not need that.
+        match line.strip_prefix(RECORD) {
+            Some(json) if json.contains(r#""key""#) || json.contains(r#""ttl_ms""#) => {
+                Ok(serde_json::from_str(json)?)
+            }
+            _ => RecordLine::parse(line).map(Self::from),
+        }
+    }
+}
+
+impl Deref for RecordDetails {
+    type Target = RecordLine;
+
+    fn deref(&self) -> &RecordLine {
+        &self.line
+    }
+}
+
+impl From<RecordLine> for RecordDetails {
+    fn from(line: RecordLine) -> Self {
+        Self {
+            line,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<RecordDetails> for RecordLine {
+    fn from(details: RecordDetails) -> Self {
+        details.line
+    }
+}

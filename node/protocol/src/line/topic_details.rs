@@ -1,0 +1,76 @@
+//! A `TOPIC` line with all of its fields. [`TopicLine`] cannot gain fields, because programs build it with struct
+//! literals.
+
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    RecordLineError, TopicLine,
+    listing::{TOPIC, parse, write},
+};
+use crate::topic_op::TopicSettings;
+
+/// A topic with its counts and settings. It dereferences to the other fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Topic", description = "A topic."))]
+#[non_exhaustive]
+pub struct TopicDetails {
+    #[serde(flatten)]
+    pub line: TopicLine,
+    /// The number of stored records.
+    #[serde(default)]
+    pub records: u64,
+    /// The number of keys, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
+    /// The number of delayed records that are not delivered yet, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delayed: Option<u64>,
+    /// A topic without settings follows the cluster's `retention`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<TopicSettings>,
+}
+
+impl TopicDetails {
+    pub fn write(&self, out: &mut Vec<u8>) {
+        write(TOPIC, self, out);
+    }
+
+    /// Parses a line without its line end. Returns `None` if it is not a `TOPIC` line.
+    pub fn parse(line: &str) -> Option<Result<Self, RecordLineError>> {
+        if line.contains(r#""records":"#) {
+            return parse(TOPIC, line);
+        }
+        // The line comes from an older node.
+        TopicLine::parse(line).map(|line| line.map(Self::from))
+    }
+}
+
+impl Deref for TopicDetails {
+    type Target = TopicLine;
+
+    fn deref(&self) -> &TopicLine {
+        &self.line
+    }
+}
+
+impl From<TopicLine> for TopicDetails {
+    /// Describes a topic without settings and without gaps between its offsets.
+    fn from(line: TopicLine) -> Self {
+        Self {
+            records: line
+                .high_watermark
+                .saturating_sub(line.log_start_offset.saturating_sub(1)),
+            line,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<TopicDetails> for TopicLine {
+    fn from(details: TopicDetails) -> Self {
+        details.line
+    }
+}
