@@ -1,6 +1,7 @@
 //! Runs the same random events on a node and on a simple model in memory. Both must return the same records, even after
 //! the node's index files are deleted or damaged.
 
+mod cleaning;
 mod errors;
 mod full_disk;
 mod lost;
@@ -65,7 +66,7 @@ struct Node {
     disk: MemoryDisk,
     log: Log,
     writer: Writer,
-    index: Index,
+    index: Arc<Index>,
     state: State,
 }
 
@@ -85,7 +86,7 @@ impl Node {
             disk,
             log,
             writer,
-            index: opened.index,
+            index: Arc::new(opened.index),
             state: opened.state,
         };
         node.replay();

@@ -29,7 +29,11 @@ impl Ages {
         let Ok(at) = self.kept.binary_search_by_key(&last_index, |age| age.last_index) else {
             return false;
         };
-        self.expired = self.kept.drain(..=at).next_back();
+        self.expired = self
+            .kept
+            .drain(..=at)
+            .next_back()
+            .map(|age| Age { bytes: 0, ..age });
         true
     }
 

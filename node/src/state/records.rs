@@ -20,9 +20,9 @@ use super::{
 };
 use crate::platform::mutant::{self, Mutant};
 
-/// One log entry expires at most this many records or spans, so that it is applied in milliseconds. The leader appends
-/// further entries until nothing is overdue.
-const EXPIRIES_PER_ENTRY: usize = 16_384;
+/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
+/// leader appends further entries until nothing is overdue.
+const EXPIRIES_PER_ENTRY: usize = 8_192;
 
 impl State {
     pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
@@ -60,10 +60,8 @@ impl State {
                 origin.ordinal += 1;
             }
         }
-        if !applied.trimmed.is_empty() {
-            // A new `max_age` acts in the entry that sets it.
-            self.expire_records(&mut applied.trimmed);
-        }
+        // The records may have made a topic overdue, for example by setting its `max_age`.
+        self.expire_records(&mut applied.trimmed);
         applied.trimmed.dedup();
         self.weigh(entry_bytes, batch);
         applied

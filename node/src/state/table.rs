@@ -41,6 +41,8 @@ pub struct Table {
     /// The total size of the bodies.
     bytes: u64,
     key_bytes: u64,
+    /// While a lower `keep_per_key` is being applied to the stored records: the next offset to check.
+    pub(super) sweep_offset: Option<u64>,
     /// Sealed index segments contain the rows up to this offset.
     saved_offset: u64,
     /// The saved rows that were deleted from the middle since the last segment was sealed.
@@ -114,14 +116,23 @@ impl Table {
         self.lookup.expiries.first().copied()
     }
 
-    /// Returns the keys that have more than `count` records.
-    pub(super) fn keys_with_more_than(&self, count: u64) -> Vec<Arc<str>> {
-        let keys = self
-            .lookup
-            .keys
-            .iter()
-            .filter(|(_, versions)| versions.count() > count);
-        keys.map(|(key, _)| key.clone()).collect()
+    /// Checks the next row of a sweep: if its key has more than `keep` records, deletes the oldest one. Returns false if
+    /// no sweep is in progress.
+    pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
+        let Some(offset) = self.sweep_offset else {
+            return false;
+        };
+        let row = self.starting_at(offset).next().cloned();
+        self.sweep_offset = row.as_ref().map(|row| row.offset + 1);
+        if let Some(Row {
+            key: Some(key),
+            offset,
+            ..
+        }) = row
+        {
+            self.trim_key(&key, offset + 1, keep);
+        }
+        true
     }
 
     pub(super) fn push(&mut self, mut row: Row) {

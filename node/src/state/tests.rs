@@ -1,5 +1,7 @@
 //! Tests of the decisions that `apply` makes.
 
+mod settings;
+
 use proptest::prelude::*;
 use wiber_protocol::record::Record;
 

@@ -24,7 +24,7 @@ async fn a_full_disk_raises_the_limit_of_unsaved_segments() {
         !index.may_go_on(&state),
         "applying waits while the disk is only slow"
     );
-    let (state, index) = (Arc::new(RwLock::new(state)), Arc::new(index));
+    let state = Arc::new(RwLock::new(state));
     let (work, done) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let writer = IndexWriter {
         state: state.clone(),

@@ -25,7 +25,7 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
         };
         node.disk.fail_next(DiskOp::DirSync);
         node.index
-            .cut(at, None, &unsaved)
+            .cut(at, cut_entry, &unsaved)
             .expect_err("the sync of the directory fails");
         node.disk.end_process();
         let mut node = node.restart();

@@ -1,13 +1,13 @@
 //! The encoding of the changes to a table. All numbers are varints.
 //!
 //! ```text
-//! table = count · { removed offset }* · count · { row }*
+//! table = sweep_offset option · count · { removed offset }* · count · { row }*
 //! row = offset · log_index · clock_ms      each as the difference to the previous row
 //!     · ttl_ms · bytes · ends_key flag · key option
 //! ```
 
 use bytes::{BufMut, BytesMut};
-use wiber_protocol::codec::{DecodeError, Reader, put_optional_text, put_varint};
+use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint};
 
 use super::{Row, Table};
 use crate::platform::mutant::{self, Mutant};
@@ -15,6 +15,7 @@ use crate::platform::mutant::{self, Mutant};
 impl Table {
     /// Writes the changes since [`Self::mark_saved`], or all rows if `is_whole`.
     pub(in crate::state) fn put(&self, out: &mut BytesMut, is_whole: bool) {
+        put_option(out, self.sweep_offset);
         let first = if is_whole { 0 } else { self.saved_offset + 1 };
         let omits_removed = is_whole || mutant::is_broken(Mutant::GapsNotInCheckpoint);
         let removed: &[u64] = if omits_removed { &[] } else { &self.removed };
@@ -42,6 +43,7 @@ impl Table {
 
     /// Applies the changes that [`Self::put`] wrote. Keys and expiries are found only after [`Self::build_lookup`].
     pub(in crate::state) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.sweep_offset = reader.option("sweep offset")?;
         for _ in 0..reader.count("removed rows")? {
             self.take(reader.varint("removed row")?);
         }

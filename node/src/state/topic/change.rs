@@ -15,6 +15,10 @@ const SPANS_PER_BOUND: u64 = 1_024;
 /// the end of the key.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
+/// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
+/// ([`Topic::due_ms`]), so the rest is spread over the next log entries and does not stop the node.
+const STEPS_AT_ONCE: u64 = 256;
+
 /// The log entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::state) struct Now {
@@ -44,7 +48,7 @@ impl Topic {
         } else {
             self.add_to_span(bytes, now);
         }
-        self.discard_oldest();
+        (0..STEPS_AT_ONCE).all(|_| self.discard_oldest());
         is_first
     }
 
@@ -62,6 +66,7 @@ impl Topic {
             ends_key: extras.ends_key,
         });
         if let (Some(key), Some(keep)) = (&extras.key, keep) {
+            let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
             table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
         }
     }
@@ -121,28 +126,37 @@ impl Topic {
             .min_by_key(|span| span.first)
     }
 
-    /// Deletes the oldest records until the topic is within `max_records` and `max_bytes`.
-    fn discard_oldest(&mut self) {
-        let TopicSettings {
-            max_bytes,
-            max_records,
-            discard: Discard::Old,
-            ..
-        } = *self.bounds()
-        else {
-            return;
+    /// Returns the records and bytes that must be deleted because of `max_records` and `max_bytes`.
+    fn excess(&self) -> Option<(u64, u64)> {
+        let bounds = self.settings().filter(|bounds| bounds.discard == Discard::Old)?;
+        let records = bounds
+            .max_records
+            .map_or(0, |max| self.records().saturating_sub(max));
+        let bytes = bounds.max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
+        (records > 0 || bytes > 0).then_some((records, bytes))
+    }
+
+    /// Deletes from the oldest row or span. Returns false if the topic is within its bounds, or if a sweep may still
+    /// bring it there.
+    fn discard_oldest(&mut self) -> bool {
+        let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
+            return false;
         };
-        loop {
-            let records = max_records.map_or(0, |max| self.records().saturating_sub(max));
-            let bytes = max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
-            if records == 0 && bytes == 0 {
-                return;
-            }
-            let Some(oldest) = self.oldest() else { return };
-            let count = u64::from(oldest.count);
-            let for_bytes = bytes.saturating_mul(count).div_ceil(oldest.bytes.max(1).into());
-            self.trim(oldest.first + records.max(for_bytes).min(count));
-        }
+        let Some(oldest) = self.oldest() else { return false };
+        let count = u64::from(oldest.count);
+        let for_bytes = bytes.saturating_mul(count).div_ceil(oldest.bytes.max(1).into());
+        self.trim(oldest.first + records.max(for_bytes).min(count));
+        true
+    }
+
+    fn is_sweeping(&self) -> bool {
+        self.table().is_some_and(|table| table.sweep_offset.is_some())
+    }
+
+    /// Does one step towards the topic's settings. Returns false if none is needed.
+    fn enforce_next(&mut self) -> bool {
+        let keep = self.bounds().keep_per_key.unwrap_or(u64::MAX);
+        self.table_mut().is_some_and(|table| table.sweep_next(keep)) || self.discard_oldest()
     }
 
     /// Deletes the records below `start`.
@@ -178,6 +192,9 @@ impl Topic {
 
     /// Returns the time of the replicated clock at which the next record expires.
     pub(in crate::state) fn due_ms(&self) -> Option<u64> {
+        if self.is_sweeping() || self.excess().is_some() {
+            return Some(0);
+        }
         let by_ttl = self
             .table()
             .and_then(Table::next_expiry)
@@ -192,6 +209,9 @@ impl Topic {
 
     /// Deletes the records that expire at [`Self::due_ms`].
     pub(in crate::state) fn expire_next(&mut self) {
+        if self.enforce_next() {
+            return;
+        }
         if self.too_old_ms() == self.due_ms() {
             return self.trim(self.oldest().map_or(0, Span::end));
         }
@@ -213,16 +233,14 @@ impl Topic {
     /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
     /// [`Self::due_ms`].
     pub(in crate::state) fn configure(&mut self, settings: TopicSettings) {
-        let new_keep = settings
+        let keeps_fewer = settings
             .keep_per_key
-            .filter(|keep| self.bounds().keep_per_key != Some(*keep));
+            .is_some_and(|new| self.bounds().keep_per_key.is_none_or(|old| new < old));
         self.set_settings(Some(settings));
-        if let (Some(keep), Some(table)) = (new_keep, self.table_mut()) {
-            for key in table.keys_with_more_than(keep) {
-                table.trim_key(&key, u64::MAX, keep);
-            }
+        if let Some(table) = self.table_mut().filter(|_| keeps_fewer) {
+            table.sweep_offset = Some(0);
         }
-        self.discard_oldest();
+        (0..STEPS_AT_ONCE).all(|_| self.enforce_next());
     }
 
     pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {

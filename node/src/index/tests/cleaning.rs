@@ -1,0 +1,282 @@
+//! Random histories in log format 2. A node that restarts, loses index files or starts from a snapshot, at any step of
+//! cleaning, must have the state of a node that applied every entry, and every stored record must be in its log.
+
+use parking_lot::RwLock;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+use wiber_protocol::{
+    record::{Delay, Extras},
+    topic_op::{Discard, Setting, TopicOp},
+    upkeep::{ClusterLimits, Copied, Upkeep},
+};
+
+use super::*;
+use crate::{
+    cleaning::{Plan, Round, decide},
+    read::live::LiveReader,
+    state::{DELETED_TOPIC_MS, Survey},
+    timers,
+};
+
+struct Case {
+    rng: StdRng,
+    node: Node,
+    /// The state of a node that never restarts.
+    model: Model,
+    /// Every record that was ever stored, by topic and offset.
+    published: BTreeMap<(Arc<str>, u64), (Record, u64)>,
+    clock_ms: u64,
+}
+
+impl Case {
+    fn commit(&mut self, kind: EntryKind, payload: &[u8]) -> Vec<PublishOutcome> {
+        let entry = self.model.entry(kind, payload);
+        self.node.commit(&entry);
+        let change = Change::decode(&entry).unwrap();
+        self.model
+            .state
+            .apply(entry.log_id, entry.bytes().len() as u64, &change)
+            .outcomes
+    }
+
+    fn upkeep(&mut self, step: Upkeep) {
+        self.commit(EntryKind::Upkeep, &step.encode());
+    }
+
+    fn publish(&mut self, records: Vec<Record>) {
+        let (batch, log_index) = (
+            Batch {
+                clock_ms: self.clock_ms,
+                records,
+            },
+            self.model.next_index,
+        );
+        let outcomes = self.commit(EntryKind::Records, &batch.encode());
+        for (record, outcome) in batch.records.into_iter().zip(outcomes) {
+            if let PublishOutcome::Published { offset, lamport } = outcome {
+                self.published.insert(
+                    (record.topic.clone(), offset),
+                    (Record { lamport, ..record }, log_index),
+                );
+            }
+        }
+    }
+
+    fn sometimes(&mut self, one_in: u32, most: u64) -> Option<u64> {
+        self.rng
+            .random_ratio(1, one_in)
+            .then(|| self.rng.random_range(1..=most))
+    }
+
+    fn topic_op(&mut self) -> TopicOp {
+        let setting = match self.rng.random_range(0..5) {
+            0 => Setting::MaxAgeMs(self.sometimes(2, 3_000)),
+            1 => Setting::MaxBytes(self.sometimes(2, 900)),
+            2 => Setting::MaxRecords(self.sometimes(2, 30)),
+            3 => Setting::KeepPerKey(self.sometimes(1, 2)),
+            _ => Setting::Discard(self.sometimes(2, 1).map_or(Discard::Old, |_| Discard::New)),
+        };
+        match self.rng.random_range(0..10) {
+            0 | 1 => TopicOp::Delete,
+            2..=4 => TopicOp::Create {
+                settings: [setting].into_iter().collect(),
+                from_one: true,
+            },
+            5 => TopicOp::Purge {
+                before: self.sometimes(2, 60),
+                key: self.sometimes(2, 4).map(|key| key.to_string()),
+            },
+            _ => TopicOp::Set(vec![setting]),
+        }
+    }
+
+    fn record(&mut self) -> Record {
+        let topic = ["a", "b", "dm:c", "plain"][self.rng.random_range(0..4)];
+        let extras = if topic == "plain" || !self.model.state.is_format_2() {
+            Extras::default()
+        } else if self.rng.random_ratio(1, 8) {
+            Extras {
+                topic_op: Some(self.topic_op()),
+                ..Extras::default()
+            }
+        } else {
+            let key = self.sometimes(2, 4).map(|key| key.to_string());
+            Extras {
+                ends_key: key.is_some() && self.rng.random_ratio(1, 8),
+                key,
+                ttl_ms: self.sometimes(4, 500),
+                delay: self.sometimes(10, 4_000).map(Delay::ForMs),
+                with_next: self.rng.random_ratio(1, 8),
+                ..Extras::default()
+            }
+        };
+        Record {
+            topic: topic.into(),
+            id: self.rng.random_range(0..2_000).to_string(),
+            client_id: true,
+            body: vec![b'x'; self.rng.random_range(0..60)].into(),
+            extras: extras.boxed(),
+            ..Record::default()
+        }
+    }
+
+    fn reader(&self) -> LiveReader {
+        let state = Arc::new(RwLock::new(self.node.state.clone()));
+        LiveReader {
+            state,
+            index: self.node.index.clone(),
+            log: self.node.log.clone(),
+        }
+    }
+
+    /// Does one step of cleaning, as a leader that was just elected. A publish overtakes the step's entry.
+    fn clean(&mut self) {
+        let mut survey = Survey::new(&self.node.state);
+        while survey.step(&self.node.state) {}
+        let step = match decide(&survey.finish(), 0) {
+            None => return,
+            Some(Plan::Cut(last_index)) => Upkeep::Cut { last_index },
+            Some(Plan::Copy(last)) => {
+                Upkeep::Chunk(Round::new(self.reader(), last).next_chunk().unwrap().unwrap())
+            }
+        };
+        let record = self.record();
+        self.publish(vec![record]);
+        self.upkeep(step);
+    }
+
+    fn retain(&mut self) {
+        let Some(last_index) = self.node.state.ages.kept.front().map(|age| age.last_index) else {
+            return;
+        };
+        if self.node.state.is_format_2() {
+            self.upkeep(Upkeep::Expire { last_index });
+        } else {
+            self.commit(
+                EntryKind::Cut,
+                &Cut {
+                    last_index,
+                    clock_ms: 0,
+                }
+                .encode(),
+            );
+        }
+    }
+
+    /// Replaces the node with one that gets its snapshot and its log, and restarts on the way.
+    fn replace_node(&mut self) {
+        let Some(snapshot) = self.node.index.snapshot().unwrap() else {
+            return;
+        };
+        let (mut follower, next) = (
+            Node::open(MemoryDisk::new()),
+            snapshot.checkpoint.applied.unwrap().index + 1,
+        );
+        follower.install(snapshot);
+        for stored in self.node.log.read(next, u64::MAX, usize::MAX).unwrap() {
+            follower.commit(&Entry::decode(stored.bytes).unwrap());
+            if self.rng.random_ratio(1, 30) {
+                follower.do_jobs(usize::MAX);
+                follower = follower.restart();
+            }
+        }
+        self.node = follower;
+    }
+
+    fn check(&self) {
+        let (state, model) = (&self.node.state, &self.model.state);
+        assert!(state.is_complete());
+        // A restart forgets where deleted records were copied to, which a running node does only at the next cut.
+        let content = |state: &State| {
+            State::restore(LIMITS, state.snapshot(), [])
+                .unwrap()
+                .snapshot()
+                .deltas
+        };
+        assert_eq!(content(state), content(model));
+        assert_eq!((state.usage(), state.due_ms()), (model.usage(), model.due_ms()));
+        let reader = self.reader();
+        let mut live: Vec<Copied> = state
+            .chunks
+            .starting_at(0)
+            .flat_map(|place| reader.in_chunk(place).unwrap())
+            .collect();
+        for log_index in state.chunks.uncleaned..state.next_index() {
+            live.extend(reader.in_entry(&reader.entry(log_index).unwrap()).unwrap());
+        }
+        let stored: u64 = model.topics.iter().map(|(_, topic)| topic.records()).sum();
+        assert_eq!(live.len() as u64, stored + model.delayed.count());
+        live.retain(|copied| copied.offset > 0);
+        assert!(live.is_sorted_by(|a, b| a.record.lamport < b.record.lamport));
+        for Copied {
+            origin,
+            offset,
+            record,
+            ..
+        } in live
+        {
+            assert_eq!(
+                state.chunk_of(&record.topic, offset),
+                state.chunks.covering(origin.log_index)
+            );
+            assert_eq!(
+                self.published[&(record.topic.clone(), offset)],
+                (record, origin.log_index)
+            );
+        }
+    }
+
+    fn step(mut self) -> Self {
+        self.clock_ms += self.sometimes(150, 1).map_or(20, |_| DELETED_TOPIC_MS);
+        match self.rng.random_range(0..100) {
+            0..3 if !self.model.state.is_format_2() => self.upkeep(Upkeep::Limits(ClusterLimits::default())),
+            3..35 if self.model.state.is_format_2() => self.clean(),
+            35..38 => self.retain(),
+            38..50 => self.node.do_jobs(2),
+            50..53 => {
+                let due = timers::due_records(&self.node.state, self.clock_ms, None);
+                let copies = timers::copies(&self.reader(), &due).unwrap();
+                assert_eq!(copies.len(), due.len());
+                self.publish(copies);
+            }
+            53..56 => {
+                self.node.disk.crash(self.rng.random());
+                self.node = self.node.restart();
+                self.check();
+            }
+            56..58 => {
+                self.replace_node();
+                self.check();
+            }
+            58 => self
+                .node
+                .index
+                .remove(self.node.index.saved_segments().unwrap().into_iter().step_by(2))
+                .unwrap(),
+            _ => {
+                let records = (0..self.rng.random_range(1..6)).map(|_| self.record()).collect();
+                self.publish(records);
+            }
+        }
+        self
+    }
+}
+
+#[test]
+fn restarts_and_snapshots_at_every_step_of_cleaning_change_nothing() {
+    let seeds = std::env::var("WIBER_SEEDS").map_or(25, |seeds| seeds.parse().unwrap());
+    let mut cleaned = 0;
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        let case = Case {
+            rng: StdRng::seed_from_u64(seed),
+            node: Node::open(MemoryDisk::new()),
+            model: Model::new(),
+            published: BTreeMap::new(),
+            clock_ms: 0,
+        };
+        let case = (0..400).fold(case, |case, _| case.step());
+        case.check();
+        cleaned += u64::from(case.node.state.copied_bytes > 0 && case.node.state.cut_entry.is_some());
+    }
+    assert!(cleaned > seeds / 2, "only {cleaned} histories were cleaned");
+}

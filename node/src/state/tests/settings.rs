@@ -1,0 +1,162 @@
+//! Tests of bounds and deletions that are too large or take too long for a real cluster or the simulation.
+
+use wiber_protocol::{
+    record::Extras,
+    topic_op::{Setting, TopicOp},
+};
+
+use super::*;
+
+fn format_2(limits: ClusterLimits) -> State {
+    let mut state = State::default();
+    state.apply(
+        LogId { term: 1, index: 0 },
+        50,
+        &Change::Upkeep(Upkeep::Limits(limits)),
+    );
+    state
+}
+
+fn at(state: &mut State, clock_ms: u64, records: impl IntoIterator<Item = Record>) -> Vec<PublishOutcome> {
+    let batch = Batch {
+        clock_ms,
+        records: records.into_iter().collect(),
+    };
+    state
+        .apply(
+            LogId {
+                term: 1,
+                index: state.next_index(),
+            },
+            100,
+            &Change::Records(batch),
+        )
+        .outcomes
+}
+
+fn message(topic: &str, extras: Extras) -> Record {
+    Record {
+        client_id: false,
+        extras: extras.boxed(),
+        ..record(topic, "", "0123456789", 1)
+    }
+}
+
+fn keyed(key: u64) -> Record {
+    message(
+        "t",
+        Extras {
+            key: Some(key.to_string()),
+            ..Extras::default()
+        },
+    )
+}
+
+fn change(topic: &str, op: TopicOp) -> Record {
+    message(
+        topic,
+        Extras {
+            topic_op: Some(op),
+            ..Extras::default()
+        },
+    )
+}
+
+fn topic(state: &State) -> &Topic {
+    state.topics.get("t").unwrap()
+}
+
+#[test]
+fn a_new_bound_on_a_large_table_takes_effect_over_several_entries_and_across_a_restart() {
+    for (setting, kept) in [
+        (Setting::KeepPerKey(Some(1)), 7),
+        (Setting::MaxRecords(Some(5)), 5),
+    ] {
+        let mut state = format_2(ClusterLimits::default());
+        at(&mut state, 1, (0..40_000).map(|n| keyed(n % 7)));
+        at(&mut state, 2, [change("t", TopicOp::Set(vec![setting]))]);
+        assert!((10_000..40_000).contains(&topic(&state).records()));
+        let mut state = State::restore(state.limits, state.snapshot(), []).unwrap();
+        while state.due_ms().is_some() {
+            at(&mut state, 3, []);
+        }
+        assert_eq!(
+            (topic(&state).records(), topic(&state).next_stored(1)),
+            (kept, Some(40_001 - kept))
+        );
+    }
+}
+
+#[test]
+fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
+    let mut state = format_2(ClusterLimits::default());
+    let settings = [Setting::MaxBytes(Some(500_000))].into_iter().collect();
+    at(
+        &mut state,
+        1,
+        [change(
+            "t",
+            TopicOp::Create {
+                settings,
+                from_one: false,
+            },
+        )],
+    );
+    at(&mut state, 2, vec![message("t", Extras::default()); 60_000]);
+    assert_eq!(
+        (topic(&state).bytes(), topic(&state).log_start_offset),
+        (500_000, 10_001)
+    );
+    assert!(state.delta_bytes() < 30_000, "{}", state.delta_bytes());
+}
+
+#[test]
+fn a_deleted_name_continues_its_offsets_for_a_week_and_then_begins_at_one() {
+    for (after_ms, offset) in [(DELETED_TOPIC_MS - 1, 2), (DELETED_TOPIC_MS, 1)] {
+        let mut state = format_2(ClusterLimits::default());
+        at(&mut state, 0, [keyed(1), change("t", TopicOp::Delete)]);
+        at(&mut state, after_ms, [keyed(1)]);
+        assert_eq!(
+            (topic(&state).high_watermark, topic(&state).records()),
+            (offset, 1)
+        );
+    }
+}
+
+#[test]
+fn deleted_topics_are_bounded_like_existing_ones() {
+    let mut state = format_2(ClusterLimits {
+        topics: 2,
+        ..ClusterLimits::default()
+    });
+    for name in ["a", "b", "c", "d"] {
+        let outcomes = at(
+            &mut state,
+            1,
+            [message(name, Extras::default()), change(name, TopicOp::Delete)],
+        );
+        assert_eq!(outcomes[1], PublishOutcome::TopicChanged { removed: 1 });
+    }
+    at(&mut state, 2, []);
+    assert_eq!(
+        ["a", "b", "c", "d"].map(|name| state.topics.high_watermark(name)),
+        [0, 0, 1, 1]
+    );
+}
+
+#[test]
+fn a_segment_saves_only_the_topics_that_changed() {
+    let mut state = format_2(ClusterLimits::default());
+    state.limits.segment_entries = 1;
+    at(
+        &mut state,
+        1,
+        (0..5_000).map(|n| message(&n.to_string(), Extras::default())),
+    );
+    at(&mut state, 2, [keyed(1)]);
+    let sizes: Vec<_> = state
+        .unsaved()
+        .map(|of| of.delta.size_bytes() + of.after.encode().len())
+        .collect();
+    assert!(sizes[0] > 50_000 && sizes[1] < 200, "{sizes:?}");
+}
