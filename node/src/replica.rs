@@ -146,16 +146,6 @@ impl Replica {
         drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
     }
 
-    /// Waits until this node has applied the record of `topic` at `offset`.
-    pub async fn await_offset(&self, topic: &str, offset: u64) {
-        let mut changed = self.watermarks.topic(topic);
-        while self.state.read().topics.high_watermark(topic) < offset {
-            if changed.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
     pub fn applied_index(&self) -> u64 {
         self.state.read().applied.map_or(0, |at| at.index)
     }

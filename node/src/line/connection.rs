@@ -3,7 +3,9 @@
 //! Publishes that arrive together share a log entry. Every other command waits until all earlier commands are answered.
 //! So `HISTORY` also returns what the same connection has just published.
 
+mod batch;
 mod commands;
+mod message;
 mod submitting;
 
 use std::{sync::Arc, time::Duration};
@@ -20,7 +22,11 @@ use wiber_protocol::{
     record::Record,
 };
 
-use self::commands::{Next, PendingPublish, finish};
+use self::{
+    batch::OpenBatch,
+    commands::{Next, finish},
+    message::Message,
+};
 use super::{
     Clients,
     responder::{self, Step},
@@ -34,7 +40,7 @@ use crate::{
 /// Maximum number of commands of one connection that wait in the responder's queue. A batch of publishes counts as one
 /// command. When the queue is full, the node stops reading from the connection.
 const PENDING_STEPS: usize = 256;
-/// Maximum size of the read buffer, in bytes. A line or body of this size or more needs a permit from
+/// Maximum size of the read buffer, in bytes. A line, body or batch of this size or more needs a permit from
 /// [`super::MemoryBudget`].
 const READ_BYTES: usize = 64 << 10;
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
@@ -42,9 +48,9 @@ const IDLE_READ_BYTES: usize = 512;
 /// The read buffer grows by this factor when a read fills it. It shrinks by this factor when a read fills less than a
 /// quarter of it.
 const READ_STEP: usize = 4;
-/// Timeout for a client to send the rest of a large line or body. It starts when the connection gets its permit.
+/// Timeout for a client to send the rest of a large line, body or batch. It starts with the permit.
 const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
-const SLOW_INPUT: &str = "the rest of a large line or message did not arrive within 30 s";
+const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
 
 /// The byte streams from a client and to a client.
 pub type Input = Box<dyn AsyncRead + Send + Sync + Unpin>;
@@ -91,6 +97,7 @@ async fn serve(rights: Rights, read: Input, write: Output, clients: Arc<Clients>
         waiting_bytes: 0,
         moment: None,
         pending_publish: None,
+        batch: None,
         read_bytes: IDLE_READ_BYTES,
         large_input: None,
     };
@@ -120,10 +127,11 @@ struct Reader {
     /// The publish time of all waiting publishes: the time when the first of them was read.
     moment: Option<Moment>,
     /// The `PUBLISH` command whose body has not been read yet.
-    pending_publish: Option<PendingPublish>,
+    pending_publish: Option<Message>,
+    batch: Option<OpenBatch>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,
-    /// The permit to receive a large line or body, and the client's deadline to send all of it.
+    /// The permit to receive a large line, body or batch, and the client's deadline to send all of it.
     large_input: Option<(MemoryPermit, Instant)>,
 }
 
@@ -139,8 +147,10 @@ impl Reader {
                 return self.step(Step::Line(NO_TLS_ALERT.to_vec())).await.is_some();
             }
             while let Some(line) = lines.next_line() {
-                // Release the memory permit now, because the command may take a while.
-                self.large_input = None;
+                // Release the memory permit now, because the command may take a while. An open batch still needs it.
+                if self.batch.is_none() {
+                    self.large_input = None;
+                }
                 let next = match line {
                     Line::Body(body) => self.body(body).await,
                     line => self.line(line, std::mem::take(&mut is_first), &mut lines).await,
@@ -165,7 +175,8 @@ impl Reader {
 
     /// Reads the next bytes from the client into `lines`.
     async fn receive(&mut self, input: &mut Input, lines: &mut LineSplitter) -> Next {
-        if lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
+        let batch_bytes = self.batch.as_ref().map_or(0, |batch| batch.memory_bytes);
+        if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
             let Some(permit) = self.clients.memory_budget.for_large_input().await else {
                 return Next::Drop;
             };
@@ -181,10 +192,10 @@ impl Reader {
         };
         let Ok(received) = received else {
             let late = Step::line(Reply::Unavailable { reason: SLOW_INPUT });
-            return finish(self.step(late).await);
+            return self.end_with(late).await;
         };
         match received {
-            Ok(0) => Next::Finish,
+            Ok(0) => finish(self.close_batch().await),
             Ok(bytes) => {
                 self.read_bytes = next_read_bytes(read_bytes, bytes);
                 Next::More

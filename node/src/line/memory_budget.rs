@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const PUBLISH_BYTES: usize = 256 << 20;
 /// Reservations for publishes are rounded up to a multiple of this size, in bytes.
 const UNIT_BYTES: usize = 1 << 10;
-/// Maximum number of connections that receive a large line or body at the same time. Further connections must wait.
+/// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait.
 pub(super) const LARGE_INPUTS: usize = 128;
 /// Maximum total size of all order buffers, in bytes. In these buffers, subscriptions with `--order` hold records back
 /// to sort them. Above this limit, the earliest records are delivered before their holding time ends.
@@ -50,7 +50,7 @@ impl MemoryBudget {
         self.publishes.clone().acquire_many_owned(units).await.ok()
     }
 
-    /// Waits for a permit to receive a large line or body. Returns `None` only if the node stops.
+    /// Waits for a permit to receive a large line, body or batch. Returns `None` only if the node stops.
     pub(super) async fn for_large_input(&self) -> Option<MemoryPermit> {
         self.large_inputs.clone().acquire_owned().await.ok()
     }

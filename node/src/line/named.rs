@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{group_op::GroupOp, record::Record};
+use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp};
 
 #[derive(Debug, Default)]
 pub(super) struct Named {
@@ -23,6 +23,24 @@ pub(super) struct Named {
 pub(super) enum Request {
     Publish,
     Group(GroupOp),
+    CreateTopic,
+    SetTopic,
+    PurgeTopic,
+    DeleteTopic,
+    /// With the id of the delayed message.
+    Cancel(String),
+}
+
+impl From<&TopicOp> for Request {
+    fn from(op: &TopicOp) -> Self {
+        match op {
+            TopicOp::Create { .. } => Self::CreateTopic,
+            TopicOp::Set(_) => Self::SetTopic,
+            TopicOp::Purge { .. } => Self::PurgeTopic,
+            TopicOp::Delete => Self::DeleteTopic,
+            TopicOp::Cancel { id } => Self::Cancel(id.clone()),
+        }
+    }
 }
 
 impl Named {
@@ -39,6 +57,8 @@ impl Named {
             let count = named.ends.len();
             if let Some(op) = &record.group_op {
                 named.special.push((count - 1, Request::Group(op.clone())));
+            } else if let Some(op) = &record.extras().topic_op {
+                named.special.push((count - 1, op.into()));
             } else if record.binary_safe {
                 named.special.push((count - 1, Request::Publish));
             }

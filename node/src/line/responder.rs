@@ -3,6 +3,7 @@
 mod follow;
 mod groups;
 mod nodes;
+mod own_writes;
 mod publishes;
 mod reads;
 mod steps;
@@ -13,6 +14,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
 use wiber_protocol::line::Reply;
 
+use self::own_writes::OwnWrites;
 use self::steps::{MemberStep, ReadStep, SubscribeStep};
 pub(super) use self::steps::{PublishStep, Step};
 
@@ -33,12 +35,8 @@ const PENDING_PAGES: usize = 2;
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
-/// How long a read waits until this node has applied the messages that the same connection published before.
-const OWN_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a new subscription waits for this node to apply the records that are already committed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of topics for which a connection remembers its newest published offset.
-const OWN_WRITE_TOPICS: usize = 64;
 
 /// The error when the connection to the client is lost.
 struct Disconnected;
@@ -61,7 +59,7 @@ pub(super) async fn run(write: Output, steps: mpsc::Receiver<Step>, clients: Arc
         pages,
         subscriptions: BTreeMap::new(),
         last_number: 0,
-        own_writes: Vec::new(),
+        own_writes: OwnWrites::default(),
     };
     let finished = responder.answer_all(steps, deliveries).await;
     if finished.is_ok() {
@@ -78,9 +76,7 @@ struct Responder {
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
-    /// For each topic, the newest offset that this connection published. Local reads wait until this node has applied
-    /// it.
-    own_writes: Vec<(String, u64)>,
+    own_writes: OwnWrites,
 }
 
 /// A running subscription. Dropping it stops its task.
@@ -123,6 +119,9 @@ impl Responder {
                     continue;
                 }
             };
+            if step.as_ref().is_some_and(Step::reads_state) {
+                self.await_own_changes().await?;
+            }
             match step {
                 Some(Step::Publish(publish)) => self.publish(publish, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
@@ -201,23 +200,6 @@ impl Responder {
             replica.await_caught_up().await;
         }
         Ok(())
-    }
-
-    async fn await_own_writes(&self, replica: &Replica, topic: &str) {
-        if let Some((_, offset)) = self.own_writes.iter().find(|(known, _)| known == topic) {
-            // After a timeout, the read returns the records that this node has applied so far.
-            drop(timeout(OWN_WRITE_TIMEOUT, replica.await_offset(topic, *offset)).await);
-        }
-    }
-
-    /// Like [`Self::await_own_writes`], but waits for all topics that `is_requested` selects.
-    async fn await_all_own_writes(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
-        let all = async {
-            for (topic, offset) in self.own_writes.iter().filter(|(topic, _)| is_requested(topic)) {
-                replica.await_offset(topic, *offset).await;
-            }
-        };
-        drop(timeout(OWN_WRITE_TIMEOUT, all).await);
     }
 
     /// Returns the replica. If this node does not serve clients now, answers `ERR unavailable` and returns `None`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     config::UserEntry,
-    line::{Command, HEADER_REPLY_TO},
+    line::{Command, HEADER_REPLY_TO, PublishCommand},
     pattern::{MisplacedRest, Pattern},
     topic_op::TopicOp,
 };
@@ -73,13 +73,25 @@ impl User {
         })
     }
 
+    fn require(&self, is_granted: bool, right: &str, topic: &str) -> Result<(), String> {
+        let name = &self.name;
+        is_granted.then_some(()).ok_or_else(|| {
+            format!("forbidden: the user {name} lacks the right `{right}` for {topic} in cluster.yaml")
+        })
+    }
+
+    fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+        let publish = |topic| self.require(self.publish.contain(topic), "publish", topic);
+        publish(command.topic)?;
+        // Otherwise a request could make its responder publish where the requester must not.
+        let named = command.headers.iter().filter(|(key, _)| key == HEADER_REPLY_TO);
+        named
+            .filter(|(_, topic)| !self.inbox.matches(topic))
+            .try_for_each(|(_, topic)| publish(topic))
+    }
+
     fn check(&self, command: &Command<'_>) -> Result<(), String> {
-        let require = |is_granted: bool, right: &str, topic: &str| {
-            let name = &self.name;
-            is_granted.then_some(()).ok_or_else(|| {
-                format!("forbidden: the user {name} lacks the right `{right}` for {topic} in cluster.yaml")
-            })
-        };
+        let require = |is_granted, right, topic: &str| self.require(is_granted, right, topic);
         let publish = |topic| require(self.publish.contain(topic), "publish", topic);
         let read = |topic| {
             require(
@@ -90,14 +102,7 @@ impl User {
         };
         match command {
             Command::Pub { topic, .. } => publish(topic),
-            Command::Publish(command) => {
-                publish(command.topic)?;
-                // Otherwise a request could make its responder publish where the requester must not.
-                let named = command.headers.iter().filter(|(key, _)| key == HEADER_REPLY_TO);
-                named
-                    .filter(|(_, topic)| !self.inbox.matches(topic))
-                    .try_for_each(|(_, topic)| publish(topic))
-            }
+            Command::Publish(command) => self.check_publish(command),
             Command::Sub { topic } | Command::History { topic, .. } => read(topic),
             Command::Read(command) => read(command.topic),
             Command::Subscribe(command) => {
@@ -137,6 +142,15 @@ impl Rights {
         match self {
             Self::All => Ok(()),
             Self::Of(user) => user.check(command),
+        }
+    }
+
+    /// Like [`Self::check`], for a `PUBLISH`.
+    #[inline]
+    pub(crate) fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+        match self {
+            Self::All => Ok(()),
+            Self::Of(user) => user.check_publish(command),
         }
     }
 

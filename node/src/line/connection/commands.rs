@@ -4,19 +4,14 @@
 use bytes::Bytes;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    line::{Command, CommandError, Line, LineError, LineSplitter, PublishCommand, Reply, looks_like_http},
-    record::Record,
+    line::{
+        Command, CommandError, Line, LineError, LineSplitter, PublishCommand, Reply, TopicCommand,
+        looks_like_http,
+    },
+    record::{Extras, Record},
 };
 
-use super::{super::responder::Step, Reader};
-
-/// A `PUBLISH` command whose body has not been read yet.
-pub(super) struct PendingPublish {
-    topic: String,
-    id: Option<String>,
-    headers: Vec<(String, String)>,
-    expect: Option<u64>,
-}
+use super::{super::responder::Step, Reader, message::Message};
 
 /// What the connection does after a command.
 pub(super) enum Next {
@@ -30,34 +25,35 @@ pub(super) enum Next {
 impl Reader {
     pub(super) async fn line(&mut self, line: Line, is_first: bool, lines: &mut LineSplitter) -> Next {
         let Line::Text(text) = line else {
-            let refused = self.refuse(LineError::TOO_LONG).await;
             // Close the connection if its first line is too long. The line may belong to an HTTP request from a web
             // page, and the rest of the request may contain hidden commands.
-            return if is_first { finish(refused) } else { more(refused) };
+            if is_first || self.batch.is_some() {
+                return self.give_up(LineError::TOO_LONG).await;
+            }
+            return more(self.refuse(LineError::TOO_LONG).await);
         };
         if is_first && looks_like_http(&text) {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
         let command = match Command::parse(&text) {
-            Ok(command) => command,
-            Err(CommandError::Line(error)) => return more(self.refuse(error).await),
-            Err(CommandError::Batch(error)) => return finish(self.refuse(error).await),
+            Ok(Command::Publish(publish)) => return self.expect_publish(publish, lines).await,
             Err(CommandError::Publish(wrong)) => {
-                let refused = self.refuse(wrong.error).await;
                 // The body of the invalid `PUBLISH` must not be read as commands. If its length is unknown, close the
                 // connection.
                 let Some(bytes) = wrong.body_bytes else {
-                    return finish(refused);
+                    return self.give_up(wrong.error).await;
                 };
                 lines.skip_body(bytes);
-                return more(refused);
+                return more(self.take_publish(Err(error_line(wrong.error))).await);
             }
+            // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
+            _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Batch(error)) => return self.give_up(error).await,
+            Err(CommandError::Line(error)) => return more(self.refuse(error).await),
+            Ok(command) => command,
         };
         if let Err(text) = self.rights.check(&command) {
-            if let Command::Publish(publish) = &command {
-                lines.skip_body(publish.body_bytes);
-            }
             return more(self.step(Step::line(Reply::Refused { text: &text })).await);
         }
         match command {
@@ -71,7 +67,8 @@ impl Reader {
                 });
                 more(self.submit_if_full().await)
             }
-            Command::Publish(publish) => self.expect_publish(&publish, lines).await,
+            Command::Batch { count } => more(self.open_batch(count).await),
+            Command::Topic(change) => self.change_topic(change).await,
             Command::Ack {
                 topic,
                 group,
@@ -102,39 +99,43 @@ impl Reader {
         }
     }
 
-    /// Prepares to receive the body of a `PUBLISH` command. A body that is too large is skipped.
-    async fn expect_publish(&mut self, publish: &PublishCommand<'_>, lines: &mut LineSplitter) -> Next {
-        let bytes = usize::try_from(publish.body_bytes).ok();
-        let Some(bytes) = bytes.filter(|bytes| *bytes <= self.clients.max_message_bytes) else {
-            lines.skip_body(publish.body_bytes);
-            return more(self.refuse_large().await);
-        };
-        lines.expect_body(bytes);
-        self.pending_publish = Some(PendingPublish {
-            topic: publish.topic.to_owned(),
-            id: publish.id.map(str::to_owned),
-            headers: publish.headers.clone(),
-            expect: publish.expect,
-        });
-        Next::More
+    /// Prepares to receive the body of a `PUBLISH` command. A body that is forbidden or too large is skipped.
+    async fn expect_publish(&mut self, publish: PublishCommand<'_>, lines: &mut LineSplitter) -> Next {
+        let max_bytes = self.clients.max_message_bytes;
+        let mut refusal = Vec::new();
+        match (
+            self.rights.check_publish(&publish),
+            usize::try_from(publish.body_bytes),
+        ) {
+            (Ok(()), Ok(bytes)) if bytes <= max_bytes => {
+                lines.expect_body(bytes);
+                self.pending_publish = Some(Message::new(publish));
+                return Next::More;
+            }
+            (Ok(()), _) => LineError::TooLarge { max_bytes }.write(&mut refusal),
+            (Err(text), _) => Reply::Refused { text: &text }.write(&mut refusal),
+        }
+        lines.skip_body(publish.body_bytes);
+        more(self.take_publish(Err(refusal)).await)
     }
 
     pub(super) async fn body(&mut self, body: Bytes) -> Next {
-        let Some(pending_publish) = self.pending_publish.take() else {
+        let Some(mut message) = self.pending_publish.take() else {
             // This cannot happen: the splitter returns a body only after a `PUBLISH` command.
             return Next::Drop;
         };
-        let PendingPublish {
-            topic,
-            id,
-            headers,
-            expect,
-        } = pending_publish;
-        self.publish(&topic, |stamper, moment, topic| Record {
-            headers,
-            expect,
-            binary_safe: true,
-            ..stamper.record(moment, topic, id.as_deref(), body)
+        message.body = body;
+        more(self.take_publish(Ok(message)).await)
+    }
+
+    async fn change_topic(&mut self, change: TopicCommand<'_>) -> Next {
+        let extras = Extras {
+            topic_op: Some(change.op),
+            ..Extras::default()
+        };
+        self.publish(change.topic, |stamper, moment, topic| Record {
+            extras: extras.boxed(),
+            ..stamper.record(moment, topic, change.id, Bytes::new())
         });
         more(self.submit_if_full().await)
     }
@@ -156,10 +157,26 @@ impl Reader {
     }
 
     async fn refuse(&mut self, error: LineError) -> Option<()> {
-        let mut line = Vec::new();
-        error.write(&mut line);
-        self.step(Step::Line(line)).await
+        self.step(Step::Line(error_line(error))).await
     }
+
+    async fn give_up(&mut self, error: LineError) -> Next {
+        self.end_with(Step::Line(error_line(error))).await
+    }
+
+    /// Refuses an open batch, sends a last answer and ends the connection.
+    pub(super) async fn end_with(&mut self, answer: Step) -> Next {
+        match self.close_batch().await {
+            Some(()) => finish(self.step(answer).await),
+            None => Next::Drop,
+        }
+    }
+}
+
+pub(super) fn error_line(error: LineError) -> Vec<u8> {
+    let mut line = Vec::new();
+    error.write(&mut line);
+    line
 }
 
 pub(super) fn finish(sent: Option<()>) -> Next {

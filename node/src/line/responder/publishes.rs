@@ -12,13 +12,15 @@ use wiber_protocol::{
 
 use super::{
     super::named::{Named, Request},
-    Delivery, Disconnected, OWN_WRITE_TOPICS, PublishStep, Responder,
+    Delivery, Disconnected, PublishStep, Responder,
 };
 use crate::{
     metrics::{count, count_many},
     publish::{COMMIT_TIMEOUT, PublishResult},
     state::MAX_GROUPS,
 };
+
+const TOPIC_BUSY: &str = "the topic cannot restart at offset 1 together with its last message: try again";
 
 impl Responder {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the
@@ -116,11 +118,16 @@ impl Responder {
     ) {
         let counters = &self.clients.counters;
         let is_new_verb = request.is_some();
-        if forwarded
-            && let PublishOutcome::Published { offset, .. } | PublishOutcome::Duplicate { offset } = outcome
-        {
-            remember_own_write(&mut self.own_writes, topic, offset);
+        if forwarded {
+            self.own_writes.remember(topic, outcome);
         }
+        let replica = || self.clients.replica.get();
+        let limits = || {
+            replica()
+                .map(|replica| replica.state.read().cluster_limits())
+                .unwrap_or_default()
+        };
+        let reason;
         let reply = match outcome {
             PublishOutcome::Published { offset, lamport } => {
                 count(&counters.publishes);
@@ -134,6 +141,14 @@ impl Responder {
                     }
                 }
             }
+            PublishOutcome::Delayed => {
+                count(&counters.publishes);
+                Reply::Delayed { id }
+            }
+            PublishOutcome::Duplicate { offset: 0 } => {
+                count(&counters.duplicates);
+                Reply::Delayed { id }
+            }
             PublishOutcome::Duplicate { offset } => {
                 count(&counters.duplicates);
                 let offset = is_new_verb.then_some(offset);
@@ -145,16 +160,37 @@ impl Responder {
             }
             PublishOutcome::Expired => Reply::IdExpired { id },
             PublishOutcome::OffsetMismatch { end } => Reply::OffsetMismatch { end },
-            PublishOutcome::TooManyTopics => Reply::TooManyTopics {
-                max: self
-                    .clients
-                    .replica
-                    .get()
-                    .map_or(0, |replica| replica.state.read().cluster_limits().topics),
+            PublishOutcome::KeyMismatch { offset } => Reply::KeyMismatch { offset },
+            PublishOutcome::TopicFull => Reply::TopicFull { topic },
+            PublishOutcome::BatchRefused => Reply::BatchRefused { id },
+            PublishOutcome::TooManyTopics => Reply::TooManyTopics { max: limits().topics },
+            PublishOutcome::TooManyTracked => Reply::TooManyTracked {
+                max: limits().tracked_records,
             },
-            of_group => match request {
-                Some(Request::Group(op)) => group_reply(topic, op, of_group),
-                // The remaining outcomes occur only for changes of a group.
+            PublishOutcome::TooManyDelayed => Reply::TooManyDelayed {
+                max: limits().delayed_records,
+            },
+            PublishOutcome::NeedsFormat2 => {
+                reason = replica()
+                    .map(|replica| replica.log_format.refusal())
+                    .unwrap_or_default();
+                Reply::Unavailable { reason: &reason }
+            }
+            PublishOutcome::TopicChanged { removed } => topic_reply(topic, request, removed),
+            PublishOutcome::NoSuchTopic => Reply::NoSuchTopic { topic },
+            PublishOutcome::TopicExists => Reply::TopicExists { topic },
+            PublishOutcome::DeleteDenied => Reply::DeleteDenied { topic },
+            PublishOutcome::TopicBusy => Reply::Unavailable { reason: TOPIC_BUSY },
+            PublishOutcome::NotDelayed => match request {
+                Some(Request::Cancel(id)) => Reply::NotDelayed { id },
+                _ => Reply::NotDelayed { id },
+            },
+            PublishOutcome::GroupChanged
+            | PublishOutcome::NoSuchGroup
+            | PublishOutcome::TooManyGroups
+            | PublishOutcome::OutOfGroupRange => match request {
+                Some(Request::Group(op)) => group_reply(topic, op, outcome),
+                // These outcomes occur only for changes of a group.
                 _ => Reply::TimeoutWaitingCommit,
             },
         };
@@ -168,15 +204,17 @@ impl Responder {
     }
 }
 
-fn remember_own_write(own_writes: &mut Vec<(String, u64)>, topic: &str, offset: u64) {
-    if let Some((_, known)) = own_writes.iter_mut().find(|(known, _)| known == topic) {
-        *known = offset.max(*known);
-        return;
+/// Returns the answer to a change of a topic that is in effect.
+fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -> Reply<'a> {
+    match request {
+        Some(Request::CreateTopic) => Reply::TopicCreated { topic },
+        Some(Request::SetTopic) => Reply::TopicSet { topic, removed },
+        Some(Request::PurgeTopic) => Reply::TopicPurged { topic, removed },
+        Some(Request::DeleteTopic) => Reply::TopicDeleted { topic, removed },
+        Some(Request::Cancel(id)) => Reply::Cancelled { id },
+        // Other requests never have this outcome.
+        None | Some(Request::Publish | Request::Group(_)) => Reply::TimeoutWaitingCommit,
     }
-    if own_writes.len() == OWN_WRITE_TOPICS {
-        own_writes.remove(0);
-    }
-    own_writes.push((topic.to_owned(), offset));
 }
 
 /// Returns the answer to a change of a group.

@@ -141,6 +141,24 @@ impl Step {
         })
     }
 
+    /// Returns whether the answer depends on how much of the log this node has applied.
+    pub(super) fn reads_state(&self) -> bool {
+        match self {
+            Self::Read(read) => read.consistency == Consistency::Local,
+            Self::Sub { .. }
+            | Self::Subscribe(_)
+            | Self::History { .. }
+            | Self::Topics { .. }
+            | Self::Groups { .. } => true,
+            Self::Line(_)
+            | Self::Publish(_)
+            | Self::Unsub { .. }
+            | Self::Nack { .. }
+            | Self::Nodes
+            | Self::Quit => false,
+        }
+    }
+
     pub(in crate::line) fn line(reply: Reply<'_>) -> Self {
         let mut line = Vec::new();
         reply.write(&mut line);

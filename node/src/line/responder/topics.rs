@@ -1,11 +1,29 @@
 //! Answers `TOPICS` from the state of this node.
 
+use std::{
+    ops::{Bound, ControlFlow},
+    sync::Arc,
+};
+
 use wiber_protocol::{
-    line::{Reply, TopicLine},
+    line::{Reply, TopicDetails, TopicLine},
     pattern::Pattern,
 };
 
 use super::{Disconnected, FLUSH_BYTES, Responder};
+use crate::state::{State, Table, Topic};
+
+/// A listing releases the state's lock after this many names, so that a search among millions does not delay commits.
+const NAMES_PER_LOCK: usize = 2_048;
+
+/// The answer to a `TOPICS` while it is collected.
+struct Page<'a> {
+    pattern: Option<&'a Pattern>,
+    /// The scan continues after this name.
+    after: Option<Arc<str>>,
+    limit: u64,
+    lines: Vec<TopicDetails>,
+}
 
 impl Responder {
     /// Answers `TOPICS`: lists the topics that match `pattern`, sorted by name. Only names that sort after `after` are
@@ -27,26 +45,21 @@ impl Responder {
                 && pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
         };
         self.await_all_own_writes(&replica, is_requested).await;
-        let mut lines: Vec<TopicLine> = {
-            let state = replica.state.read();
-            let topics = state.topics.iter().filter(|(name, _)| is_requested(name));
-            let mut topics: Vec<_> = topics.collect();
-            topics.sort_unstable_by_key(|(name, _)| *name);
-            topics.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
-            let line = |(name, topic): (&str, &crate::state::Topic)| TopicLine {
-                topic: name.to_owned(),
-                high_watermark: topic.high_watermark,
-                log_start_offset: topic.log_start_offset,
-                bytes: topic.bytes(),
-                ..TopicLine::default()
-            };
-            topics.into_iter().map(line).collect()
+        let mut page = Page {
+            pattern: pattern.as_ref(),
+            after: after.map(Arc::from),
+            limit,
+            lines: Vec::new(),
         };
+        while page.scan(&replica.state.read(), is_requested).is_continue() {
+            tokio::task::yield_now().await;
+        }
+        let mut lines = page.lines;
         let rates = replica.rates.of(lines.iter().map(|line| line.topic.as_str()));
-        for (line, rate) in lines.iter_mut().zip(rates) {
-            line.records_per_s = rate.records_per_s;
-            line.bytes_per_s = rate.bytes_per_s;
-            line.write(&mut self.out);
+        for (details, rate) in lines.iter_mut().zip(rates) {
+            details.line.records_per_s = rate.records_per_s;
+            details.line.bytes_per_s = rate.bytes_per_s;
+            details.write(&mut self.out);
             if self.out.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }
@@ -55,4 +68,45 @@ impl Responder {
         Reply::TopicsEnd { count }.write(&mut self.out);
         Ok(())
     }
+}
+
+impl Page<'_> {
+    /// Looks at the next [`NAMES_PER_LOCK`] names. Breaks when the page is complete.
+    fn scan(&mut self, state: &State, is_requested: impl Fn(&str) -> bool) -> ControlFlow<()> {
+        let prefix = self.pattern.map_or("", Pattern::prefix);
+        let is_one_topic = self.pattern.is_some_and(Pattern::is_literal);
+        let start = match self.after.as_deref() {
+            Some(after) if after >= prefix => Bound::Excluded(after),
+            _ => Bound::Included(prefix),
+        };
+        for (seen, (name, topic)) in (1..).zip(state.topics.starting_at(start)) {
+            if topic.exists() && is_requested(name) {
+                self.lines.push(describe(state, name, topic));
+            }
+            if is_one_topic || !name.starts_with(prefix) || self.lines.len() as u64 >= self.limit {
+                break;
+            }
+            if NAMES_PER_LOCK == seen {
+                self.after = Some(name.clone());
+                return ControlFlow::Continue(());
+            }
+        }
+        ControlFlow::Break(())
+    }
+}
+
+/// Returns the line of a topic, without its rates.
+fn describe(state: &State, name: &str, topic: &Topic) -> TopicDetails {
+    let mut details = TopicDetails::from(TopicLine {
+        topic: name.to_owned(),
+        high_watermark: topic.high_watermark,
+        log_start_offset: topic.log_start_offset,
+        bytes: topic.bytes(),
+        ..TopicLine::default()
+    });
+    details.records = topic.records();
+    details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
+    details.delayed = Some(state.delayed.count_in(name)).filter(|delayed| *delayed > 0);
+    details.settings = topic.settings().cloned();
+    details
 }

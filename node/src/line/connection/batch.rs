@@ -1,0 +1,101 @@
+//! Collects the parts of a `BATCH`. Nothing is submitted before the last part has arrived. Then all parts go into one
+//! submission, which is never split between log entries.
+//!
+//! A batch that grows large needs the same permit as a large message, with the same timeout. The connection holds one
+//! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
+//! circle.
+
+use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply};
+
+use super::{super::responder::Step, Reader, commands::error_line, message::Message};
+
+/// A message, or the answer line that refuses it.
+pub(super) type Part = Result<Message, Vec<u8>>;
+
+/// A batch whose last part has not arrived yet.
+#[derive(Default)]
+pub(super) struct OpenBatch {
+    count: usize,
+    parts: Vec<Part>,
+    /// At most [`MAX_BATCH_BYTES`]. A part that does not fit is refused.
+    content_bytes: usize,
+    pub(super) memory_bytes: usize,
+}
+
+impl OpenBatch {
+    fn add(&mut self, part: Part) {
+        let part = part.and_then(|message| self.admit(message).map_err(error_line));
+        self.memory_bytes += size_of::<Part>() + part.as_ref().map_or_else(Vec::len, Message::heap_bytes);
+        self.parts.push(part);
+    }
+
+    fn admit(&mut self, message: Message) -> Result<Message, LineError> {
+        if message.options.delay.is_some() {
+            return Err(LineError::DELAY_IN_BATCH);
+        }
+        let content_bytes = self.content_bytes + message.content_bytes();
+        if content_bytes > MAX_BATCH_BYTES {
+            return Err(LineError::BATCH_TOO_LARGE);
+        }
+        self.content_bytes = content_bytes;
+        Ok(message)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.parts.len() == self.count
+    }
+}
+
+impl Reader {
+    pub(super) async fn open_batch(&mut self, count: usize) -> Option<()> {
+        self.step(Step::line(Reply::Batch { count: count as u64 }))
+            .await?;
+        self.batch = Some(OpenBatch {
+            count,
+            ..OpenBatch::default()
+        });
+        Some(())
+    }
+
+    /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
+    pub(super) async fn take_publish(&mut self, part: Part) -> Option<()> {
+        match (&mut self.batch, part) {
+            (Some(batch), part) => {
+                batch.add(part);
+                if batch.is_complete() {
+                    self.close_batch().await
+                } else {
+                    Some(())
+                }
+            }
+            (None, Ok(message)) => {
+                self.publish_message(message, false);
+                self.submit_if_full().await
+            }
+            (None, Err(answer)) => self.step(Step::Line(answer)).await,
+        }
+    }
+
+    /// Publishes the open batch, if there is one. If a part is missing or refused, refuses all parts.
+    pub(super) async fn close_batch(&mut self) -> Option<()> {
+        let Some(batch) = self.batch.take() else {
+            return Some(());
+        };
+        // A client that does not read its answers must not keep the permit.
+        self.large_input = None;
+        if batch.is_complete() && batch.parts.iter().all(Result::is_ok) {
+            for (at, message) in batch.parts.into_iter().flatten().enumerate() {
+                self.publish_message(message, at + 1 < batch.count);
+            }
+            return self.submit().await;
+        }
+        for part in batch.parts {
+            let answer = part.map_or_else(Step::Line, |message| {
+                let id = message.id.as_deref().unwrap_or("-");
+                Step::line(Reply::BatchRefused { id })
+            });
+            self.step(answer).await?;
+        }
+        Some(())
+    }
+}
