@@ -6,6 +6,7 @@ mod cluster;
 use std::{
     fs,
     io::Write as _,
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Command, Stdio},
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -74,6 +75,8 @@ fn a_backup_under_load_has_everything_that_was_acknowledged_before() {
         before
     });
     assert!(!file.with_added_extension("partial").exists());
+    let mode = fs::metadata(&file).expect("a backup").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600, "only its owner may read a backup");
     let original = cluster.run(&["history", "lines", "--offset", "1", "--json"]).1;
 
     let mut restored = Cluster::of(3);

@@ -227,3 +227,19 @@ async fn a_seek_or_deletion_is_not_repeated_if_it_may_have_taken_effect() {
     };
     tokio::join!(script, calls);
 }
+
+/// Regression: a member ended when one node denied its login while the other node was down.
+#[tokio::test]
+async fn the_denial_of_one_node_does_not_end_a_member() {
+    let (node, dead) = (FakeNode::start("n1").await, support::dead_node("n2"));
+    let client = client(&[&node.spec, &dead.spec], options());
+    let mut member = client.join("t", "g", GroupOptions::new()).expect("a group");
+    let joined = "OK subscribed t group g";
+    let again = format!("{joined}\n{}", delivered(1, 1));
+    for answer in [joined, "ERR unauthorized: wrong user or password", &again] {
+        let mut conn = node.accept().await;
+        conn.expect("SUBSCRIBE t --group g").await;
+        conn.send(answer).await;
+    }
+    assert_eq!(soon(member.next_record()).await.expect("a record").offset, 1);
+}

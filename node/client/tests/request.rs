@@ -229,3 +229,32 @@ async fn answers_are_computed_concurrently_up_to_max_in_flight() {
     let ((), ended) = tokio::join!(script, client.serve("t", "g", options, answer));
     assert!(matches!(ended, Err(ServeError::Ended(_))), "{ended:?}");
 }
+
+/// Regression: a sender ended `serve` by naming a reply topic that refuses the reply.
+#[tokio::test]
+async fn a_reply_that_its_topic_refuses_does_not_end_the_service() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let script = async {
+        let mut member = node.accept().await;
+        member.expect("SUBSCRIBE t --group g").await;
+        member.send("OK subscribed t group g").await;
+        let request = with_headers("t", 1, &[("reply-to", "closed"), ("correlation-id", "c-1")])
+            .replace("\"text\":", r#""group":"g","delivery":1,"text":"#);
+        member.send(&request).await;
+        let mut conn = node.accept().await;
+        for (refusal, next) in [
+            ("ERR forbidden: no right to publish", request.as_str()),
+            ("ERR topic_full closed", "ENDED t no_group"),
+        ] {
+            conn.receive().await.expect("a reply");
+            conn.expect("done").await;
+            conn.send(refusal).await;
+            member.expect("NACK t g 1").await;
+            member.send(next).await;
+        }
+    };
+    let served = client.serve("t", "g", GroupOptions::new(), async |_| Some("done"));
+    let ((), ended) = tokio::join!(script, served);
+    assert!(matches!(ended, Err(ServeError::Ended(_))), "{ended:?}");
+}

@@ -207,3 +207,19 @@ fn only_a_loopback_address_is_trusted() {
         "{errors}"
     );
 }
+
+/// Regression: silent callers on the node's own machine kept the connections of the admin port for ever.
+#[test]
+fn a_silent_trusted_caller_times_out_at_the_admin_port_and_may_idle_at_the_client_port() {
+    let cluster = Cluster::start_secure(1, "");
+    let [mut client, mut admin] = [0, 100].map(|step| {
+        let stream = TcpStream::connect(("127.0.0.1", cluster.port(0) + step)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream
+    });
+    assert_eq!(admin.read(&mut [0]).expect("the node closes the connection"), 0);
+    let mut answer = [0; 5];
+    client.write_all(b"PING\n").unwrap();
+    client.read_exact(&mut answer).unwrap();
+    assert_eq!(&answer, b"PONG\n");
+}
