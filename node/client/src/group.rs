@@ -17,7 +17,7 @@ use wiber_protocol::line::{
 
 pub use self::ack::{AckError, DEFAULT_ACK_DEADLINE};
 use self::member::MemberTask;
-use crate::Client;
+use crate::{Client, Detailed};
 
 /// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
 const MAX_WAITING_NACKS: usize = 64;
@@ -159,7 +159,7 @@ pub enum MemberEvent {
 /// ```
 #[derive(Debug)]
 pub struct Member {
-    events: mpsc::Receiver<MemberEvent>,
+    events: mpsc::Receiver<Detailed<MemberEvent>>,
     handle: MemberHandle,
     _task: AbortOnDropHandle<()>,
 }
@@ -168,6 +168,17 @@ impl Member {
     /// Waits for the next event; `None` after [`MemberEvent::Ended`]. Cancel safe: no event is lost if the future is
     /// dropped, as in a `select!`.
     pub async fn next(&mut self) -> Option<MemberEvent> {
+        loop {
+            match self.next_detailed().await? {
+                Detailed::Record(record) => return Some(MemberEvent::Record(Box::new(record.line))),
+                Detailed::Other(event) => return Some(event),
+                Detailed::Live => {}
+            }
+        }
+    }
+
+    /// Like [`Self::next`], with the keys of the records.
+    pub async fn next_detailed(&mut self) -> Option<Detailed<MemberEvent>> {
         self.events.recv().await
     }
 

@@ -36,8 +36,11 @@
 
 mod attempts;
 mod backoff;
+mod batch;
 mod connect;
+mod detailed;
 mod group;
+mod keys;
 mod link;
 mod listing;
 mod nodes;
@@ -48,11 +51,13 @@ mod publish;
 mod read;
 mod read_all;
 mod reasons;
+mod refusal;
 mod request;
 #[cfg(feature = "tls")]
 mod secure;
 mod sender;
 mod subscribe;
+mod topic_change;
 mod wire;
 
 use std::sync::{
@@ -66,23 +71,33 @@ pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
-    line::{Consistency, GroupLine, LineError, RecordLine, RecordLineError, SubscribeStart, TopicLine},
+    line::{
+        Consistency, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine, RecordLineError,
+        SubscribeStart, TopicDetails, TopicLine,
+    },
+    record::Delay,
+    topic_op::{Discard, Setting, TopicOp, TopicSettings},
 };
 #[cfg(feature = "tls")]
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
 use crate::{backoff::Backoff, nodes::Nodes, outside::Machine, request::Inbox};
 pub use crate::{
+    batch::BatchError,
     connect::ConnectError,
+    detailed::{Detailed, DetailedPage},
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Member, MemberEvent, MemberHandle},
+    listing::TopicPages,
     options::ClientOptions,
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     outside::{Connecting, Incoming, Outgoing, Outside},
     publish::{DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published},
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,
+    refusal::Refusal,
     request::{ReplyError, RequestError, ServeError},
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
+    topic_change::{TopicChange, TopicError},
 };
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped

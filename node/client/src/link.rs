@@ -3,6 +3,9 @@
 //!
 //! The connection is opened for the first command and then kept open. If it fails, each waiting caller learns whether
 //! its command was sent.
+//!
+//! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
+//! batch of a connection holds them back until the node has accepted the `BATCH` line.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -16,8 +19,8 @@ use wiber_protocol::{
     config::NodeSpec,
     denial,
     line::{
-        GroupLine, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_READ_BYTES, RecordLine, RecordLineError,
-        TopicLine,
+        GroupLine, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_BATCH_RECORDS, MAX_READ_BYTES,
+        RecordDetails, RecordLineError, Reply, TopicDetails,
     },
 };
 
@@ -41,9 +44,11 @@ const READ_CHUNK_BYTES: usize = 64 << 10;
 /// A complete answer: the listed records, topics or groups, and the last line.
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
-    pub(crate) records: Vec<RecordLine>,
-    pub(crate) topics: Vec<TopicLine>,
+    pub(crate) records: Vec<RecordDetails>,
+    pub(crate) topics: Vec<TopicDetails>,
     pub(crate) groups: Vec<GroupLine>,
+    /// The answers to the messages of a batch.
+    pub(crate) parts: Vec<String>,
     pub(crate) reply: String,
 }
 
@@ -52,8 +57,8 @@ impl Answer {
     /// answer.
     fn take(&mut self, line: &str) -> Result<bool, RecordLineError> {
         if line.starts_with("RECORD ") {
-            self.records.push(RecordLine::parse(line)?);
-        } else if let Some(topic) = TopicLine::parse(line) {
+            self.records.push(RecordDetails::parse(line)?);
+        } else if let Some(topic) = TopicDetails::parse(line) {
             self.topics.push(topic?);
         } else if let Some(group) = GroupLine::parse(line) {
             self.groups.push(group?);
@@ -173,13 +178,31 @@ impl LinkTask {
 /// Why a connection ended.
 type Reason = String;
 
+/// Whether the node of a connection accepts `BATCH`.
+enum Batches {
+    Untried,
+    /// The last command is a `BATCH` line, and these are its unsent messages. No other command may be sent meanwhile.
+    Asked(Bytes),
+    Accepted,
+}
+
+/// An unanswered command.
+struct Waiting {
+    /// Returns the answer to the caller.
+    answer: oneshot::Sender<Result<Answer, Failure>>,
+    is_batch: bool,
+}
+
 /// The state of an open connection.
 struct Connection {
     incoming: Incoming,
     sender: Sender,
     lines: LineSplitter,
-    /// One channel for each unanswered command, oldest first. It returns the command's answer to the caller.
-    waiting: VecDeque<oneshot::Sender<Result<Answer, Failure>>>,
+    /// Oldest first.
+    waiting: VecDeque<Waiting>,
+    batches: Batches,
+    /// The number of answers that are missing from the arriving answer to a batch.
+    missing_parts: u64,
     /// The lines received so far of an incomplete answer.
     arriving: Answer,
     arrived_bytes: usize,
@@ -195,28 +218,39 @@ impl Connection {
             sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
             waiting: VecDeque::new(),
+            batches: Batches::Untried,
+            missing_parts: 0,
             arriving: Answer::default(),
             arrived_bytes: 0,
             alive_at: Instant::now(),
         }
     }
 
-    fn send(&mut self, request: Request) {
+    fn send(&mut self, mut request: Request) {
         if request.answers.iter().all(oneshot::Sender::is_closed) {
             return;
         }
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
+        let is_batch = request.commands.starts_with(b"BATCH ");
+        if is_batch && matches!(self.batches, Batches::Untried) {
+            let line_bytes = request.commands.iter().take_while(|byte| **byte != b'\n').count() + 1;
+            self.batches = Batches::Asked(request.commands.split_off(line_bytes));
+        }
         self.sender.queue(&request.commands);
-        self.waiting.extend(request.answers);
+        let answers = request.answers.into_iter();
+        self.waiting
+            .extend(answers.map(|answer| Waiting { answer, is_batch }));
     }
 
     /// Sends commands and receives answers until the connection fails or the client is dropped. Returns why the
     /// connection ended.
     async fn serve(&mut self, queue: &mut mpsc::Receiver<Request>, stall_timeout: Duration) -> Reason {
         loop {
-            let room = self.waiting.len() < MAX_IN_FLIGHT && self.sender.unsent_bytes() < MAX_UNSENT_BYTES;
+            let room = self.waiting.len() < MAX_IN_FLIGHT
+                && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
+                && !matches!(self.batches, Batches::Asked(_));
             let stalled_at = self.alive_at + stall_timeout;
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
@@ -263,26 +297,53 @@ impl Connection {
             {
                 return Err(text.to_owned());
             }
+            if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {
+                continue;
+            }
             let Some(waiting) = self.waiting.pop_front() else {
                 return Err(format!("an answer without a command: `{line}`"));
             };
             self.arrived_bytes = 0;
             let mut answer = std::mem::take(&mut self.arriving);
             line.clone_into(&mut answer.reply);
+            let is_refused_batch = waiting.is_batch && answer.parts.is_empty();
             // Sending fails if the caller no longer waits, for example after a timeout. The answer is then dropped.
-            let _ = waiting.send(Ok(answer));
+            let _ = waiting.answer.send(Ok(answer));
+            if is_refused_batch {
+                // The client cannot tell whether the node still expects the messages, or answers them.
+                return Err(format!("refused a batch with `{line}`"));
+            }
         }
         Ok(())
     }
 
+    /// Takes a line of the answer to a batch. Returns whether more lines follow.
+    fn take_batch_line(&mut self, line: &str) -> bool {
+        if self.missing_parts > 0 {
+            self.arriving.parts.push(line.to_owned());
+            self.missing_parts -= 1;
+        } else if let Some(Reply::Batch { count }) = Reply::parse(line) {
+            self.missing_parts = count.min(MAX_BATCH_RECORDS as u64);
+            if let Batches::Asked(messages) = std::mem::replace(&mut self.batches, Batches::Accepted) {
+                self.sender.queue(&messages);
+            }
+        }
+        self.missing_parts > 0
+    }
+
     fn fail(&mut self, reason: &str) {
+        if matches!(self.batches, Batches::Asked(_))
+            && let Some(batch) = self.waiting.pop_back()
+        {
+            let _ = batch.answer.send(Err(Failure::NotSent(reason.to_owned())));
+        }
         // A node that denies a connection executes none of its commands.
         let failure = if denial::is_of_connection(reason) {
             Failure::NotSent
         } else {
             Failure::Lost
         };
-        for answer in self.waiting.drain(..) {
+        for Waiting { answer, .. } in self.waiting.drain(..) {
             let _ = answer.send(Err(failure(reason.to_owned())));
         }
     }

@@ -1,11 +1,70 @@
 //! Lists the topics and the consumer groups.
 
 use bytes::Bytes;
-use wiber_protocol::line::{Command, Consistency, GroupLine, LineError, MAX_LISTED, Reply, TopicLine};
+use wiber_protocol::line::{
+    Command, Consistency, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine,
+};
 
 use crate::{Client, ReadError, link::Answer, read::Judged, reasons::Reason};
 
+/// The list of topics, page by page; made by [`Client::topic_pages`].
+#[derive(Debug)]
+pub struct TopicPages {
+    client: Client,
+    pattern: Option<String>,
+    after: Option<String>,
+    has_ended: bool,
+}
+
+impl TopicPages {
+    /// Returns the next 1 to [`MAX_LISTED`] topics, or `None` at the end. After an error, another call continues at the
+    /// same position.
+    pub async fn next(&mut self) -> Result<Option<Vec<TopicDetails>>, ReadError> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let (pattern, after) = (self.pattern.as_deref(), self.after.as_deref());
+        let page = self
+            .client
+            .topics_page_detailed(pattern, after, MAX_LISTED)
+            .await?;
+        self.has_ended = (page.len() as u64) < MAX_LISTED;
+        self.after = page.last().map(|topic| topic.topic.clone());
+        Ok((!page.is_empty()).then_some(page))
+    }
+}
+
 impl Client {
+    /// Returns a topic with its counts and settings, or `None` if there is no such topic. Without a majority of the nodes or
+    /// the right to read the topic, the newest changes may be missing.
+    pub async fn topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
+        if let Err(reason) = self.inner.has_newest(self.inner.preferred(), name).await {
+            tracing::debug!("the details of {name} may be out of date: {reason}");
+        }
+        self.listed_topic(name).await
+    }
+
+    pub(crate) async fn listed_topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
+        // A name can also be a pattern that matches other topics.
+        let mut pages = self.topic_pages(Some(name));
+        while let Some(page) = pages.next().await? {
+            if let Some(topic) = page.into_iter().find(|topic| topic.topic.as_str() >= name) {
+                return Ok((topic.topic == name).then_some(topic));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists the topics that match `pattern`, or all topics, sorted by name and with their counts and settings.
+    pub fn topic_pages(&self, pattern: Option<&str>) -> TopicPages {
+        TopicPages {
+            client: self.clone(),
+            pattern: pattern.map(str::to_owned),
+            after: None,
+            has_ended: false,
+        }
+    }
+
     /// Returns one page of topics, sorted by name.
     ///
     /// With a `pattern`, only the topics that match it are listed; see [`wiber_protocol::pattern`]. The page starts
@@ -22,6 +81,17 @@ impl Client {
         after: Option<&str>,
         limit: u64,
     ) -> Result<Vec<TopicLine>, ReadError> {
+        let page = self.topics_page_detailed(pattern, after, limit).await?;
+        Ok(page.into_iter().map(Into::into).collect())
+    }
+
+    /// Like [`Self::topics_page`], with the counts and settings of the topics.
+    pub async fn topics_page_detailed(
+        &self,
+        pattern: Option<&str>,
+        after: Option<&str>,
+        limit: u64,
+    ) -> Result<Vec<TopicDetails>, ReadError> {
         let command = line(&Command::Topics {
             pattern,
             after,
@@ -34,8 +104,8 @@ impl Client {
         self.inner.ask_in_turn(&command, Consistency::Local, judge).await
     }
 
-    /// Returns all topics that match `pattern`, or all topics without a pattern, sorted by name. A cluster has at most
-    /// 10,000 topics.
+    /// Returns all topics that match `pattern`, or all topics without a pattern, sorted by name. A cluster can have a
+    /// million topics; [`Self::topic_pages`] holds only one page in memory.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ReadError> {
@@ -49,16 +119,11 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn topics(&self, pattern: Option<&str>) -> Result<Vec<TopicLine>, ReadError> {
-        let mut all: Vec<TopicLine> = Vec::new();
-        loop {
-            let after = all.last().map(|topic| topic.topic.as_str());
-            let page = self.topics_page(pattern, after, MAX_LISTED).await?;
-            let is_last = (page.len() as u64) < MAX_LISTED;
-            all.extend(page);
-            if is_last {
-                return Ok(all);
-            }
+        let (mut pages, mut all) = (self.topic_pages(pattern), Vec::new());
+        while let Some(page) = pages.next().await? {
+            all.extend(page.into_iter().map(TopicLine::from));
         }
+        Ok(all)
     }
 
     /// Returns the consumer groups of all topics that match `pattern`, or all groups without a pattern. A cluster has

@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use wiber_protocol::line::{Command, LineError, PublishCommand, check_topic};
 
 use crate::{
-    Client, Inner, PublishError,
+    Client, Inner, Publish, PublishError,
     attempts::Outcome,
     link::{self, Failure},
-    publish::{PublishResult, with_body},
+    publish::{PublishResult, rejected, with_body},
     reasons::{Reason, Reasons},
 };
 
@@ -111,19 +111,49 @@ impl OrderedPublisher {
     /// stored later, even after the messages of the next call.
     ///
     /// All messages are in memory at the same time, so pass a bounded number.
-    #[expect(clippy::missing_panics_doc, reason = "every message is done or was pending")]
     pub async fn publish(&mut self, messages: &[Message], timeout: Duration) -> Vec<PublishResult> {
-        let mut results: Vec<Option<PublishResult>> = vec![None; messages.len()];
+        let encode = |message: &Message| {
+            let command = message.command(&self.topic, self.keeps_white_space);
+            Ok((command.map_err(rejected)?, message.id.clone()))
+        };
+        let commands = messages.iter().map(encode).collect();
+        self.publish_commands(commands, timeout).await
+    }
+
+    /// Like [`Self::publish`], for messages with any body, keys and the other options of a [`Publish`]. Their deadlines are
+    /// ignored. A message for another topic is rejected.
+    pub async fn send(&mut self, messages: &[Publish], timeout: Duration) -> Vec<PublishResult> {
+        let encode = |message: &Publish| {
+            if message.topic != self.topic {
+                return Err(PublishError::Rejected(format!(
+                    "this publisher takes only messages for `{}`",
+                    self.topic
+                )));
+            }
+            let id = message.id_or_new(&self.client);
+            Ok((message.command(&id)?, id))
+        };
+        let commands = messages.iter().map(encode).collect();
+        self.publish_commands(commands, timeout).await
+    }
+
+    /// Publishes encoded messages, each with its id.
+    async fn publish_commands(
+        &mut self,
+        commands: Vec<Result<(Bytes, String), PublishError>>,
+        timeout: Duration,
+    ) -> Vec<PublishResult> {
+        let mut results: Vec<Option<PublishResult>> = vec![None; commands.len()];
         let mut pending = Vec::new();
-        for (at, message) in messages.iter().enumerate() {
-            match message.command(&self.topic, self.keeps_white_space) {
-                Ok(command) => pending.push(Pending {
+        for (at, command) in commands.into_iter().enumerate() {
+            match command {
+                Ok((command, id)) => pending.push(Pending {
                     at,
-                    id: message.id.clone(),
+                    id,
                     command,
                     unknown: None,
                 }),
-                Err(error) => results[at] = Some(Err(PublishError::Rejected(error.to_string()))),
+                Err(error) => results[at] = Some(Err(error)),
             }
         }
         let reasons = self.publish_pending(&mut pending, &mut results, timeout).await;
@@ -229,9 +259,15 @@ impl Inner {
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
                         // An earlier attempt may have stored the message before its id expired or a right was lost.
-                        (Err(PublishError::IdExpired { .. } | PublishError::Rejected(_)), Some(reason)) => {
-                            Err(PublishError::Unknown(reason))
-                        }
+                        // It may also still arrive when its expectation is met.
+                        (
+                            Err(
+                                PublishError::IdExpired { .. }
+                                | PublishError::Rejected(_)
+                                | PublishError::OffsetMismatch { .. },
+                            ),
+                            Some(reason),
+                        ) => Err(PublishError::Unknown(reason)),
                         (result, _) => result,
                     });
                     continue;
@@ -283,7 +319,7 @@ impl Inner {
         let mut outcomes = Vec::with_capacity(messages.len());
         for (message, answer) in messages.iter().zip(answers) {
             outcomes.push(match timeout_at(until, answer).await {
-                Ok(Ok(Ok(answer))) => self.judge_publish(&message.id, &answer),
+                Ok(Ok(Ok(answer))) => self.judge_publish(&message.id, &answer.reply),
                 Ok(Ok(Err(failure))) => failure.into(),
                 Ok(Err(_)) => Failure::Lost(link::ENDED.to_owned()).into(),
                 Err(_) => Outcome::Unknown {

@@ -3,12 +3,14 @@
 //! If an earlier attempt already stored the message, the retry succeeds and stores nothing. This also holds with
 //! [`Publish::expect`], because a node checks the message's id before the expected offset.
 
+mod options;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
-    line::{Command, LineError, PublishCommand, Reply},
+    line::{Command, LineError, PublishCommand, PublishOptions, Reply},
     record::MAX_BODY_BYTES,
 };
 
@@ -17,6 +19,7 @@ use crate::{
     attempts::{GaveUp, Outcome, Repeat},
     link::Answer,
     reasons::Reason,
+    refusal::explained,
 };
 
 /// The default deadline of a [`Publish`].
@@ -40,11 +43,12 @@ pub const DEFAULT_PUBLISH_DEADLINE: Duration = Duration::from_secs(10);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publish {
-    topic: String,
+    pub(crate) topic: String,
     body: Bytes,
     id: Option<String>,
     headers: Vec<(String, String)>,
     expect: Option<u64>,
+    pub(crate) options: PublishOptions,
     deadline: Duration,
 }
 
@@ -58,6 +62,7 @@ impl Publish {
             id: None,
             headers: Vec::new(),
             expect: None,
+            options: PublishOptions::default(),
             deadline: DEFAULT_PUBLISH_DEADLINE,
         }
     }
@@ -103,17 +108,31 @@ impl Publish {
         self
     }
 
+    pub(crate) fn id_or_new(&self, client: &Client) -> String {
+        self.id.clone().unwrap_or_else(|| client.make_id())
+    }
+
+    /// Returns the size of body, key and headers.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let headers = self.headers.iter().map(|(key, value)| key.len() + value.len());
+        self.body.len() + self.options.key.as_ref().map_or(0, String::len) + headers.sum::<usize>()
+    }
+
     /// Encodes the `PUBLISH` command: its line and the body.
-    fn command(&self, id: &str) -> Result<Bytes, LineError> {
+    pub(crate) fn command(&self, id: &str) -> Result<Bytes, PublishError> {
+        if self.body.len() > MAX_BODY_BYTES {
+            let max_bytes = MAX_BODY_BYTES as u64;
+            return Err(PublishError::TooLarge { max_bytes });
+        }
         let line = Command::Publish(PublishCommand {
             topic: &self.topic,
             body_bytes: self.body.len() as u64,
             id: Some(id),
             headers: self.headers.clone(),
             expect: self.expect,
-            ..PublishCommand::default()
+            options: self.options.clone(),
         });
-        with_body(&line, &self.body)
+        with_body(&line, &self.body).map_err(rejected)
     }
 }
 
@@ -134,7 +153,7 @@ pub struct Published {
     /// The message's id.
     pub id: String,
     /// The record's offset. After [`Client::publish`], it is `None` for a duplicate, and may be `None` if a follower
-    /// answered.
+    /// answered. It is `None` for a delayed message.
     pub offset: Option<u64>,
     /// The record's Lamport time; `None` for a duplicate.
     pub logical_time: Option<u64>,
@@ -143,6 +162,13 @@ pub struct Published {
     pub duplicate: bool,
     /// The node's answer, as a line of the protocol.
     pub line: String,
+}
+
+impl Published {
+    /// Returns whether the message was stored for later delivery, so that it has no offset yet.
+    pub fn is_delayed(&self) -> bool {
+        matches!(Reply::parse(&self.line), Some(Reply::Delayed { .. }))
+    }
 }
 
 /// Why a publish failed.
@@ -179,7 +205,8 @@ pub enum PublishError {
         /// The maximum number of topics.
         max: u64,
     },
-    /// The message is invalid, for example because of its topic or a header, or access was denied. Nothing was published.
+    /// The message is invalid, for example because of its topic or a header, or access was denied, or there is a
+    /// [`Self::refusal`]. Nothing was published.
     #[error("{0}")]
     Rejected(String),
     /// The message may have been stored, or may still be stored later. It is safe to publish it again with the same id.
@@ -212,12 +239,8 @@ impl Client {
     /// See [`PublishError`]. After [`PublishError::Unknown`], the message can be sent again with the same id.
     pub async fn send(&self, publish: &Publish) -> Result<Published, PublishError> {
         let until = Instant::now() + publish.deadline;
-        if publish.body.len() > MAX_BODY_BYTES {
-            let max_bytes = MAX_BODY_BYTES as u64;
-            return Err(PublishError::TooLarge { max_bytes });
-        }
-        let id = publish.id.clone().unwrap_or_else(|| self.inner.make_id());
-        let command = publish.command(&id).map_err(rejected)?;
+        let id = publish.id_or_new(self);
+        let command = publish.command(&id)?;
         self.inner
             .publish_command(&id, publish.expect, &command, until)
             .await
@@ -250,7 +273,7 @@ impl Client {
     }
 }
 
-fn rejected(error: LineError) -> PublishError {
+pub(crate) fn rejected(error: LineError) -> PublishError {
     PublishError::Rejected(error.to_string())
 }
 
@@ -262,7 +285,7 @@ impl Inner {
         command: &Bytes,
         until: Instant,
     ) -> PublishResult {
-        let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, answer) {
+        let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
             // An earlier attempt may still arrive. It is stored if the topic has reached the expected offset by then.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
@@ -272,6 +295,7 @@ impl Inner {
                 }
             }
             // An earlier attempt may have stored the message before its id expired, or before the user lost a right.
+            // It may also still arrive when the cause of a refusal is gone.
             Outcome::Done(Err(PublishError::IdExpired { .. } | PublishError::Rejected(_)))
                 if may_be_stored =>
             {
@@ -283,15 +307,14 @@ impl Inner {
             .await?
     }
 
-    pub(crate) fn judge_publish(&self, id: &str, answer: &Answer) -> Outcome<PublishResult> {
-        let line = &answer.reply;
+    pub(crate) fn judge_publish(&self, id: &str, line: &str) -> Outcome<PublishResult> {
         let published = |offset, logical_time, duplicate| {
             Outcome::Done(Ok(Published {
                 id: id.to_owned(),
                 offset,
                 logical_time,
                 duplicate,
-                line: line.clone(),
+                line: line.to_owned(),
             }))
         };
         let failed = |error| Outcome::Done(Err(error));
@@ -301,15 +324,23 @@ impl Inner {
                 offset,
                 logical_time,
             }) if of == id => published(offset, logical_time, false),
-            Some(Reply::Redirected { id: of }) if of == id => published(None, None, false),
+            Some(Reply::Redirected { id: of } | Reply::Delayed { id: of }) if of == id => {
+                published(None, None, false)
+            }
             Some(Reply::Duplicate { id: of, offset }) if of == id => published(offset, None, true),
             Some(Reply::IdConflict { .. }) => failed(PublishError::IdConflict { id: id.to_owned() }),
             Some(Reply::IdExpired { .. }) => failed(PublishError::IdExpired { id: id.to_owned() }),
             Some(Reply::OffsetMismatch { end }) => failed(PublishError::OffsetMismatch { end }),
             Some(Reply::TooManyTopics { max }) => failed(PublishError::TooManyTopics { max }),
+            Some(
+                Reply::KeyMismatch { .. }
+                | Reply::TopicFull { .. }
+                | Reply::TooManyTracked { .. }
+                | Reply::TooManyDelayed { .. },
+            ) => failed(PublishError::Rejected(explained(line))),
             Some(Reply::Refused { text }) => failed(match too_large(text) {
                 Some(max_bytes) => PublishError::TooLarge { max_bytes },
-                None => PublishError::Rejected(line.clone()),
+                None => PublishError::Rejected(explained(line)),
             }),
             _ => self.judge_failure(line),
         }

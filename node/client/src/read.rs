@@ -5,14 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::line::{
-    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadStart, RecordLine,
-    Reply,
+    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
+    RecordLine, Reply,
 };
 
 use crate::{
-    Client, Inner,
+    Client, DetailedPage, Inner,
     link::Answer,
     reasons::{Reason, Reasons},
+    refusal::explained,
 };
 
 /// The position at which a read starts.
@@ -46,6 +47,7 @@ pub enum ReadFrom {
 pub struct Read {
     pub(crate) topic: String,
     pub(crate) from: ReadFrom,
+    pub(crate) select: ReadSelect,
     pub(crate) limit: u64,
     max_bytes: usize,
     pub(crate) consistency: Consistency,
@@ -57,6 +59,7 @@ impl Read {
         Self {
             topic: topic.into(),
             from,
+            select: ReadSelect::All,
             limit: u64::MAX,
             max_bytes: MAX_READ_BYTES,
             consistency: Consistency::Strong,
@@ -66,6 +69,9 @@ impl Read {
     /// Sets the position at which the read starts.
     #[must_use]
     pub fn from(mut self, from: ReadFrom) -> Self {
+        if self.select == ReadSelect::Table {
+            self.select = ReadSelect::TableFrom;
+        }
         self.from = from;
         self
     }
@@ -102,6 +108,7 @@ impl Read {
         };
         let mut line = Vec::new();
         let command = Command::Read(ReadCommand {
+            select: self.select.clone(),
             limit,
             max_bytes: self.max_bytes.min(MAX_READ_BYTES),
             consistency: self.consistency,
@@ -112,7 +119,7 @@ impl Read {
     }
 }
 
-/// A page of consecutive records of one topic, oldest first.
+/// A page of records of one topic, oldest first. Replaced, purged and expired records leave gaps between the offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadPage {
     /// The records; empty if there are none at the requested position.
@@ -129,7 +136,7 @@ pub struct ReadPage {
 
 impl ReadPage {
     /// Returns the offset at which the topic's newest `count` records start. If the topic has fewer records, this is
-    /// the offset of its oldest record.
+    /// the offset of its oldest record. Gaps count as records; [`crate::ReadAll::first_offset`] skips them.
     pub fn first_of_last(&self, count: u64) -> u64 {
         let first = (self.high_watermark + 1).saturating_sub(count);
         first.max(self.log_start_offset).max(1)
@@ -171,6 +178,14 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_page(&self, read: &Read) -> Result<ReadPage, ReadError> {
+        self.inner.read_page(read).await.map(Into::into)
+    }
+
+    /// Like [`Client::read_page`], with the keys of the records.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_page_detailed(&self, read: &Read) -> Result<DetailedPage, ReadError> {
         self.inner.read_page(read).await
     }
 
@@ -194,7 +209,7 @@ impl Client {
 pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
 
 impl Inner {
-    pub(crate) async fn read_page(&self, read: &Read) -> Result<ReadPage, ReadError> {
+    pub(crate) async fn read_page(&self, read: &Read) -> Result<DetailedPage, ReadError> {
         let command = read.command()?;
         let until = Instant::now() + self.options.read_timeout;
         // Retries end at this time, because an election is normally over by then.
@@ -298,14 +313,14 @@ impl Inner {
     }
 }
 
-fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<ReadPage> {
+fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<DetailedPage> {
     let page = match Reply::parse(&reply) {
         Some(Reply::ReadEnd {
             high_watermark,
             log_start_offset,
             consistency,
             next_offset,
-        }) => ReadPage {
+        }) => DetailedPage {
             records,
             high_watermark,
             log_start_offset,
@@ -319,16 +334,13 @@ fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<ReadPage>
         Some(Reply::Refused { text }) if text.starts_with("cannot_read") => {
             return Ok(Err(Reason::said(&reply)));
         }
-        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(reply)),
+        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(explained(&reply))),
         _ => return Ok(Err(Reason::said(&reply))),
     };
     let offsets = page.records.iter().map(|record| record.offset);
-    let ends = offsets.clone().skip(1).chain([page.next_offset]);
-    let consecutive = offsets
-        .zip(ends)
-        .all(|(offset, next)| offset.checked_add(1) == Some(next));
-    if !consecutive || page.records.iter().any(|record| record.topic != topic) {
-        let why = "a page with records that are not consecutive or not of this topic";
+    let is_rising = offsets.chain([page.next_offset]).is_sorted_by(|a, b| a < b);
+    if !is_rising || page.records.iter().any(|record| record.topic != topic) {
+        let why = "a page with records that are out of order or not of this topic";
         return Ok(Err(Reason::Said(why.to_owned())));
     }
     Ok(Ok(page))

@@ -1,10 +1,12 @@
 //! Reads any number of records of one topic, one page at a time, so that memory stays bounded.
 
+mod newest;
+
 use std::{ops::RangeInclusive, vec};
 
-use wiber_protocol::line::{Consistency, RecordLine};
+use wiber_protocol::line::{Consistency, ReadSelect, RecordDetails, RecordLine};
 
-use crate::{Client, Read, ReadError, ReadFrom, ReadPage};
+use crate::{Client, DetailedPage, Read, ReadError, ReadFrom};
 
 /// An iterator over the records of a read, made by [`Client::read_all`]. It holds one page in memory.
 #[derive(Debug)]
@@ -12,16 +14,20 @@ pub struct ReadAll {
     client: Client,
     read: Read,
     /// The last offset to read: the topic's newest offset when the read began, or 0 after a page without records.
-    /// `None` before the first page.
+    /// For a table, it is the newest offset at the latest page. `None` before the first page.
     end: Option<u64>,
     /// The topic's oldest and newest offset when the read began.
     kept: Option<RangeInclusive<u64>>,
-    page: vec::IntoIter<RecordLine>,
+    /// The first page, if the search for the start has already read it.
+    first_page: Option<DetailedPage>,
+    /// Tombstones up to this offset are left out, because their keys had ended before the read of the table began.
+    ended_before: u64,
+    page: vec::IntoIter<RecordDetails>,
 }
 
 impl Client {
     /// Reads up to [`Read::limit`] records, page by page. Records published after the start of the read are not
-    /// included, unless retention deletes records during the read.
+    /// included, unless the topic has gaps or records are deleted during the read.
     ///
     /// The deleted records are then missing, and the last page may contain newer records instead. If the topic has no
     /// records any more, a strong read fails with [`ReadError::Unavailable`].
@@ -43,6 +49,8 @@ impl Client {
             read,
             end: None,
             kept: None,
+            first_page: None,
+            ended_before: 0,
             page: Vec::new().into_iter(),
         }
     }
@@ -54,11 +62,16 @@ impl ReadAll {
     /// # Errors
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<RecordLine>, ReadError> {
+        Ok(self.next_detailed().await?.map(Into::into))
+    }
+
+    /// Like [`Self::next`], with the record's key.
+    pub async fn next_detailed(&mut self) -> Result<Option<RecordDetails>, ReadError> {
         loop {
             if let Some(record) = self.page.next() {
                 return Ok(Some(record));
             }
-            match self.next_page().await? {
+            match self.next_page_detailed().await? {
                 Some(records) => self.page = records.into_iter(),
                 None => return Ok(None),
             }
@@ -73,21 +86,51 @@ impl ReadAll {
     /// # Errors
     /// See [`ReadError`].
     pub async fn next_page(&mut self) -> Result<Option<Vec<RecordLine>>, ReadError> {
-        let end = match self.end {
-            Some(end) => end,
-            None => self.begin().await?,
-        };
-        let ReadFrom::Offset(next) = self.read.from else {
-            return Ok(None);
-        };
-        if next > end || self.read.limit == 0 {
-            return Ok(None);
+        let page = self.next_page_detailed().await?;
+        Ok(page.map(|records| records.into_iter().map(Into::into).collect()))
+    }
+
+    /// Like [`Self::next_page`], with the keys of the records.
+    pub async fn next_page_detailed(&mut self) -> Result<Option<Vec<RecordDetails>>, ReadError> {
+        loop {
+            let next = self.first_offset().await?;
+            let Some(mut page) = self.page_at(next).await? else {
+                return Ok(None);
+            };
+            page.records
+                .retain(|record| !record.ends_key || record.offset > self.ended_before);
+            self.read.limit = self.read.limit.saturating_sub(page.records.len() as u64);
+            self.read = self.read.clone().from(ReadFrom::Offset(page.next_offset));
+            if !page.records.is_empty() {
+                return Ok(Some(page.records));
+            }
         }
-        let limit = self.read.limit.min(end - next + 1);
-        let page = self.page(self.read.clone().limit(limit)).await?;
-        if page.records.is_empty() {
+    }
+
+    /// Returns the offset at which the next page starts. Before the first page of [`ReadFrom::Last`], this is the start for
+    /// a subscription that begins with the newest records.
+    pub async fn first_offset(&mut self) -> Result<u64, ReadError> {
+        match (self.end, self.read.from) {
+            (Some(_), ReadFrom::Offset(next)) => Ok(next),
+            _ => self.begin().await,
+        }
+    }
+
+    /// Returns the page that starts at `next`, or `None` at the end of the read.
+    async fn page_at(&mut self, next: u64) -> Result<Option<DetailedPage>, ReadError> {
+        let end = self.end.unwrap_or(0);
+        if self.first_page.is_some() || next > end || self.read.limit == 0 {
+            return Ok(self.first_page.take());
+        }
+        let is_table = self.read.select == ReadSelect::TableFrom;
+        let mut read = self.read.clone();
+        if !is_table {
+            read.limit = read.limit.min(end - next + 1);
+        }
+        let page = self.page(&mut read).await?;
+        if page.records.is_empty() && page.next_offset <= next.max(page.log_start_offset) {
             self.end = Some(0);
-            if self.read.consistency == Consistency::Strong {
+            if self.read.consistency == Consistency::Strong || is_table {
                 let reason =
                     format!("offsets {next} to {end} existed when the read began, and are missing now");
                 return Err(ReadError::Unavailable(reason));
@@ -95,9 +138,11 @@ impl ReadAll {
             // With local consistency, the read ends with this node's last record, even if other nodes have newer ones.
             return Ok(None);
         }
-        self.read.limit -= page.records.len() as u64;
-        self.read.from = ReadFrom::Offset(page.next_offset);
-        Ok(Some(page.records))
+        if is_table {
+            // A key that was replaced meanwhile has moved beyond the old end.
+            self.end = Some(end.max(page.high_watermark));
+        }
+        Ok(Some(page))
     }
 
     /// Returns the topic's oldest and newest offset when the read began, or `None` before the first page.
@@ -108,28 +153,33 @@ impl ReadAll {
         self.kept.clone()
     }
 
-    /// Finds the first and the last offset to read. Saves both, and returns the last one.
+    /// Finds the first and the last offset to read. Saves both, and returns the first one.
     async fn begin(&mut self) -> Result<u64, ReadError> {
-        let look = self.read.clone().limit(1);
-        let page = self.page(look).await?;
-        let first = match self.read.from {
-            ReadFrom::Last => page.first_of_last(self.read.limit),
-            ReadFrom::Offset(offset) => offset.max(page.log_start_offset).max(1),
-            ReadFrom::Since(_) => page
-                .records
-                .first()
-                .map_or(page.next_offset, |record| record.offset),
+        let is_range = matches!(self.read.select, ReadSelect::All | ReadSelect::Versions(_));
+        let limit = if is_range { 1 } else { self.read.limit };
+        let page = self.page(&mut self.read.clone().limit(limit)).await?;
+        let (start, end) = (page.log_start_offset.max(1), page.high_watermark);
+        let (first, first_page) = match self.read.from {
+            _ if !is_range => (page.first_offset(), Some(page)),
+            ReadFrom::Last => self.find_newest(start, end).await?,
+            ReadFrom::Offset(offset) => (offset.max(start), None),
+            ReadFrom::Since(_) => (page.first_offset(), None),
         };
+        if self.read.select == ReadSelect::Table {
+            self.ended_before = end;
+        }
+        let is_single = matches!(self.read.select, ReadSelect::Value(_));
         self.read.from = ReadFrom::Offset(first);
-        self.end = Some(page.high_watermark);
-        self.kept = Some(page.log_start_offset.max(1)..=page.high_watermark);
-        Ok(page.high_watermark)
+        self.first_page = first_page;
+        self.end = Some(if is_single { 0 } else { end });
+        self.kept = Some(start..=end);
+        Ok(first)
     }
 
-    /// Reads one page. If retention has deleted the requested record, the page starts at the oldest remaining record.
-    async fn page(&self, mut read: Read) -> Result<ReadPage, ReadError> {
+    /// Reads one page. If retention has deleted the requested record, moves `read` to the oldest remaining record.
+    async fn page(&self, read: &mut Read) -> Result<DetailedPage, ReadError> {
         loop {
-            match self.client.read_page(&read).await {
+            match self.client.read_page_detailed(read).await {
                 Err(ReadError::OffsetOutOfRange { start, .. }) if matches!(read.from, ReadFrom::Offset(offset) if offset < start) =>
                 {
                     read.from = ReadFrom::Offset(start);

@@ -1,4 +1,4 @@
-//! Subscriptions deliver committed records without gaps or repeats, even across failovers.
+//! Subscriptions deliver committed records without losses or repeats, even across failovers.
 //!
 //! The client keeps its position: an offset for one topic, or a Lamport time for a pattern of topics. After a lost
 //! connection or an unexpected record, the client reconnects and continues at this position. It also does so if its node
@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 
 use self::{order::Order, position::Position, task::SubscriptionTask};
-use crate::{Client, Inner};
+use crate::{Client, Detailed, Inner};
 
 /// Maximum number of events that wait for the consumer. When this many wait, the subscription stops receiving.
 const MAX_WAITING_EVENTS: usize = 64;
@@ -46,6 +46,7 @@ pub struct Subscribe {
     pattern: String,
     start: SubscribeStart,
     order: Option<Duration>,
+    table: bool,
 }
 
 impl Subscribe {
@@ -57,6 +58,7 @@ impl Subscribe {
             pattern: pattern.into(),
             start: SubscribeStart::New,
             order: None,
+            table: false,
         }
     }
 
@@ -80,10 +82,23 @@ impl Subscribe {
         self
     }
 
+    /// Begins with the current value of each key, then reports [`Detailed::Live`], and then delivers every record. Use
+    /// [`Subscription::next_detailed`], and apply each record to your copy of the table: after a failover, a key may come
+    /// again or end before the table is complete.
+    ///
+    /// Needs a single topic. With [`SubscribeStart::From`], it begins with the keys that changed from this offset on. Other
+    /// starts and [`Self::order`] are not allowed.
+    #[must_use]
+    pub fn table(mut self) -> Self {
+        self.table = true;
+        self
+    }
+
     /// Checks the subscription, and parses its pattern.
     fn pattern(&self) -> Result<Pattern, LineError> {
         let command = SubscribeCommand {
             order: self.order,
+            table: self.table,
             ..SubscribeCommand::new(&self.pattern, self.start)
         };
         Command::Subscribe(command).write(&mut Vec::new())?;
@@ -137,7 +152,7 @@ pub enum SubscriptionEvent {
 /// A running subscription. Dropping it ends the subscription.
 #[derive(Debug)]
 pub struct Subscription {
-    events: mpsc::Receiver<SubscriptionEvent>,
+    events: mpsc::Receiver<Detailed<SubscriptionEvent>>,
     denial: watch::Receiver<Option<String>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -153,6 +168,7 @@ impl Subscription {
             position: Position::new(pattern.is_literal(), subscribe.start),
             pattern,
             order: subscribe.order.map(Order::new),
+            table_end: subscribe.table.then_some(0),
             events,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
@@ -163,15 +179,26 @@ impl Subscription {
         })
     }
 
-    /// Returns the reason if the last attempt to subscribe failed for a missing right, or if password or certificate
-    /// failed at all nodes that can be reached. Check it after [`SubscriptionEvent::Disconnected`]. The subscription keeps
-    /// trying until it is dropped, but succeeds only after an operator has changed the nodes.
+    /// Returns the reason if the last attempt to subscribe failed for a missing right or at a node that is too old, or if
+    /// password or certificate failed at all nodes that can be reached. Check it after [`SubscriptionEvent::Disconnected`].
+    /// The subscription keeps trying until it is dropped, but succeeds only after an operator has changed the nodes.
     pub fn denial(&self) -> Option<String> {
         self.denial.borrow().clone()
     }
 
     /// Waits for the next event. Cancel safe: no event is lost if the future is dropped, as in a `select!`.
     pub async fn next(&mut self) -> SubscriptionEvent {
+        loop {
+            match self.next_detailed().await {
+                Detailed::Record(record) => return SubscriptionEvent::Record(Box::new(record.line)),
+                Detailed::Other(event) => return event,
+                Detailed::Live => {}
+            }
+        }
+    }
+
+    /// Like [`Self::next`], with the keys of the records and the end of the table.
+    pub async fn next_detailed(&mut self) -> Detailed<SubscriptionEvent> {
         match self.events.recv().await {
             Some(event) => event,
             // The task has ended. This happens only when the runtime shuts down.

@@ -65,8 +65,8 @@ async fn nodes_are_asked_in_turn_until_one_returns_a_valid_page() {
         conn.expect("READ t --last 9 --strong").await;
         conn.send(&format!(
             "{}\n{}\nOK read_end 7 1 strong 8",
-            record("t", 5),
-            record("t", 7)
+            record("t", 7),
+            record("t", 5)
         ))
         .await;
         let mut conn = nodes[2].accept().await;

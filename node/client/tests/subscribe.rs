@@ -65,13 +65,13 @@ async fn after_a_lost_connection_another_node_continues_at_the_next_offset() {
 }
 
 #[tokio::test]
-async fn a_gap_or_a_repeat_is_never_delivered() {
+async fn an_older_record_or_a_repeat_is_never_delivered() {
     let node = FakeNode::start("n1").await;
     let client = client(&[&node.spec], options());
     let mut subscription = client.subscribe("t", Some(0)).expect("a topic");
     let script = async {
         for (expected, sent) in [
-            ("SUBSCRIBE t --from 1", vec![record("t", 1), record("t", 3)]),
+            ("SUBSCRIBE t --from 1", vec![record("t", 1), record("t", 0)]),
             ("SUBSCRIBE t --from 2", vec![record("t", 2), record("t", 2)]),
             ("SUBSCRIBE t --from 3", vec![record("u", 3)]),
             ("SUBSCRIBE t --from 3", vec!["RECORD {}".to_owned()]),
@@ -89,7 +89,7 @@ async fn a_gap_or_a_repeat_is_never_delivered() {
         expect_record(&mut subscription, 1).await;
         expect_disconnected(
             &mut subscription,
-            "offset 3 of `t` (Lamport 3) instead of offset 2",
+            "offset 0 of `t` (Lamport 0) instead of offset 2",
         )
         .await;
         expect_connected(&mut subscription, "n1", 2).await;

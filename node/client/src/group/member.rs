@@ -7,12 +7,12 @@ use tokio::{sync::mpsc, time::sleep};
 use wiber_protocol::{
     config::NodeSpec,
     denial,
-    line::{Command, Ended, RecordLine, Reply, SubscribeStart},
+    line::{Command, Ended, RecordDetails, Reply, SubscribeStart},
 };
 
 use super::{GroupOptions, MemberEvent};
 use crate::{
-    Inner,
+    Detailed, Inner,
     reasons::{Reason, Reasons},
     wire::Wire,
 };
@@ -22,7 +22,7 @@ pub(super) struct MemberTask {
     pub(super) topic: String,
     pub(super) group: String,
     pub(super) options: GroupOptions,
-    pub(super) events: mpsc::Sender<MemberEvent>,
+    pub(super) events: mpsc::Sender<Detailed<MemberEvent>>,
     pub(super) nacks: mpsc::Receiver<u64>,
 }
 
@@ -65,7 +65,7 @@ impl MemberTask {
                 Disconnect::Lost { reason, leader } => (reason, leader),
                 Disconnect::Ended(reason) => {
                     let reason = self.client.named(node, &reason);
-                    let _ = self.events.send(MemberEvent::Ended { reason }).await;
+                    let _ = self.tell(MemberEvent::Ended { reason }).await;
                     return;
                 }
                 Disconnect::Dropped => return,
@@ -74,7 +74,7 @@ impl MemberTask {
             if was_member && !wiber_protocol::denial::is_of_connection(&reason) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
-                let _ = self.events.send(MemberEvent::Ended { reason }).await;
+                let _ = self.tell(MemberEvent::Ended { reason }).await;
                 return;
             }
             // Do not report a redirect to the leader: it is normal.
@@ -114,12 +114,15 @@ impl MemberTask {
     }
 
     async fn tell(&self, event: MemberEvent) -> Result<(), Disconnect> {
-        self.events.send(event).await.map_err(|_| Disconnect::Dropped)
+        self.events
+            .send(Detailed::Other(event))
+            .await
+            .map_err(|_| Disconnect::Dropped)
     }
 
     /// Waits until the program takes `event`, and sends the program's nacks meanwhile. Otherwise, a program that waits
     /// in `nack` would never take the event.
-    async fn tell_by(&mut self, wire: &mut Wire, event: MemberEvent) -> Result<(), Disconnect> {
+    async fn tell_by(&mut self, wire: &mut Wire, event: Detailed<MemberEvent>) -> Result<(), Disconnect> {
         loop {
             tokio::select! {
                 biased;
@@ -151,13 +154,13 @@ impl MemberTask {
             };
             let line = std::str::from_utf8(&line).map_err(|_| "a line that is not UTF-8".to_owned())?;
             if !*joined && let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(line) {
-                let event = self.skip_to(start)?;
+                let event = Detailed::Other(self.skip_to(start)?);
                 wire.say(&self.options.command(&self.topic, &self.group))?;
                 self.tell_by(&mut wire, event).await?;
                 continue;
             }
             if let Some(event) = self.understand(line, spec, joined)? {
-                if let (MemberEvent::Record(_), Some(left)) = (&event, &mut self.options.limit) {
+                if let (Detailed::Record(_), Some(left)) = (&event, &mut self.options.limit) {
                     *left = left.saturating_sub(1);
                 }
                 self.tell_by(&mut wire, event).await?;
@@ -187,7 +190,7 @@ impl MemberTask {
         line: &str,
         spec: &NodeSpec,
         joined: &mut bool,
-    ) -> Result<Option<MemberEvent>, Disconnect> {
+    ) -> Result<Option<Detailed<MemberEvent>>, Disconnect> {
         let event = match Reply::parse(line) {
             Some(Reply::Joined { .. }) if !*joined => {
                 *joined = true;
@@ -213,14 +216,14 @@ impl MemberTask {
             {
                 return Err(Disconnect::Ended(line.to_owned()));
             }
-            None if *joined => MemberEvent::Record(Box::new(self.record(line)?)),
+            None if *joined => return Ok(Some(Detailed::Record(Box::new(self.record(line)?)))),
             _ => return Err(Reason::said(line).to_string().into()),
         };
-        Ok(Some(event))
+        Ok(Some(Detailed::Other(event)))
     }
 
-    fn record(&self, line: &str) -> Result<RecordLine, String> {
-        let record = RecordLine::parse(line).map_err(|e| e.to_string())?;
+    fn record(&self, line: &str) -> Result<RecordDetails, String> {
+        let record = RecordDetails::parse(line).map_err(|e| e.to_string())?;
         if record.topic != self.topic || record.group.as_ref() != Some(&self.group) {
             return Err(format!(
                 "sent offset {} of `{}` instead of the group's",

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 
 use super::ReplyError;
-use crate::{AckError, Client, GroupOptions, MemberEvent, MemberHandle, PublishError};
+use crate::{AckError, Client, GroupOptions, MemberEvent, MemberHandle, PublishError, Refusal};
 
 /// Why [`Client::serve`] ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,7 +114,9 @@ impl Client {
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
             // The sender chooses the topic of the reply, and must not be able to end this member with it.
-            Err(ReplyError::Publish(PublishError::Rejected(reason))) if denial::is_of_command(&reason) => {
+            Err(ReplyError::Publish(PublishError::Rejected(reason)))
+                if denial::is_of_command(&reason) || Refusal::of(&reason) == Some(Refusal::TopicFull) =>
+            {
                 tracing::warn!(
                     "cannot reply to request {} of {}: {reason}",
                     request.offset,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wiber_protocol::{
-    line::RecordLine,
+    line::RecordDetails,
     reorder::{Origin, Reorder, ReorderLimits},
 };
 
@@ -19,7 +19,7 @@ const RECORD_BYTES: usize = 256;
 
 /// The buffer of records that are held back until they can be delivered in order.
 pub(super) struct Order {
-    buffer: Reorder<Box<RecordLine>>,
+    buffer: Reorder<Box<RecordDetails>>,
     /// When the buffer was created. Hold times are measured in microseconds since then.
     begun: Instant,
 }
@@ -36,7 +36,7 @@ impl Order {
         }
     }
 
-    pub(super) fn push(&mut self, record: Box<RecordLine>) {
+    pub(super) fn push(&mut self, record: Box<RecordDetails>) {
         let origin = Origin {
             corrected_us: record.corrected_us,
             lamport: record.logical_time,
@@ -47,9 +47,9 @@ impl Order {
     }
 
     /// Removes and returns the next record that is due, if there is one.
-    pub(super) fn pop(&mut self) -> Option<Box<RecordLine>> {
+    pub(super) fn pop(&mut self) -> Option<Box<RecordDetails>> {
         let mut released = self.buffer.pop(self.now_us())?;
-        released.item.late = released.late;
+        released.item.line.late = released.late;
         Some(released.item)
     }
 

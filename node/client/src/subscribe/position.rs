@@ -60,11 +60,18 @@ impl Position {
         Ok(here)
     }
 
-    /// Moves the position past `record`. Returns an error unless the record has the topic's next offset or, for a
-    /// pattern, a higher Lamport time.
+    /// Moves the position past the end of a table, whose last records a node may have left out.
+    pub(super) fn pass(&mut self, end: u64) {
+        if let Self::Offset(next) = self {
+            *next = end.saturating_add(1).max(*next);
+        }
+    }
+
+    /// Moves the position past `record`. Returns an error if the record lies before the position. Offsets may be
+    /// missing, because nodes skip replaced, purged and expired records.
     pub(super) fn accept(&mut self, record: &RecordLine) -> Result<(), String> {
         match self {
-            Self::Offset(next) if record.offset == *next => *next += 1,
+            Self::Offset(next) if record.offset >= *next => *next = record.offset.saturating_add(1),
             Self::After(last) if record.logical_time > *last => *last = record.logical_time,
             expected => {
                 let RecordLine {
@@ -110,7 +117,7 @@ mod tests {
         assert_eq!(topic.start(), SubscribeStart::Since(5));
         assert!(topic.begin(Position::After(7)).is_err());
         topic.begin(Position::Offset(3)).unwrap();
-        assert!(topic.accept(&record(4, 9)).is_err() && topic.accept(&record(2, 9)).is_err());
+        assert!(topic.accept(&record(2, 9)).is_err());
         topic.accept(&record(3, 9)).unwrap();
         assert_eq!(topic.start(), SubscribeStart::From(4));
         assert!(topic.begin(Position::Offset(5)).is_err());

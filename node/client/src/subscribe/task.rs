@@ -8,14 +8,15 @@ use tokio::{
 };
 use wiber_protocol::{
     denial,
-    line::{Command, Ended, RecordLine, Reply, SubscribeCommand},
+    line::{Command, Ended, RecordDetails, Reply, SubscribeCommand},
     pattern::Pattern,
 };
 
 use super::{SubscriptionEvent, order::Order, position::Position};
 use crate::{
-    Inner,
+    Detailed, Inner, Refusal,
     reasons::{Reason, Reasons},
+    refusal::{explained, is_from_old_node},
     wire::Wire,
 };
 
@@ -74,7 +75,9 @@ pub(super) struct SubscriptionTask {
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) order: Option<Order>,
-    pub(super) events: mpsc::Sender<SubscriptionEvent>,
+    /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
+    pub(super) table_end: Option<u64>,
+    pub(super) events: mpsc::Sender<Detailed<SubscriptionEvent>>,
     pub(super) denial: watch::Sender<Option<String>>,
 }
 
@@ -91,10 +94,13 @@ impl SubscriptionTask {
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
             let of_connection = reasons.note_end(node, &reason, self.client.nodes.count());
-            let of_command = denial::is_of_command(&reason).then(|| reason.clone());
+            let is_refused = denial::is_of_command(&reason) || Refusal::of(&reason).is_some();
+            let of_command = is_refused.then(|| reason.clone());
             self.denial.send_replace(of_connection.or(of_command));
             let reason = self.client.named(node, &reason);
-            let told = self.tell(SubscriptionEvent::Disconnected { reason }).await;
+            let told = self
+                .tell(Detailed::Other(SubscriptionEvent::Disconnected { reason }))
+                .await;
             if self.position != before {
                 backoff.reset();
             }
@@ -105,14 +111,14 @@ impl SubscriptionTask {
         }
     }
 
-    async fn tell(&self, event: SubscriptionEvent) -> Result<(), Disconnect> {
+    async fn tell(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
         self.events.send(event).await.map_err(|_| Disconnect::Dropped)
     }
 
     /// Delivers a record, or holds it back if the subscription is ordered.
-    async fn pass(&mut self, record: Box<RecordLine>) -> Result<(), Disconnect> {
+    async fn pass(&mut self, record: Box<RecordDetails>) -> Result<(), Disconnect> {
         let Some(order) = &mut self.order else {
-            return self.tell(SubscriptionEvent::Record(record)).await;
+            return self.tell(Detailed::Record(record)).await;
         };
         order.push(record);
         self.release().await
@@ -121,7 +127,7 @@ impl SubscriptionTask {
     /// Delivers the held-back records that are due.
     async fn release(&mut self) -> Result<(), Disconnect> {
         while let Some(record) = self.order.as_mut().and_then(Order::pop) {
-            self.tell(SubscriptionEvent::Record(record)).await?;
+            self.tell(Detailed::Record(record)).await?;
         }
         Ok(())
     }
@@ -142,10 +148,23 @@ impl SubscriptionTask {
     }
 
     fn command(&self) -> Command<'_> {
-        Command::Subscribe(SubscribeCommand::new(
-            self.pattern.as_str(),
-            self.position.start(),
-        ))
+        Command::Subscribe(SubscribeCommand {
+            table: self.table_end.is_some(),
+            ..SubscribeCommand::new(self.pattern.as_str(), self.position.start())
+        })
+    }
+
+    /// Accepts the end of the table that a node names. An earlier node has left out the records that were replaced up to
+    /// its own end. So the table would lack keys if it ended sooner.
+    fn end_table_at(&mut self, end: u64) -> Result<(), String> {
+        match self.table_end {
+            Some(known) if end < known => Err(format!("has the table only up to offset {end} of {known}")),
+            Some(_) => {
+                self.table_end = Some(end);
+                Ok(())
+            }
+            None => Err("sent a table that was not requested".to_owned()),
+        }
     }
 
     /// Receives records from one node until the connection ends.
@@ -179,6 +198,19 @@ impl SubscriptionTask {
                         next_offset,
                     }
                 }
+                Some(Reply::SubscribedTable { next_offset, end, .. }) if !connected => {
+                    connected = true;
+                    self.end_table_at(end)?;
+                    self.position.begin(Position::Offset(next_offset))?;
+                    let node = spec.id.clone();
+                    SubscriptionEvent::Connected { node, next_offset }
+                }
+                Some(Reply::Live { .. }) if connected && let Some(end) = self.table_end => {
+                    self.table_end = None;
+                    self.position.pass(end);
+                    self.tell(Detailed::Live).await?;
+                    continue;
+                }
                 Some(Reply::SubscribedAfter { logical_time, .. }) if !connected => {
                     connected = true;
                     self.position.begin(Position::After(logical_time))?;
@@ -205,18 +237,19 @@ impl SubscriptionTask {
                     self.pass(record).await?;
                     continue;
                 }
+                _ if self.table_end.is_some() && is_from_old_node(line) => return Err(explained(line).into()),
                 _ => return Err(Reason::said(line).to_string().into()),
             };
             self.denial.send_replace(None);
-            self.tell(event).await?;
+            self.tell(Detailed::Other(event)).await?;
         }
     }
 
     /// Parses a record from a line, and checks that it is the next record of the subscription.
-    fn accept(&mut self, line: &str) -> Result<RecordLine, String> {
-        let record = RecordLine::parse(line).map_err(|e| e.to_string())?;
+    fn accept(&mut self, line: &str) -> Result<RecordDetails, String> {
+        let record = RecordDetails::parse(line).map_err(|e| e.to_string())?;
         if !self.pattern.matches(&record.topic) {
-            let RecordLine { offset, topic, .. } = record;
+            let (offset, topic) = (record.offset, &record.topic);
             return Err(format!(
                 "sent offset {offset} of `{topic}` instead of `{}`",
                 self.pattern.as_str()

@@ -1,0 +1,126 @@
+//! Publishes several messages atomically. A retry sends the same ids, so the cluster answers it with a duplicate for
+//! each message if an earlier attempt was stored.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use wiber_protocol::line::{Command, LineError, MAX_BATCH_BYTES, Reply};
+
+use crate::{
+    Client, Inner, Publish, PublishError, Published,
+    attempts::{Outcome, Repeat},
+    link::Answer,
+    publish::rejected,
+    refusal::explained,
+};
+
+const BAD_COUNT: LineError = LineError::Usage("a batch has 1 to 1000 messages");
+
+/// Why a batch failed. After [`PublishError::Unknown`], all messages may be stored. Otherwise the call stored none.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}{error}", .index.map(|at| format!("message {}: ", at + 1)).unwrap_or_default())]
+#[non_exhaustive]
+pub struct BatchError {
+    /// The position of the first message that caused the error, from 0. `None` if no single message caused it.
+    pub index: Option<usize>,
+    /// The cause.
+    pub error: PublishError,
+}
+
+impl BatchError {
+    fn at(index: usize, error: PublishError) -> Self {
+        Self {
+            index: Some(index),
+            error,
+        }
+    }
+}
+
+impl From<PublishError> for BatchError {
+    fn from(error: PublishError) -> Self {
+        Self { index: None, error }
+    }
+}
+
+impl Client {
+    /// Stores all of the messages or none, and returns a result for each. They may belong to different topics.
+    ///
+    /// A batch has 1 to 1,000 messages with at most 2 MiB together, and none may be delayed. All expectations refer to
+    /// the state before the batch. `deadline` replaces the deadlines of the messages.
+    ///
+    /// # Errors
+    /// See [`BatchError`]. To send the batch again after [`PublishError::Unknown`], give every message an id.
+    pub async fn send_batch(
+        &self,
+        messages: &[Publish],
+        deadline: Duration,
+    ) -> Result<Vec<Published>, BatchError> {
+        let until = Instant::now() + deadline;
+        let ids: Vec<String> = messages.iter().map(|message| message.id_or_new(self)).collect();
+        let command = encode(messages, &ids)?;
+        let judge = |answer: &Answer, may_be_stored| match self.inner.judge_batch(&ids, answer) {
+            // An earlier attempt may still arrive when the cause of the refusal is gone.
+            Outcome::Done(Err(error)) if may_be_stored => {
+                Outcome::Done(Err(PublishError::Unknown(error.to_string()).into()))
+            }
+            outcome => outcome,
+        };
+        let sent = self.inner.retry_until(&command, Repeat::Idempotent, until, judge);
+        sent.await.map_err(PublishError::from)?
+    }
+}
+
+fn encode(messages: &[Publish], ids: &[String]) -> Result<Bytes, BatchError> {
+    let (mut command, mut bytes, count) = (Vec::new(), 0, messages.len());
+    Command::Batch { count }
+        .write(&mut command)
+        .map_err(|_| rejected(BAD_COUNT))?;
+    for (at, (message, id)) in messages.iter().zip(ids).enumerate() {
+        if message.options.delay.is_some() {
+            return Err(BatchError::at(at, rejected(LineError::DELAY_IN_BATCH)));
+        }
+        command.extend_from_slice(&message.command(id).map_err(|error| BatchError::at(at, error))?);
+        bytes += message.size_bytes() + id.len();
+        if bytes > MAX_BATCH_BYTES {
+            return Err(rejected(LineError::BATCH_TOO_LARGE).into());
+        }
+    }
+    Ok(command.into())
+}
+
+impl Inner {
+    fn judge_batch(&self, ids: &[String], answer: &Answer) -> Outcome<Result<Vec<Published>, BatchError>> {
+        if answer.parts.len() != ids.len() {
+            return match Reply::parse(&answer.reply) {
+                Some(Reply::Refused { .. }) => {
+                    Outcome::Done(Err(PublishError::Rejected(explained(&answer.reply)).into()))
+                }
+                _ => self.judge_failure(&answer.reply),
+            };
+        }
+        let (mut stored, mut duplicate) = (Vec::new(), None);
+        for (at, (id, line)) in ids.iter().zip(&answer.parts).enumerate() {
+            if let Some(Reply::BatchRefused { .. }) = Reply::parse(line) {
+                continue;
+            }
+            match self.judge_publish(id, line) {
+                Outcome::Done(Ok(published)) => {
+                    duplicate = duplicate.or(published.duplicate.then_some(at));
+                    stored.push(published);
+                }
+                Outcome::Done(Err(error)) => return Outcome::Done(Err(BatchError::at(at, error))),
+                Outcome::NotDone { reason, hint } => return Outcome::NotDone { reason, hint },
+                Outcome::Unknown { reason } => return Outcome::Unknown { reason },
+            }
+        }
+        match duplicate {
+            _ if stored.len() == ids.len() => Outcome::Done(Ok(stored)),
+            Some(at) => {
+                let text = explained(&format!("ERR already_stored {}", ids[at]));
+                Outcome::Done(Err(BatchError::at(at, PublishError::Rejected(text))))
+            }
+            None => self.judge_failure(&answer.reply),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Pages and events whose records have their keys. [`crate::RecordLine`] has no field for a key.
+
+use crate::{Consistency, ReadPage, RecordDetails};
+
+/// An event of a subscription or of a group member, with all fields of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Detailed<E> {
+    /// The next record.
+    Record(Box<RecordDetails>),
+    /// The table is complete, and all following records are changes. Comes once, and only with
+    /// [`crate::Subscribe::table`].
+    Live,
+    /// A [`crate::SubscriptionEvent`] or [`crate::MemberEvent`] other than `Record`.
+    Other(E),
+}
+
+/// Like [`ReadPage`], with all fields of the records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DetailedPage {
+    /// The records, oldest first.
+    pub records: Vec<RecordDetails>,
+    /// See [`ReadPage::high_watermark`].
+    pub high_watermark: u64,
+    /// See [`ReadPage::log_start_offset`].
+    pub log_start_offset: u64,
+    /// The consistency with which the page was read.
+    pub consistency: Consistency,
+    /// See [`ReadPage::next_offset`].
+    pub next_offset: u64,
+}
+
+impl DetailedPage {
+    /// Returns the offset of the first record, or of the next page if this page is empty.
+    pub(crate) fn first_offset(&self) -> u64 {
+        self.records
+            .first()
+            .map_or(self.next_offset, |record| record.offset)
+    }
+}
+
+impl From<DetailedPage> for ReadPage {
+    fn from(page: DetailedPage) -> Self {
+        Self {
+            records: page.records.into_iter().map(Into::into).collect(),
+            high_watermark: page.high_watermark,
+            log_start_offset: page.log_start_offset,
+            consistency: page.consistency,
+            next_offset: page.next_offset,
+        }
+    }
+}

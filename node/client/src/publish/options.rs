@@ -1,0 +1,66 @@
+//! The options of a message for keys, expiry and later delivery.
+
+use std::time::{Duration, SystemTime};
+
+use crate::{Delay, Publish, PublishOptions};
+
+impl Publish {
+    /// Sets the key: any text of 1 to 256 bytes. The newest record of a key is its value.
+    #[must_use]
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.options.key = Some(key.into());
+        self
+    }
+
+    /// Makes the message a tombstone: its [key](Self::key) has no value afterwards.
+    #[must_use]
+    pub fn end_key(mut self) -> Self {
+        self.options.ends_key = true;
+        self
+    }
+
+    /// Stores the message only if the value of its [key](Self::key) has this offset (0: only if the key has no value).
+    /// Otherwise the publish fails with [`crate::Refusal::KeyMismatch`].
+    #[must_use]
+    pub fn expect_key(mut self, offset: u64) -> Self {
+        self.options.expect_key = Some(offset);
+        self
+    }
+
+    /// Deletes the record after this much of the cluster's running time, rounded up to milliseconds.
+    #[must_use]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.options.ttl_ms = Some(millis(ttl));
+        self
+    }
+
+    /// Adds the message to its topic after this much of the cluster's running time. Until then it has no offset, and
+    /// [`crate::Client::cancel`] can delete it. A delayed message cannot have an expectation.
+    #[must_use]
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.options.delay = Some(Delay::ForMs(millis(delay)));
+        self
+    }
+
+    /// Like [`Self::delay`], but until this cluster time. A time in the past means at once.
+    #[must_use]
+    pub fn at(mut self, time: SystemTime) -> Self {
+        let us = time
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_micros();
+        self.options.delay = Some(Delay::UntilUs(us.try_into().unwrap_or(i64::MAX)));
+        self
+    }
+
+    /// Replaces key, tombstone, key expectation, time to live and delay at once.
+    #[must_use]
+    pub fn options(mut self, options: PublishOptions) -> Self {
+        self.options = options;
+        self
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,93 @@
+//! The causes of [`PublishError::Rejected`] that a program can act on. They are no variants of [`PublishError`], because
+//! programs match that enum exhaustively. The error's text is the node's answer, a colon and an explanation.
+
+use wiber_protocol::line::Reply;
+
+use crate::PublishError;
+
+const UNSUPPORTED: &str = "ERR unsupported";
+
+/// Why the cluster refused a valid command; see [`PublishError::refusal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The key's value is not the expected one ([`crate::Publish::expect_key`]).
+    #[error("{}", key_state(*.offset))]
+    KeyMismatch {
+        /// The offset of the key's value; 0 if the key has no value.
+        offset: u64,
+    },
+    /// The message would exceed a bound of its topic.
+    #[error("the message does not fit into the topic; purge the topic or raise its bounds")]
+    TopicFull,
+    /// The cluster has the maximum number of records with a key or a time to live.
+    #[error("the cluster takes no more records with a key or a time to live; purge some or raise the limit")]
+    TooManyTracked {
+        /// The maximum number of such records.
+        max: u64,
+    },
+    /// The cluster has the maximum number of delayed records.
+    #[error("the cluster takes no more delayed records; cancel some or raise the limit")]
+    TooManyDelayed {
+        /// The maximum number of delayed records.
+        max: u64,
+    },
+    /// A message of a batch was stored earlier, without the other messages.
+    #[error(
+        "this message was stored earlier without the rest of the batch; leave it out or give it a new id"
+    )]
+    AlreadyStored,
+    /// The node runs a release that lacks the command or one of its options.
+    #[error("the node's release is too old for this request; upgrade all nodes")]
+    Unsupported,
+}
+
+fn key_state(offset: u64) -> String {
+    match offset {
+        0 => "the key has no value".to_owned(),
+        offset => format!("the key's value has offset {offset}"),
+    }
+}
+
+impl Refusal {
+    /// Returns the cause in the text of a `Rejected` error of this library, if the text has one.
+    pub fn of(text: &str) -> Option<Self> {
+        let line = text.rsplit_once(": ").map_or(text, |(line, _)| line);
+        Some(match Reply::parse(line)? {
+            Reply::KeyMismatch { offset } => Self::KeyMismatch { offset },
+            Reply::TopicFull { .. } => Self::TopicFull,
+            Reply::TooManyTracked { max } => Self::TooManyTracked { max },
+            Reply::TooManyDelayed { max } => Self::TooManyDelayed { max },
+            Reply::Refused { text } if text.starts_with("already_stored ") => Self::AlreadyStored,
+            _ if line == UNSUPPORTED => Self::Unsupported,
+            _ => return None,
+        })
+    }
+}
+
+impl PublishError {
+    /// Returns the cause of [`Self::Rejected`], unless the message was invalid or access was denied.
+    pub fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Rejected(text) => Refusal::of(text),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the text of the `Rejected` error for a node's answer.
+pub(crate) fn explained(line: &str) -> String {
+    let line = if is_from_old_node(line) { UNSUPPORTED } else { line };
+    match Refusal::of(line) {
+        Some(refusal) => format!("{line}: {refusal}"),
+        None => line.to_owned(),
+    }
+}
+
+/// The client checks each command before it sends it. So only an older node answers with the usage of a whole command.
+pub(crate) fn is_from_old_node(line: &str) -> bool {
+    let verb = line
+        .strip_prefix("ERR usage: ")
+        .and_then(|usage| usage.split_once(" <topic>"));
+    line == "ERR unknown" || matches!(verb, Some(("PUBLISH" | "READ" | "SUBSCRIBE", _)))
+}

@@ -1,0 +1,193 @@
+//! Creates, configures, purges and deletes topics, and cancels delayed messages.
+//!
+//! Every change has an id. So a retry cannot delete records that were published after the first attempt.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::line::{Command, Reply, TopicCommand};
+
+use crate::{
+    Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicOp, TopicSettings,
+    attempts::{GaveUp, Outcome, Repeat},
+    link::Answer,
+    refusal::explained,
+};
+
+/// A change to a topic, for [`Client::change_topic`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicChange {
+    topic: String,
+    op: TopicOp,
+    id: Option<String>,
+    deadline: Duration,
+}
+
+impl TopicChange {
+    /// Creates a change that gets a new id each time it is passed to the client.
+    pub fn new(topic: impl Into<String>, op: TopicOp) -> Self {
+        Self {
+            topic: topic.into(),
+            op,
+            id: None,
+            deadline: DEFAULT_PUBLISH_DEADLINE,
+        }
+    }
+
+    /// Sets the id, like [`crate::Publish::id`]. A repeat with the same id changes nothing and gets the first result.
+    #[must_use]
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.id = Some(id.into());
+        self
+    }
+
+    /// Sets how long the client retries. The default is [`DEFAULT_PUBLISH_DEADLINE`].
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline;
+        self
+    }
+}
+
+/// Why a change to a topic failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TopicError {
+    /// The topic exists with other settings, or without settings.
+    #[error("topic_exists: the topic exists with other settings; set them instead")]
+    Exists,
+    /// The topic does not exist.
+    #[error("no_topic: there is no such topic; check the name, or create the topic")]
+    NoSuchTopic,
+    /// The topic has the setting `deny_delete`.
+    #[error("delete_denied: the topic is protected; turn off its setting deny-delete first")]
+    DeleteDenied,
+    /// No delayed message with this id waits in the topic.
+    #[error(
+        "not_delayed: no message with this id waits in the topic; it may be delivered or cancelled already"
+    )]
+    NotDelayed,
+    /// The cluster already has the maximum number of topics.
+    #[error("too_many_topics: there are {max} already; delete some or raise the limit")]
+    TooManyTopics {
+        /// The maximum number of topics.
+        max: u64,
+    },
+    /// The id was already used for another change to this topic.
+    #[error("id_conflict: the id was used for another change; choose a new one")]
+    IdConflict,
+    /// The cluster has forgotten whether it made a change with this id. This call changed nothing.
+    #[error("id_expired: the id is too old to tell whether the change was made; check the topic")]
+    IdExpired,
+    /// The request is invalid, access was denied, or the node's release is too old.
+    #[error("{0}")]
+    Rejected(String),
+    /// The change may have been made, or may still be made. It is safe to repeat it with the same id.
+    #[error("it is not known whether the topic was changed: {0}")]
+    Unknown(String),
+    /// The deadline passed, and the topic was certainly not changed.
+    #[error("no node could change the topic: {0}")]
+    Unavailable(String),
+}
+
+impl From<GaveUp> for TopicError {
+    fn from(why: GaveUp) -> Self {
+        match why {
+            GaveUp::Denied(reason) => Self::Rejected(reason),
+            GaveUp::Unknown(reason) => Self::Unknown(reason),
+            GaveUp::Unavailable(reason) => Self::Unavailable(reason),
+        }
+    }
+}
+
+impl Client {
+    /// Creates a topic. Also succeeds if the topic exists with the same settings.
+    pub async fn create_topic(&self, topic: &str, settings: TopicSettings) -> Result<(), TopicError> {
+        let op = TopicOp::Create {
+            settings,
+            from_one: false,
+        };
+        self.change_topic(&TopicChange::new(topic, op)).await.map(drop)
+    }
+
+    /// Changes the given settings of a topic. Returns the number of records that the new bounds deleted at once.
+    pub async fn set_topic(&self, topic: &str, settings: &[Setting]) -> Result<u64, TopicError> {
+        self.change_topic(&TopicChange::new(topic, TopicOp::Set(settings.to_vec())))
+            .await
+    }
+
+    /// Deletes the records below the offset `before` that have this `key`, and returns their number. `None` stands for
+    /// all offsets or all keys.
+    pub async fn purge_topic(
+        &self,
+        topic: &str,
+        before: Option<u64>,
+        key: Option<&str>,
+    ) -> Result<u64, TopicError> {
+        let key = key.map(str::to_owned);
+        self.change_topic(&TopicChange::new(topic, TopicOp::Purge { before, key }))
+            .await
+    }
+
+    /// Deletes a topic with its consumer groups, and returns the number of deleted records. Also succeeds if there is
+    /// no such topic.
+    pub async fn delete_topic(&self, topic: &str) -> Result<u64, TopicError> {
+        self.change_topic(&TopicChange::new(topic, TopicOp::Delete)).await
+    }
+
+    /// Deletes a delayed message before it is delivered.
+    pub async fn cancel(&self, topic: &str, message_id: &str) -> Result<(), TopicError> {
+        let id = message_id.to_owned();
+        self.change_topic(&TopicChange::new(topic, TopicOp::Cancel { id }))
+            .await
+            .map(drop)
+    }
+
+    /// Makes any change to a topic, with retries until its deadline. Returns the number of deleted records.
+    pub async fn change_topic(&self, change: &TopicChange) -> Result<u64, TopicError> {
+        let until = Instant::now() + change.deadline;
+        let id = change.id.clone().unwrap_or_else(|| self.make_id());
+        let command = Command::Topic(TopicCommand {
+            topic: &change.topic,
+            op: change.op.clone(),
+            id: Some(&id),
+        });
+        let mut line = Vec::new();
+        command
+            .write(&mut line)
+            .map_err(|error| TopicError::Rejected(error.to_string()))?;
+        let judge = |answer: &Answer, may_be_made| self.inner.judge_change(&answer.reply, may_be_made);
+        self.inner
+            .retry_until(&line.into(), Repeat::Idempotent, until, judge)
+            .await?
+    }
+}
+
+impl Inner {
+    fn judge_change(&self, line: &str, may_be_made: bool) -> Outcome<Result<u64, TopicError>> {
+        let error = match Reply::parse(line) {
+            Some(Reply::TopicCreated { .. }) => return Outcome::Done(Ok(0)),
+            Some(Reply::Cancelled { .. }) => return Outcome::Done(Ok(1)),
+            Some(
+                Reply::TopicSet { removed, .. }
+                | Reply::TopicPurged { removed, .. }
+                | Reply::TopicDeleted { removed, .. },
+            ) => return Outcome::Done(Ok(removed)),
+            Some(Reply::TopicExists { .. }) => TopicError::Exists,
+            Some(Reply::NoSuchTopic { .. }) => TopicError::NoSuchTopic,
+            Some(Reply::DeleteDenied { .. }) => TopicError::DeleteDenied,
+            Some(Reply::NotDelayed { .. }) => TopicError::NotDelayed,
+            Some(Reply::TooManyTopics { max }) => TopicError::TooManyTopics { max },
+            Some(Reply::IdConflict { .. }) => TopicError::IdConflict,
+            Some(Reply::IdExpired { .. }) => TopicError::IdExpired,
+            Some(Reply::Refused { .. }) => TopicError::Rejected(explained(line)),
+            _ => return self.judge_failure(line),
+        };
+        // An earlier attempt may still arrive when the cause of the refusal is gone.
+        Outcome::Done(Err(if may_be_made {
+            TopicError::Unknown(error.to_string())
+        } else {
+            error
+        }))
+    }
+}
