@@ -51,7 +51,7 @@ pub fn ConversationPage() -> impl IntoView {
             .unwrap_or_else(default_convo)
     });
     view! {
-        <Title text=move || title_text(format!("{} · Wiber", convo.get())) />
+        <Title text=title_text(move || format!("{} · Wiber", convo.get())) />
         <div class="lede">
             <h1>{move || convo.get()}</h1>
             <p class="gloss">

@@ -45,7 +45,7 @@ pub fn ClusterPage() -> impl IntoView {
             .with(|headline| format!("{} · Wiber", headline.plain_text()))
     });
     view! {
-        <Title text=move || crate::ui::title_text(title.get()) />
+        <Title text=crate::ui::title_text(move || title.get()) />
         <Lede facts />
         <section class="the-log" aria-labelledby="the-log">
             <div class="title">

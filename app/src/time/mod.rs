@@ -109,7 +109,7 @@ pub fn TimePage() -> impl IntoView {
     let explanation = memo(move || headline.with(|headline| headline.explanation.clone()));
     let spoken = memo(move || headline.with(Headline::plain_text));
     view! {
-        <Title text=move || crate::ui::title_text(format!("{} · Wiber", spoken.get())) />
+        <Title text=crate::ui::title_text(move || format!("{} · Wiber", spoken.get())) />
         <div class="lede time-lede">
             <h1>
                 <Clauses headline />

@@ -3,7 +3,7 @@
 pub mod headline;
 pub mod node_state;
 
-use leptos::prelude::*;
+use leptos::{prelude::*, text_prop::TextProp};
 
 use crate::{api::ApiError, reactive::derived};
 
@@ -12,12 +12,16 @@ pub fn percent(x: f64) -> String {
     format!("{x:.2}%")
 }
 
-/// Prepares a text for the `Title` component. On the server, `leptos_meta` writes it into the HTML without escaping it.
-pub fn title_text(text: String) -> String {
+/// Prepares a changing text for the `Title` component.
+///
+/// On the server, the text is computed at once. Leptos keeps a request's signals in a thread-local arena, and
+/// `leptos_meta` reads the title after an `await` without restoring that arena. A signal would then be missing, or belong
+/// to another request. `leptos_meta` also does not escape the title.
+pub fn title_text(text: impl Fn() -> String + Send + Sync + 'static) -> TextProp {
     if cfg!(feature = "ssr") {
-        text.replace('&', "&amp;").replace('<', "&lt;")
+        untrack(text).replace('&', "&amp;").replace('<', "&lt;").into()
     } else {
-        text
+        text.into()
     }
 }
 

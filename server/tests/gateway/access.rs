@@ -167,7 +167,7 @@ fn every_answer_has_the_security_headers() {
 fn early_answer(stream: &mut TcpStream) -> Answer {
     stream.peek(&mut [0]).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
-    read_answer(stream)
+    read_answer(stream, "a request with a large body")
 }
 
 #[test]

@@ -5,8 +5,7 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{BufRead as _, BufReader, Read as _},
-    os::unix::fs::PermissionsExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{ChildStdout, Command, ExitStatus, Stdio},
 };
 
@@ -46,9 +45,7 @@ impl Home {
             "#!/bin/sh\n{ARGUMENTS}=\"$*\" exec '{}' fake_node::fake_node --exact --ignored --nocapture\n",
             own.display()
         );
-        let binary = cluster.path("node.sh");
-        fs::write(&binary, script).unwrap();
-        fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&cluster.path("node.sh"), &script);
         Self {
             gateway: None,
             stdout: None,
@@ -68,7 +65,7 @@ impl Home {
             node.display()
         );
         let script = format!("#!/bin/sh\nexec '{}' \"$@\"\n", node.display());
-        fs::write(self.path("node.sh"), script).unwrap();
+        write_script(&self.path("node.sh"), &script);
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -85,6 +82,20 @@ impl Home {
         fs::write(self.node_folder(id).join(what), "").unwrap();
     }
 
+    /// Opens the file for the gateway's standard error. A failing test prints its end.
+    pub(crate) fn log_file(&self) -> fs::File {
+        fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.path("gateway.log"))
+            .unwrap()
+    }
+
+    /// Returns the gateway's standard error. It is empty if no gateway was started.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.path("gateway.log")).unwrap_or_default()
+    }
+
     /// The command that starts the gateway.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_wiber-gateway"));
@@ -95,12 +106,14 @@ impl Home {
             .arg(self.path("node.sh"))
             .env("NODE_DATA_ROOT", self.path("data"))
             .env("GATEWAY_PORT", "0")
+            // A backtrace would push the message of a panic out of the lines that a failing test prints.
+            .env("RUST_BACKTRACE", "0")
             .env_remove("LEPTOS_SITE_ROOT")
             .env_remove("LEPTOS_OUTPUT_NAME")
             .env_remove("WIBER_ALLOW_FAULTS")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null());
+            .stderr(self.log_file());
         command
     }
 
@@ -120,7 +133,7 @@ impl Home {
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null());
+            .stderr(self.log_file());
         self.launch(command);
     }
 
@@ -219,10 +232,25 @@ impl Home {
 impl Drop for Home {
     fn drop(&mut self) {
         self.gateway = None;
+        if std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<_> = log.lines().collect();
+            eprintln!(
+                "the gateway's output:\n{}",
+                lines[lines.len().saturating_sub(40)..].join("\n")
+            );
+        }
         for pid in self.leftover_pids() {
             send(Signal::KILL, pid);
         }
     }
+}
+
+/// Writes an executable file in a child process. If this process opened the file, a child of a parallel test could
+/// inherit the descriptor for a moment, and running the script would fail with "Text file busy".
+fn write_script(path: &Path, script: &str) {
+    let write = r#"printf %s "$0" > "$1" && chmod 755 "$1""#;
+    crate::tools::succeeds(Command::new("sh").args(["-c", write, script]).arg(path));
 }
 
 /// Sends a signal to a process, which may have ended.

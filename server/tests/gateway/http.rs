@@ -3,7 +3,7 @@
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -83,20 +83,25 @@ pub(crate) fn ask(
     stream.write_all(request.as_bytes()).unwrap();
     // An error is ignored, because the gateway may answer and close the connection before it has read the body.
     let _ = stream.write_all(body);
-    read_answer(&mut stream)
+    read_answer(&mut stream, &request)
 }
 
-/// Reads an answer until the gateway closes the connection.
-pub(crate) fn read_answer(stream: &mut TcpStream) -> Answer {
-    let mut bytes = Vec::new();
-    // An error is ignored, because the connection may be reset after the answer.
-    let _ = stream.read_to_end(&mut bytes);
-    parse(&bytes)
+/// Reads an answer until the gateway closes the connection. `request` names the request if there is no answer.
+pub(crate) fn read_answer(stream: &mut TcpStream, request: &str) -> Answer {
+    let (mut bytes, start) = (Vec::new(), Instant::now());
+    // An error alone is no failure, because the connection may be reset after the answer.
+    let ending = stream
+        .read_to_end(&mut bytes)
+        .map_or_else(|error| error.to_string(), |_| "connection closed".to_owned());
+    parse(&bytes).unwrap_or_else(|| {
+        let (waited, received) = (start.elapsed(), String::from_utf8_lossy(&bytes));
+        panic!("incomplete answer ({ending} after {waited:?}) to {request:.500}\nreceived: {received:.500}")
+    })
 }
 
-fn parse(bytes: &[u8]) -> Answer {
-    let (lines, rest) =
-        split_head(bytes).unwrap_or_else(|| panic!("incomplete answer: {}", String::from_utf8_lossy(bytes)));
+/// Returns `None` if the answer is incomplete.
+fn parse(bytes: &[u8]) -> Option<Answer> {
+    let (lines, rest) = split_head(bytes)?;
     let status = lines[0].split(' ').nth(1).unwrap().parse().unwrap();
     let head: Vec<_> = lines[1..]
         .iter()
@@ -106,8 +111,8 @@ fn parse(bytes: &[u8]) -> Answer {
     let is_chunked = head
         .iter()
         .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
-    let body = if is_chunked { unchunk(rest) } else { rest.to_vec() };
-    Answer { status, head, body }
+    let body = if is_chunked { unchunk(rest)? } else { rest.to_vec() };
+    Some(Answer { status, head, body })
 }
 
 /// Splits an answer into the lines of its head and the bytes after it.
@@ -118,16 +123,16 @@ pub(crate) fn split_head(bytes: &[u8]) -> Option<(Vec<String>, &[u8])> {
 }
 
 /// Decodes a chunked body.
-fn unchunk(mut bytes: &[u8]) -> Vec<u8> {
+fn unchunk(mut bytes: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
-        let end = bytes.windows(2).position(|window| window == b"\r\n").unwrap();
+        let end = bytes.windows(2).position(|window| window == b"\r\n")?;
         let length = usize::from_str_radix(std::str::from_utf8(&bytes[..end]).unwrap(), 16).unwrap();
         if length == 0 {
-            return body;
+            return Some(body);
         }
-        body.extend_from_slice(&bytes[end + 2..][..length]);
-        bytes = &bytes[end + 2 + length + 2..];
+        body.extend_from_slice(bytes[end + 2..].get(..length)?);
+        bytes = bytes.get(end + 2 + length + 2..)?;
     }
 }
 

@@ -41,15 +41,22 @@ fn connections_beyond_the_limit_get_503_and_leave_the_gateway_working() {
     assert_eq!(home.post("/api/nodes/n2/start", "").json()["status"], "ok");
 
     // The gateway accepts as many HTTP connections as WebSockets.
-    let idle: Vec<TcpStream> = sockets.iter().map(|_| connect(home.port)).collect();
-    let refusal = home.get("/api/cluster").refusal(503);
+    let mut idle: Vec<TcpStream> = sockets.iter().map(|_| connect(home.port)).collect();
+    // One of them was refused if the previous request still held its slot.
+    let mut answer = home.get("/api/cluster");
+    if answer.status == 200 {
+        answer = wait_for("a refusal", TIMEOUT, || {
+            idle.push(connect(home.port));
+            Some(home.get("/api/cluster")).filter(|answer| answer.status != 200)
+        });
+    }
+    let refusal = answer.refusal(503);
     assert!(refusal.starts_with("Too many connections: "), "{refusal}");
     drop(idle);
 
     wait_for("a connection is accepted again", TIMEOUT, || {
-        (home.get("/api/cluster").status == 200).then_some(())
+        (home.post("/dm/talk", r#"{"message":"hi"}"#).status == 200).then_some(())
     });
-    home.post("/dm/talk", r#"{"message":"hi"}"#);
     for socket in &mut sockets {
         assert_eq!(
             socket.json_where(|frame| frame["event"] == "record")["payload"]["offset"],

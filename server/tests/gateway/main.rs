@@ -26,6 +26,7 @@ mod processes;
 mod reach;
 mod records;
 mod refusals;
+mod rendering;
 mod rest;
 mod socket;
 mod sockets;

@@ -90,11 +90,15 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
     for number in 0..STATUS_TOPICS {
         publish(&home, &format!("t{number}"));
     }
-    let metrics = scrape(&home, "/metrics");
     for step in ["publish", "commit", "flush"] {
-        let total = |part| value(&metrics, &format!("wiber_{step}_duration_seconds_{part}")).unwrap();
-        assert!(total("count") > 64.0 && total("sum") > 0.0, "{step}");
+        // The node may answer a publish before it has recorded the duration.
+        wait_for(step, TIMEOUT, || {
+            let metrics = scrape(&home, "/metrics");
+            let total = |part| value(&metrics, &format!("wiber_{step}_duration_seconds_{part}")).unwrap();
+            (total("count") > 64.0 && total("sum") > 0.0).then_some(())
+        });
     }
+    let metrics = scrape(&home, "/metrics");
     for older in [
         "wiber_uptime_ms",
         "wiber_lamport_time",
@@ -111,7 +115,9 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
 #[test]
 fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     let home = used_cluster(3);
-    let node = scrape(&home, "/metrics?names=current");
+    let node = wait_for("the group on the first node, which may lag", TIMEOUT, || {
+        Some(scrape(&home, "/metrics?names=current")).filter(|metrics| metrics.contains("billing"))
+    });
     let pages = [node, home.get("/api/metrics").text().to_owned()];
     let words = |text: &str| -> Vec<String> {
         text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
@@ -172,7 +178,6 @@ fn logs(options: &[&str], no_color: &str) -> [String; 3] {
         .args(options)
         .env("NO_COLOR", no_color)
         .env_remove("RUST_LOG");
-    command.stderr(File::create(home.path("gateway.log")).unwrap());
     home.launch(command);
     home.post("/cluster/start", "");
     let mut terminal = Socket::open(home.port, "/ws/node/n1/logs");

@@ -46,6 +46,6 @@ fn a_large_body_without_a_token_gets_401() {
         let mut stream = connect(home.port);
         write!(stream, "{head}{expect}\r\n").unwrap();
         stream.write_all(&vec![0; sent_bytes]).unwrap();
-        assert_eq!(read_answer(&mut stream).status, 401);
+        assert_eq!(read_answer(&mut stream, head).status, 401);
     }
 }

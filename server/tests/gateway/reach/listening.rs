@@ -52,7 +52,7 @@ fn https_has_a_secure_cookie_and_readable_refusals() {
         .env("WIBER_TLS_CERT", &cert)
         .env("WIBER_TLS_KEY", &key)
         .stdout(Stdio::piped())
-        .stderr(Stdio::null());
+        .stderr(home.log_file());
     home.launch(command);
     let origin = format!("https://127.0.0.1:{}", home.port);
     let curl = |method: &str, path: &str| {

@@ -4,6 +4,7 @@
 use std::{
     io::{BufRead as _, BufReader},
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use wiber_testkit::{Process, TIMEOUT, wait_for};
@@ -79,7 +80,7 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
     command
         .arg(gateway.get_program())
         .args(gateway.get_args())
-        .stderr(Stdio::null());
+        .stderr(home.log_file());
     command
         .args(["--port", "8080", "--data-root"])
         .arg(home.path("data"));
@@ -136,5 +137,8 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
     let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
     let mut stranger = Process::spawn(client.enter().args(["bash", "-c", script]).stdin(Stdio::piped()));
     assert_eq!(first_line(&mut stranger), "open");
-    assert_eq!(client.status("/api/cluster", &[&bearer]), 200);
+    // The gateway may still be closing the surplus. The wait ends before idle connections time out.
+    wait_for("a free connection", Duration::from_secs(8), || {
+        (client.status("/api/cluster", &[&bearer]) == 200).then_some(())
+    });
 }

@@ -1,6 +1,9 @@
 //! Tests how tokens are made, shown and replaced.
 
-use std::{fs, os::unix::fs::MetadataExt as _};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, symlink},
+};
 
 use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
@@ -88,6 +91,29 @@ fn a_replaced_token_stops_working_and_its_sockets_close() {
     assert_eq!(ask(home.port, "GET", "/api/cluster", &lines, "").status, 401);
     assert_eq!(ask_as(&home, "look", "GET", "/api/cluster", "").status, 200);
     assert_eq!(token(&home, "operate"), other);
+}
+
+#[test]
+fn a_read_error_of_a_token_file_neither_drops_nor_replaces_the_token() {
+    let home = public("http://wiber.example");
+    let old = bearer(&home, "look");
+    let status = || ask(home.port, "GET", "/api/cluster", &[("authorization", &old)], "").status;
+    // Even root cannot read a directory as a file. The rename leaves no moment in which the file is missing.
+    let (link, file) = (home.path("data/link"), home.path("data/look.token"));
+    symlink(".", &link).unwrap();
+    fs::rename(&link, &file).unwrap();
+    wait_for("a failed read", TIMEOUT, || {
+        home.log()
+            .contains("cannot read the token of the role look")
+            .then_some(())
+    });
+    assert_eq!(status(), 200);
+    assert!(file.is_symlink());
+
+    fs::remove_file(file).unwrap();
+    wait_for("a deleted token is refused", TIMEOUT, || {
+        (status() == 401).then_some(())
+    });
 }
 
 #[test]
