@@ -4,6 +4,8 @@
 mod commands;
 #[path = "line/follows.rs"]
 mod follows;
+#[path = "line/gaps/mod.rs"]
+mod gaps;
 #[path = "line/groups/mod.rs"]
 mod groups;
 #[path = "line/hostile.rs"]

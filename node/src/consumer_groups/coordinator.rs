@@ -14,9 +14,11 @@ use std::{
     time::Duration,
 };
 
+use wiber_protocol::group_op::MAX_OP_RANGES;
+
 use crate::{
     platform::mutant::{self, Mutant},
-    state::GroupState,
+    state::{GroupState, Offsets},
 };
 
 /// Maximum number of dead letters in a plan. The limit is low because each dead letter contains a message body.
@@ -31,9 +33,7 @@ pub(crate) type MemberId = u64;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub group: &'a GroupState,
-    /// The topic's first readable offset. The last readable offset is `high_watermark`.
-    pub log_start_offset: u64,
-    pub high_watermark: u64,
+    pub topic: Offsets<'a>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +65,9 @@ pub struct DeliveredRecord {
 pub(crate) struct Plan {
     /// The first and last offset of the records that the group skips because retention deleted them.
     pub skip: Option<(u64, u64)>,
+    /// Delivered records that were replaced or have expired, and that no member holds any more. The leader acknowledges
+    /// them.
+    pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
     /// The records to move to the dead-letter topic, each with the reason why its last delivery failed, if known.
@@ -73,7 +76,10 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn is_empty(&self) -> bool {
-        self.skip.is_none() && self.deliver.is_empty() && self.dead_letters.is_empty()
+        self.skip.is_none()
+            && self.abandoned.is_empty()
+            && self.deliver.is_empty()
+            && self.dead_letters.is_empty()
     }
 
     /// Returns the offsets of the records to deliver, as ranges.
@@ -195,6 +201,13 @@ impl Coordinator {
         true
     }
 
+    /// Lets a member receive one more record, in place of one that was deleted before it was sent.
+    pub(crate) fn refund(&mut self, member: MemberId) {
+        if let Some(member) = self.members.get_mut(&member) {
+            member.remaining = member.remaining.saturating_add(1);
+        }
+    }
+
     fn release(&mut self, member: MemberId) {
         if let Some(member) = self.members.get_mut(&member) {
             member.held -= 1;
@@ -241,14 +254,26 @@ impl Coordinator {
     /// Returns the next plan. `is_ready` returns whether a member can receive records now.
     pub(crate) fn plan(&self, now: Duration, view: View<'_>, is_ready: impl Fn(MemberId) -> bool) -> Plan {
         let (group, next) = (view.group, view.group.next_offset());
+        let is_abandoned =
+            |offset: &u64| view.topic.is_gap(*offset) && !self.pending_acks.contains_key(offset);
         let mut plan = Plan {
             skip: self.skip(view),
+            abandoned: group
+                .delivered()
+                .filter(is_abandoned)
+                .take(MAX_OP_RANGES)
+                .collect(),
             ..Plan::default()
         };
         let mut capacities = self.capacities(is_ready);
         let may_dead_letter = now >= self.no_dead_letters_before;
         let earlier_leaders_expired = now >= self.earlier_leaders_expire_at;
-        for offset in next.max(view.log_start_offset)..=group.window_end(view.high_watermark) {
+        let window_end = view.topic.window_end(next);
+        for offset in view
+            .topic
+            .stored_from(next)
+            .take_while(|offset| *offset <= window_end)
+        {
             if group.is_done(offset) || self.pending_acks.contains_key(&offset) {
                 continue;
             }
@@ -276,7 +301,7 @@ impl Coordinator {
     fn skip(&self, view: View<'_>) -> Option<(u64, u64)> {
         let next = view.group.next_offset();
         let held = self.pending_acks.keys().next().copied().unwrap_or(u64::MAX);
-        let end = view.log_start_offset.min(held);
+        let end = view.topic.log_start_offset.min(held);
         (next < end).then(|| (next, end - 1))
     }
 

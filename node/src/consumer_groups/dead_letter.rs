@@ -2,7 +2,7 @@
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    record::{MAX_TOPIC_BYTES, Record},
+    record::{Extras, MAX_TOPIC_BYTES, Record},
 };
 
 use super::coordinator::{DeliveredRecord, DeliveryFailure};
@@ -52,8 +52,14 @@ pub(super) fn dead_letter(
     let mut headers = original.record.headers.clone();
     headers.retain(|(key, _)| !is_own(key));
     headers.extend(own.map(|(key, value)| (key.to_owned(), value)));
+    let extras = Extras {
+        key: original.record.extras().key.clone(),
+        ends_key: original.record.extras().ends_key,
+        ..Extras::default()
+    };
     Record {
         headers,
+        extras: extras.boxed(),
         binary_safe: original.record.binary_safe,
         group_op: Some(GroupOp {
             group: group.to_owned(),

@@ -104,24 +104,18 @@ impl MemberHandle {
         }
     }
 
-    /// Gives the record at `offset` back to the coordinator. The member does this if retention has already deleted the
-    /// record.
-    pub async fn nack(&self, offset: u64) {
-        nack(&self.requests, self.id, offset).await;
+    /// Gives back an assigned record that was deleted before it could be sent.
+    pub async fn report_deleted(&self, offset: u64) {
+        // If the coordinator has ended, the member holds no records.
+        drop(
+            self.requests
+                .send(Request::Deleted {
+                    member: self.id,
+                    offset,
+                })
+                .await,
+        );
     }
-}
-
-/// Tells the coordinator to redeliver a record that `member` holds. Returns `false` if the member did not hold the
-/// record.
-async fn nack(requests: &mpsc::Sender<Request>, member: MemberId, offset: u64) -> bool {
-    let (reply, answer) = oneshot::channel();
-    let request = Request::Nack {
-        member,
-        offset,
-        reply,
-    };
-    // If the coordinator has ended, the member holds no records.
-    requests.send(request).await.is_ok() && answer.await.unwrap_or(false)
 }
 
 /// A consumer-group membership. Dropping it leaves the group.
@@ -135,7 +129,14 @@ impl Membership {
     /// Tells the coordinator to redeliver a record that this member holds. Returns `false` if the member did not hold
     /// the record.
     pub async fn nack(&self, offset: u64) -> bool {
-        nack(&self.requests, self.id, offset).await
+        let (reply, answer) = oneshot::channel();
+        let request = Request::Nack {
+            member: self.id,
+            offset,
+            reply,
+        };
+        // If the coordinator has ended, the member holds no records.
+        self.requests.send(request).await.is_ok() && answer.await.unwrap_or(false)
     }
 }
 
@@ -151,6 +152,10 @@ enum Request {
         capacity: MemberLimits,
         member: MemberChannel,
         reply: oneshot::Sender<Result<MemberId, JoinError>>,
+    },
+    Deleted {
+        member: MemberId,
+        offset: u64,
     },
     Nack {
         member: MemberId,

@@ -9,12 +9,13 @@ use wiber_protocol::{
 
 use super::{
     Key,
-    coordinator::Plan,
+    coordinator::{Plan, View},
     dead_letter::{dead_letter, dead_letter_topic},
 };
 use crate::{
     publish::{PublishResult, Stamper, Submission},
     replica::Replica,
+    state::{State, Topic},
 };
 
 /// Once the dead letters of a submission have this total size in bytes, the remaining ones wait for a later plan.
@@ -27,6 +28,8 @@ pub(super) struct Proposer {
     pub stamper: Arc<Stamper>,
     pub term: u64,
     pub key: Key,
+    /// The [`generation`] of the topic that the group belongs to.
+    pub generation: u64,
 }
 
 /// A submitted plan and its result.
@@ -39,12 +42,39 @@ pub(super) struct Proposed {
     pub is_missing_dead_letters: bool,
 }
 
+/// Returns how often a topic of this name was deleted.
+pub(super) fn generation(state: &State, topic: &str) -> u64 {
+    state.topics.get(topic).map_or(0, Topic::generation)
+}
+
 impl Proposer {
+    /// Returns whether the group's topic was deleted. A topic and a group of the same names may exist again.
+    pub(super) fn is_outdated(&self, state: &State) -> bool {
+        generation(state, &self.key.0) > self.generation
+    }
+
+    /// Returns the replicated state of the group and its topic. `None` if the group was deleted.
+    pub(super) fn view<'a>(&self, state: &'a State) -> Option<View<'a>> {
+        let (topic, group) = &self.key;
+        let group = state
+            .groups
+            .get(topic, group)
+            .filter(|_| !self.is_outdated(state))?;
+        Some(View {
+            group,
+            topic: state.offsets(topic),
+        })
+    }
+
     pub(super) async fn propose(self, plan: Plan) -> Proposed {
         let mut records = Vec::new();
         if let Some((_, last)) = plan.skip {
             let next_offset = last + 1;
             records.push(self.op(GroupAction::Skip { next_offset }));
+        }
+        if !plan.abandoned.is_empty() {
+            let offsets = plan.abandoned.iter().map(|offset| *offset..=*offset).collect();
+            records.push(self.op(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
             let offsets = plan.ranges();
@@ -53,7 +83,7 @@ impl Proposer {
         let changes = records.len();
         let is_missing_dead_letters = self.add_dead_letters(&plan, &mut records).await;
         let dead_letters = records.len() - changes;
-        let result = if records.is_empty() {
+        let result = if records.is_empty() || self.is_outdated(&self.replica.state.read()) {
             PublishResult::Committed(Vec::new())
         } else {
             let (submission, result) = Submission::new(self.term, records);
@@ -77,7 +107,7 @@ impl Proposer {
         self.stamper.group_op(&moment, self.key.0.clone(), op)
     }
 
-    /// Adds the plan's dead letters to `records`, except those whose records retention has deleted. Stops when their
+    /// Adds the plan's dead letters to `records`, except those whose records are deleted. Stops when their
     /// bodies reach [`DEAD_LETTER_BYTES`]. Also stops if a record could not be read, and then returns `true`.
     async fn add_dead_letters(&self, plan: &Plan, records: &mut Vec<Record>) -> bool {
         let (topic, group) = &self.key;
@@ -93,7 +123,7 @@ impl Proposer {
                 }
             };
             let Some(original) = original.filter(|original| original.offset == delivered.offset) else {
-                return true;
+                continue;
             };
             let name: Arc<str> = dead_letter_topic(topic, group).into();
             let body = original.record.body.clone();

@@ -23,15 +23,14 @@ use wiber_protocol::rpc::PublishOutcome;
 use super::{
     Assignment, Coordinators, JoinError, Key, MAX_MEMBERS, MemberChannel, MemberId, MembershipEnd, Request,
     Running,
-    coordinator::{Coordinator, Plan, View},
+    coordinator::{Coordinator, Plan},
     dead_letter::dead_letter_topic,
-    proposal::{Proposed, Proposer},
+    proposal::{Proposed, Proposer, generation},
 };
 use crate::{
     leadership::Leader,
     publish::{PublishResult, Stamper},
     replica::Replica,
-    state::State,
 };
 
 /// Each active group on the node makes the pause between two checks of the log this much longer. This limits the total
@@ -90,7 +89,9 @@ impl Task {
         key: Key,
         running: Running,
     ) -> Self {
+        let generation = generation(&replica.state.read(), &key.0);
         let proposer = Proposer {
+            generation,
             replica,
             stamper,
             term: running.term,
@@ -217,9 +218,11 @@ impl Task {
     fn check(&mut self, may_plan: bool) -> Checked {
         let now = self.began.elapsed();
         let state = self.proposer.replica.state.read();
-        let Some(view) = view(&state, &self.proposer.key) else {
+        let Some(view) = self.proposer.view(&state) else {
             return Checked::NoSuchGroup;
         };
+        // The generation returns to 0 when a deleted topic is forgotten.
+        self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.observe(now, view);
         if !may_plan || now < self.retry_at {
             return Checked::Plan(Plan::default());
@@ -230,6 +233,12 @@ impl Task {
 
     fn answer(&mut self, request: Request) {
         match request {
+            // This task is about to end. Without an answer, the member tries again and joins the new topic's group.
+            Request::Join { .. } if self.proposer.is_outdated(&self.proposer.replica.state.read()) => {}
+            Request::Deleted { member, offset } => {
+                self.core.nack(member, offset);
+                self.core.refund(member);
+            }
             Request::Join { reply, .. } if self.members.len() >= MAX_MEMBERS => {
                 let _ = reply.send(Err(JoinError::Full));
             }
@@ -269,13 +278,18 @@ impl Task {
             return;
         };
         let dead_letters = outcomes.iter().rev().take(proposed.dead_letters);
-        let refused = dead_letters.filter(|outcome| **outcome == PublishOutcome::TooManyTopics);
+        let refused = dead_letters.filter(|outcome| {
+            matches!(
+                outcome,
+                PublishOutcome::TooManyTopics | PublishOutcome::TooManyTracked
+            )
+        });
         let refused = refused.count();
         if refused > 0 {
             let (topic, group) = &self.proposer.key;
             tracing::warn!(
                 target: "publish",
-                "cannot create the dead-letter topic {}: there are too many topics; {refused} records of {topic} stay in group {group}",
+                "cannot write to the dead-letter topic {}: there are too many topics or records with keys; {refused} records of {topic} stay in group {group}",
                 dead_letter_topic(topic, group)
             );
         }
@@ -284,7 +298,7 @@ impl Task {
         }
         let assignments = {
             let state = self.proposer.replica.state.read();
-            let Some(view) = view(&state, &self.proposer.key) else {
+            let Some(view) = self.proposer.view(&state) else {
                 return;
             };
             self.core.deliver(now, view, &proposed.plan.deliver)
@@ -322,15 +336,6 @@ impl Task {
             }
         }
     }
-}
-
-/// Returns the replicated state of a group and its topic. `None` if the group was deleted.
-fn view<'a>(state: &'a State, (topic, group): &Key) -> Option<View<'a>> {
-    Some(View {
-        group: state.groups.get(topic, group)?,
-        log_start_offset: state.topics.log_start_offset(topic),
-        high_watermark: state.topics.high_watermark(topic),
-    })
 }
 
 /// Waits for the result of the current plan. If there is no plan, waits forever.

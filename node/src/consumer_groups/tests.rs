@@ -1,6 +1,7 @@
 //! Tests the coordinator against a replicated state in memory, without clock or network.
 
 mod dead_letters;
+mod gaps;
 mod histories;
 mod leaders;
 mod members;
@@ -96,10 +97,11 @@ impl Case {
     }
 
     fn view(state: &State, log_start_offset: u64) -> View<'_> {
+        let mut topic = state.offsets("t");
+        topic.log_start_offset = log_start_offset;
         View {
             group: state.groups.get("t", "g").expect("the group"),
-            log_start_offset,
-            high_watermark: state.topics.high_watermark("t"),
+            topic,
         }
     }
 
@@ -115,6 +117,9 @@ impl Case {
             self.change(GroupAction::Skip {
                 next_offset: last + 1,
             });
+        }
+        for offset in &plan.abandoned {
+            self.ack(*offset);
         }
         if !plan.deliver.is_empty() {
             let offsets = plan.ranges();

@@ -82,7 +82,7 @@ async fn committed_messages(replica: &Replica, from: u64) -> String {
         let touched = state
             .topics
             .iter()
-            .filter(|(_, topic)| topic.last_log_index >= from);
+            .filter(|(_, topic)| topic.last_log_index >= from && topic.records() > 0);
         touched
             .map(|(name, topic)| (name.to_owned(), topic.high_watermark))
             .collect()
@@ -94,7 +94,12 @@ async fn committed_messages(replica: &Replica, from: u64) -> String {
         // If the log cannot be read, the report names too many messages of this topic rather than too few.
         let first = replica.first_above(&topic, 0, from.saturating_sub(1)).await;
         let first = first.unwrap_or(1).min(last + 1);
-        count += last + 1 - first;
+        count += replica
+            .state
+            .read()
+            .topics
+            .get(&topic)
+            .map_or(0, |topic| topic.count(first..last + 1));
         if at < MAX_TOPICS {
             shown.push(format!("{topic} {first} to {last}"));
         }

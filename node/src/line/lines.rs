@@ -3,7 +3,7 @@
 //! Subscribers of a busy topic need the same lines at about the same time. Without the cache, the node would read and
 //! format each entry separately for every subscriber. A hundred subscribers would then use most of a CPU core.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,62 +16,54 @@ use crate::read::fetch::Committed;
 const MAX_CACHED: usize = 64;
 const MAX_CACHED_BYTES: usize = 16 << 20;
 
-/// The output lines of one log entry, for a topic or a pattern.
+/// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
+/// choose its lines by the current state.
 #[derive(Debug)]
 pub(super) struct Lines {
     pub log_id: LogId,
-    /// The Lamport time of the last record in these lines.
-    pub last_lamport: u64,
-    first_offset: u64,
+    pub records: Vec<Formatted>,
     bytes: Bytes,
-    /// The position in `bytes` at which each line ends.
-    ends: Vec<usize>,
+}
+
+/// A record in [`Lines`].
+#[derive(Debug)]
+pub(super) struct Formatted {
+    pub topic: Arc<str>,
+    pub offset: u64,
+    pub lamport: u64,
+    /// The position at which the record's line ends.
+    end: usize,
 }
 
 impl Lines {
-    /// Formats records of one topic, which have consecutive offsets. Returns `None` if there are no records.
+    /// Formats the records of one log entry. Returns `None` if there are no records.
     pub(super) fn of(records: &[Committed], form: Form) -> Option<Self> {
-        Self::numbered(records, form, records.first()?.offset)
-    }
-
-    /// Formats the records of one log entry. The lines are numbered from 0 and not by offset, because the records may
-    /// belong to different topics.
-    pub(super) fn of_entry(records: &[Committed], form: Form) -> Option<Self> {
-        Self::numbered(records, form, 0)
-    }
-
-    fn numbered(records: &[Committed], form: Form, first_offset: u64) -> Option<Self> {
-        let last = records.last()?;
-        let (mut out, mut ends) = (Vec::new(), Vec::with_capacity(records.len()));
-        for record in records {
-            form.write(record, &mut out);
-            ends.push(out.len());
-        }
+        let mut out = Vec::new();
+        let format = |committed: &Committed| {
+            form.write(committed, &mut out);
+            Formatted {
+                topic: committed.record.topic.clone(),
+                offset: committed.offset,
+                lamport: committed.lamport,
+                end: out.len(),
+            }
+        };
         Some(Self {
-            log_id: last.log_id,
-            last_lamport: last.lamport,
-            first_offset,
+            log_id: records.last()?.log_id,
+            records: records.iter().map(format).collect(),
             bytes: out.into(),
-            ends,
         })
     }
 
-    /// Returns the lines from `offset` on, their number, and the offset after them. The lines have at most `max_bytes`
-    /// together, unless the first one alone is longer.
-    pub(super) fn from(&self, offset: u64, max_bytes: usize) -> (&[u8], usize, u64) {
-        let skipped = usize::try_from(offset.saturating_sub(self.first_offset)).unwrap_or(usize::MAX);
-        let Some(ends) = self.ends.get(skipped..).filter(|ends| !ends.is_empty()) else {
-            return (&[], 0, offset);
-        };
-        let start = skipped.checked_sub(1).map_or(0, |before| self.ends[before]);
-        let count = ends.partition_point(|end| end - start <= max_bytes).max(1);
-        let next = self.first_offset + (skipped + count) as u64;
-        (&self.bytes[start..ends[count - 1]], count, next)
-    }
-
-    /// Returns the offset after the last line.
-    pub(super) fn next_offset(&self) -> u64 {
-        self.first_offset + self.ends.len() as u64
+    /// Returns the first lines of a range of `records`, and their number. The range must not be empty. The lines have at
+    /// most `max_bytes` together, unless the first one alone is longer.
+    pub(super) fn text(&self, range: Range<usize>, max_bytes: usize) -> (&[u8], usize) {
+        let start = self.records[..range.start].last().map_or(0, |before| before.end);
+        let records = &self.records[range];
+        let count = records
+            .partition_point(|record| record.end - start <= max_bytes)
+            .max(1);
+        (&self.bytes[start..records[count - 1].end], count)
     }
 }
 
@@ -150,38 +142,29 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_returned_from_any_offset() {
+    fn lines_are_returned_for_any_range() {
         let lines = Lines::of(&records(5, 3, 1), Form::Msg).expect("there are records");
-        assert_eq!(lines.next_offset(), 8);
-        let ids = |offset| -> Vec<String> {
-            let (text, count, _) = lines.from(offset, usize::MAX);
+        let ids = |range| -> Vec<String> {
+            let (text, count) = lines.text(range, usize::MAX);
             let text = std::str::from_utf8(text).expect("UTF-8");
             assert_eq!(text.lines().count(), count);
             let id = |line: &str| line.split(' ').nth(2).map(str::to_owned);
             text.lines().filter_map(id).collect()
         };
-        assert_eq!(ids(1), ["id5", "id6", "id7"]);
-        assert_eq!(ids(5), ["id5", "id6", "id7"]);
-        assert_eq!(ids(7), ["id7"]);
-        assert!(ids(8).is_empty() && ids(u64::MAX).is_empty());
+        assert_eq!(ids(0..3), ["id5", "id6", "id7"]);
+        assert_eq!(ids(1..2), ["id6"]);
+        assert_eq!(ids(2..3), ["id7"]);
         assert!(Lines::of(&[], Form::Msg).is_none());
     }
 
     #[test]
     fn lines_stop_at_the_byte_limit_but_there_is_at_least_one() {
         let lines = Lines::of(&records(5, 3, 100), Form::Msg).expect("there are records");
-        let (all, ..) = lines.from(5, usize::MAX);
-        let line = all.len() / 3;
-        let read = |offset, max_bytes| {
-            let (text, count, next) = lines.from(offset, max_bytes);
-            assert_eq!(text.len(), count * line);
-            assert!(text.is_empty() || text.ends_with(b"\n"));
-            (count, next)
-        };
-        assert_eq!(read(5, 0), (1, 6));
-        assert_eq!(read(5, 2 * line), (2, 7));
-        assert_eq!(read(6, 3 * line), (2, 8));
-        assert_eq!(read(8, line), (0, 8));
+        let line = lines.bytes.len() / 3;
+        for (first, max_bytes, count) in [(0, 0, 1), (0, 2 * line, 2), (1, 3 * line, 2)] {
+            let expected = &lines.bytes[first * line..][..count * line];
+            assert_eq!(lines.text(first..3, max_bytes), (expected, count));
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::{
     platform::mutant::{self, Mutant},
     read::fetch::{Committed, FetchError},
     replica::Replica,
+    state::{Query, Start},
 };
 
 /// Maximum size of a page, in bytes of record bodies.
@@ -73,35 +74,33 @@ impl Member {
         }
         let mut rest = &assignment.delivered[..];
         while let Some(first) = rest.first() {
-            let end = first.offset + SPAN_OFFSETS;
-            let span = rest.partition_point(|delivered| delivered.offset < end);
-            let last = rest[span - 1].offset;
-            let limit = usize::try_from(last - first.offset + 1).unwrap_or(usize::MAX);
-            let page = self
-                .replica
-                .fetch(&self.key.0, first.offset, limit, PAGE_BYTES)
-                .await;
-            let next = match page {
-                Ok(page) => {
-                    self.write(&page, rest).await?;
-                    page.last().map_or(first.offset + 1, |last| last.offset + 1)
-                }
-                // Retention already deleted these records. The nack makes the coordinator skip them.
-                Err(FetchError::OutOfRange { start, .. }) => {
-                    let next = start.max(first.offset + 1);
-                    for deleted in rest.iter().take_while(|delivered| delivered.offset < next) {
-                        handle.nack(deleted.offset).await;
-                    }
-                    next
-                }
-                Err(FetchError::Io(error)) => {
+            let span = rest.partition_point(|delivered| delivered.offset < first.offset + SPAN_OFFSETS);
+            let query = Query {
+                end: rest[span - 1].offset + 1,
+                ..Query::new(&self.key.0, Start::AtLeast(first.offset))
+            };
+            let (page, next) = match self.replica.query(&query, PAGE_BYTES).await {
+                Ok((page, _)) if page.is_empty() => (page, query.end),
+                Ok((page, unread)) => (page, unread.next_offset()),
+                Err(FetchError::Incomplete) => continue,
+                Err(error) => {
                     let (topic, offset) = (&self.key.0, first.offset);
                     tracing::error!(target: "storage", "cannot read {topic} at offset {offset}: {error}");
                     self.deliver(None, true).await;
                     return None;
                 }
             };
-            rest = &rest[rest.partition_point(|delivered| delivered.offset < next)..];
+            let (passed, later) = rest.split_at(rest.partition_point(|delivered| delivered.offset < next));
+            self.write(&page, passed).await?;
+            for DeliveredRecord { offset, .. } in passed {
+                if page
+                    .binary_search_by_key(offset, |committed| committed.offset)
+                    .is_err()
+                {
+                    handle.report_deleted(*offset).await;
+                }
+            }
+            rest = later;
         }
         Some(())
     }

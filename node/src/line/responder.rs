@@ -252,6 +252,9 @@ impl Responder {
         if !self.can_subscribe(&key) {
             return Ok(());
         }
+        if subscribe.table {
+            return self.follow_table(replica, key.0, subscribe.start).await;
+        }
         self.follow(replica, key.0, subscribe.start, subscribe.order)
             .await
     }
@@ -276,6 +279,8 @@ impl Responder {
     async fn first_new(&mut self, replica: &Replica, topic: &str) -> Result<u64, Disconnected> {
         self.flush().await?;
         // Read the offset before the waits: records that are committed during the waits are new.
+        let created_index = || Some(replica.state.read().topics.get(topic)?.created_index);
+        let created_before = created_index();
         let known = replica.state.read().topics.next_offset(topic);
         let Ok(Ok(old)) = timeout(replica.timings.subscription_start, replica.read_index()).await else {
             // The earlier messages of this connection are not new, so wait until this node has applied them.
@@ -284,6 +289,11 @@ impl Responder {
         };
         // After a timeout, the subscription may also deliver some older records.
         drop(timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index)).await);
+        let known = if created_index() == created_before {
+            known
+        } else {
+            1
+        };
         let next = replica.first_above(topic, known, old.index).await;
         // Ignore a read error: the subscription will get the same error and report it.
         Ok(next.unwrap_or(known))

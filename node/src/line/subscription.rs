@@ -6,9 +6,11 @@
 mod lag;
 mod ordered;
 mod pattern;
+mod table;
 mod topic;
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -25,7 +27,7 @@ use wiber_protocol::{
 
 pub use self::lag::LAG_RECORDS;
 use self::lag::Lag;
-pub(super) use self::{pattern::PatternCursor, topic::TopicCursor};
+pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCursor};
 use super::{Clients, lines::Lines, responder::Delivery};
 use crate::{
     metrics::count_many,
@@ -139,6 +141,7 @@ impl Cursor {
 }
 
 /// A page: output lines that are sent to the client together.
+#[derive(Default)]
 struct Page {
     lines: Vec<u8>,
     count: usize,
@@ -163,21 +166,14 @@ impl Page {
         })
     }
 
-    /// Fills the page with lines, starting at the offset `next`. Returns the offset of the first line that did not fit.
-    fn add(page: &mut Option<Self>, lines: &Lines, next: u64) -> u64 {
-        let taken_bytes = page.as_ref().map_or(0, |page| page.lines.len());
-        let (text, count, next) = lines.from(next, PAGE_BYTES.saturating_sub(taken_bytes));
-        let page = page.get_or_insert_with(|| Self {
-            lines: Vec::with_capacity(text.len()),
-            count: 0,
-            last: lines.log_id,
-            is_full: false,
-        });
-        page.lines.extend_from_slice(text);
-        page.count += count;
-        page.last = lines.log_id;
-        page.is_full = next < lines.next_offset() || page.lines.len() >= PAGE_BYTES;
-        next
+    /// Adds a range of lines until the page is full. Returns the number of added lines, which is at least one.
+    fn add(&mut self, lines: &Lines, range: Range<usize>) -> usize {
+        let (text, count) = lines.text(range.clone(), PAGE_BYTES.saturating_sub(self.lines.len()));
+        self.lines.extend_from_slice(text);
+        self.count += count;
+        self.last = lines.log_id;
+        self.is_full = count < range.len() || self.lines.len() >= PAGE_BYTES;
+        count
     }
 }
 
@@ -204,6 +200,11 @@ impl Subscription {
 
 impl SubscriptionContext {
     async fn run(&self, mut cursor: Cursor) -> Option<()> {
+        if let Cursor::Topic(cursor) = &mut cursor
+            && let Some(table) = cursor.table.take()
+        {
+            Box::pin(self.run_table(cursor, table)).await?;
+        }
         let mut lag = Lag::new(self.clients.lag_records);
         loop {
             // This call must come before the read, so that a record that arrives during the read wakes the
@@ -211,6 +212,7 @@ impl SubscriptionContext {
             cursor.mark_unchanged();
             let page = match cursor.page(self).await {
                 Ok(page) => page,
+                Err(FetchError::Incomplete) => continue,
                 Err(error) => return self.end(error, &cursor.place()).await,
             };
             let Some(page) = page else {
@@ -231,6 +233,22 @@ impl SubscriptionContext {
         }
     }
 
+    /// Returns the lines of a log entry from the cache, or formats and caches the records that `read` returns.
+    fn cached_lines(
+        &self,
+        log_index: u64,
+        read: impl FnOnce() -> Result<Option<Vec<Committed>>, FetchError>,
+    ) -> Result<Option<Arc<Lines>>, FetchError> {
+        let (cache, (name, form)) = (&self.clients.lines, &self.key);
+        if let Some(lines) = cache.get(log_index, *form, name) {
+            return Ok(Some(lines));
+        }
+        let lines = read()?
+            .and_then(|records| Lines::of(&records, *form))
+            .map(Arc::new);
+        Ok(lines.inspect(|lines| cache.put(*form, name, lines.clone())))
+    }
+
     /// Sends a `LAG` line if the client is too far behind. `page` is the number of records in the next page.
     async fn tell_lag(&self, lag: &mut Lag, cursor: &Cursor, page: usize) -> Option<()> {
         let now = Instant::now();
@@ -248,7 +266,7 @@ impl SubscriptionContext {
     async fn end(&self, error: FetchError, place: &str) -> Option<()> {
         match error {
             FetchError::OutOfRange { start, end } => {
-                // Retention deleted the next records. The client must choose a new start.
+                // The next records are deleted. The client must choose a new start.
                 let reply = match self.key.1 {
                     Form::Msg => Reply::OffsetOutOfRange { start, end },
                     Form::Record => Reply::Ended {
@@ -260,7 +278,7 @@ impl SubscriptionContext {
                 reply.write(&mut line);
                 self.deliver(Some(line), true).await
             }
-            FetchError::Io(error) => {
+            FetchError::Io(_) | FetchError::Incomplete => {
                 tracing::error!(target: "storage", "subscription ended: cannot read after {place}: {error}");
                 self.deliver(None, true).await
             }

@@ -3,32 +3,42 @@
 //! A log entry does not contain the offsets and the final Lamport times of its records. The reader computes them from
 //! the entry's [`EntryNote`] in the index, with the same rules as `State::apply`.
 //!
+//! Records that cleaning has copied are read from their chunks.
+//!
 //! Entries in memory are read at once. Files are read on the blocking pool.
 
 mod matching;
+mod page;
+mod pattern_start;
 mod places;
+mod retained;
 mod seek;
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
+use tokio::time::timeout;
 use wiber_protocol::{
     codec::DecodeError,
     entry::{Entry, EntryKind},
     ids::LogId,
     line::RecordView,
     record::{Batch, Record},
+    upkeep::Copied,
 };
 use wiber_storage::Log;
 
+use self::page::Page;
+use super::live::LiveReader;
 use crate::{
-    index::Index,
     platform::runtime,
     replica::Replica,
-    state::{EntryNote, Found, Position, next_lamport},
+    state::{EntryNote, Position, Query, Selection, Start, State, next_lamport},
 };
 
 pub use matching::{LogPlace, Matches};
+pub(crate) use retained::may_have_expired;
 
 /// Maximum number of log entries that one search in the index returns.
 const POSITIONS: usize = 256;
@@ -36,6 +46,8 @@ const POSITIONS: usize = 256;
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
+/// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A committed record with its offset, Lamport time and log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,17 +61,33 @@ pub struct Committed {
 /// The reason why records could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Retention deleted the first requested record.
+    /// The first requested record is before the topic's start, or the topic's offsets have begun at 1 again.
     ///
     /// In a single topic, the offsets `start` to `end` can still be read. For a topic pattern, `start` and `end` are
     /// Lamport times, and only the records after `start` can still be read.
-    #[error("retention deleted these records; {start} to {end} can be read")]
+    #[error("these records are deleted; {start} to {end} can be read")]
     OutOfRange { start: u64, end: u64 },
+    /// See [`State::is_complete`].
+    #[error("this node is still receiving older records from the leader; try again or use another node")]
+    Incomplete,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl Committed {
+    /// Returns `None` for a delayed record.
+    pub(super) fn of_copy(copied: Copied) -> Option<Self> {
+        (copied.offset > 0).then_some(Self {
+            offset: copied.offset,
+            lamport: copied.record.lamport,
+            log_id: LogId {
+                term: copied.term,
+                index: copied.origin.log_index,
+            },
+            record: copied.record,
+        })
+    }
+
     /// Returns the record's fields as the line protocol shows them.
     pub fn view(&self) -> RecordView<'_> {
         RecordView {
@@ -80,98 +108,9 @@ impl Committed {
     }
 }
 
-/// A page of records that is being filled.
-struct Page {
-    topic: String,
-    /// The offset of the next record to add.
-    next: u64,
-    limit: usize,
-    max_bytes: usize,
-    records: Vec<Committed>,
-    bytes: usize,
-}
-
-impl Page {
-    fn is_full(&self) -> bool {
-        self.records.len() >= self.limit || self.bytes >= self.max_bytes
-    }
-
-    /// Adds the records of one log entry from the offset `next` on, until the page is full.
-    fn add(&mut self, entry: Bytes, position: &Position) -> io::Result<()> {
-        let entry = Entry::decode(entry).map_err(damaged)?;
-        for committed in expand(&entry, position, &self.topic).map_err(damaged)? {
-            if committed.offset >= self.next && !self.is_full() {
-                self.bytes += committed.record.size_bytes();
-                self.next = committed.offset + 1;
-                self.records.push(committed);
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the records of log entries that are in memory, until the page is full or an entry is not in memory. Returns
-    /// how many of the `positions` need not be read from a file.
-    fn add_hot(&mut self, log: &Log, positions: &[Position]) -> io::Result<usize> {
-        for (taken, position) in positions.iter().enumerate() {
-            let index = position.note.log_index;
-            if self.is_full() {
-                return Ok(positions.len());
-            }
-            let Some(entry) = log
-                .read_hot(index, index + 1, READ_BYTES)
-                .and_then(|mut read| read.pop())
-            else {
-                return Ok(taken);
-            };
-            self.add(entry.bytes, position)?;
-        }
-        Ok(positions.len())
-    }
-
-    /// Adds the remaining records from files. The first `taken` log entries are already in the page. Blocks.
-    fn add_rest(&mut self, index: &Index, log: &Log, found: Found, taken: usize) -> io::Result<()> {
-        let positions = match found {
-            Found::Positions(mut positions) => positions.split_off(taken),
-            Found::InFile(segment_range) => {
-                let tables = index.tables(segment_range.segment)?;
-                tables.positions(
-                    segment_range.runs,
-                    segment_range.base_offset,
-                    self.next,
-                    POSITIONS,
-                )
-            }
-        };
-        self.add_cold(log, &positions)
-    }
-
-    /// Adds the records of log entries in files. Blocks. Reads consecutive entries together.
-    fn add_cold(&mut self, log: &Log, positions: &[Position]) -> io::Result<()> {
-        let mut rest = positions;
-        while !rest.is_empty() && !self.is_full() {
-            let first = rest[0].note.log_index;
-            let row = (first..)
-                .zip(rest)
-                .take_while(|(index, position)| position.note.log_index == *index);
-            let end = first + row.count() as u64;
-            let read = log.read(first, end, READ_BYTES)?;
-            if read.first().is_none_or(|entry| entry.index != first) {
-                // Retention has deleted the entry in the meantime.
-                return Ok(());
-            }
-            let (now, later) = rest.split_at(read.len());
-            for (entry, position) in read.into_iter().zip(now) {
-                self.add(entry.bytes, position)?;
-            }
-            rest = later;
-        }
-        Ok(())
-    }
-}
-
 impl Replica {
-    /// Returns the records of `topic` from `offset` on, at most `limit` records. Stops when the records reach
-    /// `max_bytes`. Returns no records if the topic has none at or after `offset` yet.
+    /// Returns the stored records of `topic` from `offset` on, at most `limit` records. Stops when the records reach
+    /// `max_bytes`. Returns no records only if the topic has none at or after `offset`.
     pub async fn fetch(
         &self,
         topic: &str,
@@ -179,58 +118,115 @@ impl Replica {
         limit: usize,
         max_bytes: usize,
     ) -> Result<Vec<Committed>, FetchError> {
-        let mut page = Page {
-            topic: topic.to_owned(),
-            next: offset.max(1),
-            limit,
-            max_bytes,
-            records: Vec::new(),
-            bytes: 0,
+        let query = Query {
+            limit: limit as u64,
+            ..Query::new(topic, Start::At(offset))
         };
+        Ok(self.query(&query, max_bytes).await?.0)
+    }
+
+    /// Selects records and reads them until they reach `max_bytes`. Also returns the unread rest of the selection. Returns
+    /// no records only if none were selected.
+    pub async fn query(
+        &self,
+        query: &Query<'_>,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        loop {
+            let selection = self.select(query).await?;
+            let (records, unread) = self.read_selected(query.topic, selection, max_bytes).await?;
+            if !records.is_empty() || unread.is_empty() {
+                return Ok((records, unread));
+            }
+        }
+    }
+
+    pub async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {
+        let state = self.complete_state().await?;
+        state.select(query).ok_or_else(|| FetchError::OutOfRange {
+            start: state.topics.log_start_offset(query.topic),
+            end: state.topics.high_watermark(query.topic),
+        })
+    }
+
+    /// Reads selected records until they reach `max_bytes`, and returns them with the unread rest. Stops before a record
+    /// that was deleted after the selection and has left the log. The caller must then select again.
+    pub async fn read_selected(
+        &self,
+        topic: &str,
+        selection: Selection,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        let mut page = Page::new(topic, selection, max_bytes);
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
         tokio::task::yield_now().await;
         while !page.is_full() {
-            let before = page.next;
-            let found = {
-                let state = self.state.read();
-                let start = state.topics.log_start_offset(topic);
-                if page.next < start {
-                    if !page.records.is_empty() {
-                        break;
-                    }
-                    let end = state.topics.high_watermark(topic);
-                    return Err(FetchError::OutOfRange { start, end });
-                }
-                state.find(topic, page.next, POSITIONS)
+            let (source, first_index) = {
+                let state = self.complete_state().await?;
+                (page.source(&state), state.first_index())
             };
-            let taken = match &found {
-                Found::Positions(positions) => page.add_hot(self.log.log(), positions)?,
-                Found::InFile(_) => 0,
-            };
-            if !matches!(&found, Found::Positions(positions) if positions.len() == taken) {
-                let (index, log) = (self.index.clone(), self.log.log().clone());
-                let cold = runtime::blocking(move || {
-                    let read = page.add_rest(&index, &log, found, taken);
-                    (page, read)
-                });
-                let (back, read) = cold.await?;
-                page = back;
-                if let Err(error) = read
-                    && !(error.kind() == io::ErrorKind::NotFound && self.is_deleted(topic, before))
-                {
-                    return Err(error.into());
+            let Some(source) = source else { break };
+            let (next, mut read) = (page.unread.next_offset(), Ok(()));
+            if let Some(source) = page.add_hot(self.log.log(), source)? {
+                let reader = self.live_reader();
+                let cold = runtime::blocking(move || (page.add_cold(&reader, source), page));
+                (read, page) = cold.await?;
+            }
+            if read.is_ok() && page.unread.next_offset() == next {
+                if !page.is_next_stored(&self.state.read()) {
+                    break;
                 }
+                let text =
+                    format!("offset {next} of {topic} is missing from the log, although it was not deleted");
+                read = Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
-            if page.next == before && !self.is_deleted(topic, before) {
-                break;
-            }
+            self.unless_cut(first_index, read).await?;
         }
-        Ok(page.records)
+        Ok((page.records, page.unread))
     }
 
-    /// Returns whether retention has deleted the record at `offset`.
-    fn is_deleted(&self, topic: &str, offset: u64) -> bool {
-        offset < self.state.read().topics.log_start_offset(topic)
+    /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.
+    async fn complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
+        loop {
+            if let Some(state) = Some(self.state.read()).filter(|state| state.is_complete()) {
+                return Ok(state);
+            }
+            if !self.await_state(State::is_complete).await {
+                return Err(FetchError::Incomplete);
+            }
+        }
+    }
+
+    /// Reads files about log entries from `first_index` on. See [`Self::unless_cut`] for the result.
+    async fn read_files<T: Send + 'static>(
+        &self,
+        first_index: u64,
+        read: impl FnOnce(&LiveReader) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<Option<T>> {
+        let reader = self.live_reader();
+        let read = runtime::blocking(move || read(&reader)).await?;
+        self.unless_cut(first_index, read).await
+    }
+
+    /// Returns `None` if a read failed because a cut has deleted the entry `first_index`. The caller must then look its
+    /// records up again.
+    async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
+        match read {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // A snapshot replaces the files first, and then the state.
+                let is_cut = self.await_state(|state| state.first_index() > first_index).await;
+                if is_cut { Ok(None) } else { Err(error) }
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// Returns whether the state satisfies `condition` within [`SNAPSHOT_TIMEOUT`].
+    async fn await_state(&self, condition: impl Fn(&State) -> bool) -> bool {
+        let mut applied = self.watermarks.applied();
+        let satisfied = applied.wait_for(|_| condition(&self.state.read()));
+        // This wait is rare. The box keeps its timer out of the memory of every subscription.
+        Box::pin(timeout(SNAPSHOT_TIMEOUT, satisfied)).await.is_ok()
     }
 
     /// Returns the records of `topic` in the log entry at `position`, or `None` if the entry is not in memory.
@@ -239,25 +235,24 @@ impl Replica {
         position: &Position,
         topic: &str,
     ) -> Result<Option<Vec<Committed>>, FetchError> {
-        let index = position.note.log_index;
-        let Some(stored) = self
-            .log
-            .log()
-            .read_hot(index, index + 1, READ_BYTES)
-            .and_then(|mut read| read.pop())
-        else {
+        let Some(bytes) = hot(self.log.log(), position.note.log_index) else {
             return Ok(None);
         };
-        let entry = Entry::decode(stored.bytes).map_err(damaged)?;
+        let entry = Entry::decode(bytes).map_err(damaged)?;
         Ok(Some(expand(&entry, position, topic).map_err(damaged)?))
     }
+}
+
+/// Returns a log entry if it is in memory.
+fn hot(log: &Log, index: u64) -> Option<Bytes> {
+    Some(log.read_hot(index, index + 1, READ_BYTES)?.pop()?.bytes)
 }
 
 fn damaged(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// Returns the stored records of `topic` in one log entry, with their offsets and Lamport times.
+/// Returns the accepted records of `topic` in one log entry, with their offsets and Lamport times.
 pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Committed>, DecodeError> {
     let mut next = position.base_offset;
     expand_each(entry, &position.note, |of| {
@@ -268,7 +263,7 @@ pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Com
     })
 }
 
-/// Returns the stored records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns
+/// Returns the accepted records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns
 /// the record's offset, or `None` to leave the record out.
 fn expand_each(
     entry: &Entry,
@@ -304,7 +299,7 @@ mod tests {
     use wiber_protocol::{ids::GroupId, rpc::PublishOutcome};
 
     use super::*;
-    use crate::state::{Change, State};
+    use crate::state::{Change, Found};
 
     proptest! {
         #[test]

@@ -11,6 +11,7 @@ use wiber_protocol::{
 };
 use wiber_storage::Log;
 
+use super::fetch::Committed;
 use crate::{
     index::Index,
     replica::Replica,
@@ -54,13 +55,26 @@ impl LiveReader {
 
     /// Returns the live records of a chunk, including delayed ones.
     pub(crate) fn in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
-        let change = Change::decode(&self.entry(place.entry)?).map_err(invalid)?;
-        let Change::Upkeep(Upkeep::Chunk(mut chunk)) = change else {
-            return Err(invalid(format!("log entry {} is not a chunk", place.entry)));
-        };
+        let mut records = self.copies(place)?;
         let state = self.state.read();
-        chunk.records.retain(|copied| state.is_live(copied));
-        Ok(chunk.records)
+        records.retain(|copied| state.is_live(copied));
+        Ok(records)
+    }
+
+    /// Returns the records of a chunk that have an offset, including those that were deleted after they were copied.
+    pub(super) fn messages_in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Committed>> {
+        Ok(self
+            .copies(place)?
+            .into_iter()
+            .filter_map(Committed::of_copy)
+            .collect())
+    }
+
+    fn copies(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
+        match Change::decode(&self.entry(place.entry)?).map_err(invalid)? {
+            Change::Upkeep(Upkeep::Chunk(chunk)) => Ok(chunk.records),
+            _ => Err(invalid(format!("log entry {} is not a chunk", place.entry))),
+        }
     }
 
     /// Returns the live records that were first written to an applied entry, including delayed ones. Fails with

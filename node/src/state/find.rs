@@ -2,7 +2,7 @@
 
 use wiber_protocol::upkeep::Copied;
 
-use super::{ChunkPlace, SegmentRange, State, Tables};
+use super::{ChunkPlace, SegmentRange, Selection, State, Tables};
 use crate::state::index_segment::{Position, Run};
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
@@ -57,6 +57,14 @@ impl State {
                 .filter(|range| range.segment == segment)?,
             log_index,
         )
+    }
+
+    /// Like [`Self::find`], but returns only entries with unread records of a selection.
+    pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> Found {
+        match self.find(topic, unread.next_offset(), unread.max_entries().min(limit)) {
+            Found::Positions(positions) => Found::Positions(unread.narrow(positions)),
+            in_file @ Found::InFile(_) => in_file,
+        }
     }
 
     /// Finds up to `limit` log entries that contain records of `topic` from `offset` on, all from one index segment.

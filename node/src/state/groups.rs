@@ -9,6 +9,7 @@
 //! appends a [`GroupAction::Skip`] to the log.
 
 mod form;
+mod offsets;
 #[cfg(test)]
 mod tests;
 
@@ -23,10 +24,12 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 
+pub use self::offsets::Offsets;
+
 /// Maximum number of consumer groups of a cluster. It must be the same on every node, so that all nodes refuse the same
 /// groups.
 pub const MAX_GROUPS: usize = 1_000;
-/// A group can deliver only this many offsets, counted from its oldest record that is not done. This limits the size of
+/// A group can deliver only this many records, counted from its oldest record that is not done. This limits the size of
 /// the group's state. The value must be the same on every node.
 pub const GROUP_WINDOW: u64 = 1_024;
 
@@ -78,12 +81,20 @@ impl GroupState {
         (self.deliveries.len() + self.done.len()) as u64
     }
 
-    /// Returns how many of the topic's stored records are not done. The parameters are the topic's oldest and newest
-    /// stored offsets.
-    pub fn lag(&self, log_start_offset: u64, high_watermark: u64) -> u64 {
-        let first = self.next_offset.max(log_start_offset);
-        let done = self.done.range(first..).count() as u64;
-        (high_watermark + 1).saturating_sub(first).saturating_sub(done)
+    /// Returns the offsets of the records that were delivered and are not done.
+    pub fn delivered(&self) -> impl Iterator<Item = u64> {
+        self.deliveries.keys().copied()
+    }
+
+    /// Returns how many of the topic's stored records are not done.
+    pub fn lag(&self, topic: Offsets<'_>) -> u64 {
+        let done = self
+            .done
+            .range(topic.log_start_offset..)
+            .filter(|offset| !topic.is_gap(**offset));
+        topic
+            .count_from(self.next_offset)
+            .saturating_sub(done.count() as u64)
     }
 
     pub fn redelivered(&self) -> u64 {
@@ -94,11 +105,6 @@ impl GroupState {
         self.dead_letters
     }
 
-    /// Returns the last offset that the group can deliver now. `high_watermark` is the topic's newest offset.
-    pub fn window_end(&self, high_watermark: u64) -> u64 {
-        high_watermark.min(self.next_offset + (GROUP_WINDOW - 1))
-    }
-
     /// Returns the highest offset that was delivered or is done.
     fn highest(&self) -> u64 {
         let delivered = self.deliveries.last_key_value().map(|(offset, _)| *offset);
@@ -107,14 +113,14 @@ impl GroupState {
     }
 
     /// Counts a delivery attempt for each record in `offsets` that is not done. Fails without any effect if an offset
-    /// is beyond [`Self::window_end`].
-    fn deliver(&mut self, offsets: &[RangeInclusive<u64>], high_watermark: u64) -> PublishOutcome {
-        let end = self.window_end(high_watermark);
+    /// is beyond [`Offsets::window_end`].
+    fn deliver(&mut self, offsets: &[RangeInclusive<u64>], topic: Offsets<'_>) -> PublishOutcome {
+        let end = topic.window_end(self.next_offset);
         if offsets.iter().any(|range| *range.end() > end) {
             return PublishOutcome::OutOfGroupRange;
         }
         for range in offsets {
-            for offset in (*range.start()).max(self.next_offset)..=*range.end() {
+            for offset in self.without_gaps(range, topic) {
                 if !self.done.contains(&offset) {
                     let count = self.deliveries.entry(offset).or_default();
                     self.redelivered += u64::from(*count > 0);
@@ -122,22 +128,47 @@ impl GroupState {
                 }
             }
         }
+        if self.done.len() as u64 > 2 * GROUP_WINDOW {
+            // Behind one unacknowledged record, any number of records can be acknowledged and then replaced.
+            let highest = self.highest();
+            self.done
+                .retain(|offset| *offset == highest || !topic.is_gap(*offset));
+        }
+        self.advance(topic);
         PublishOutcome::GroupChanged
+    }
+
+    /// Returns the offsets of `range` from `next_offset` on that take a place in the window.
+    fn without_gaps<'a>(
+        &self,
+        range: &RangeInclusive<u64>,
+        topic: Offsets<'a>,
+    ) -> impl Iterator<Item = u64> + use<'a> {
+        let (first, last) = (self.next_offset.max(*range.start()), *range.end());
+        let below_start = first..topic.log_start_offset.min(self.next_offset + GROUP_WINDOW);
+        below_start
+            .chain(topic.stored_from(first))
+            .take_while(move |offset| *offset <= last)
     }
 
     /// Marks the acknowledged records in `offsets` as done. Fails without any effect if an offset is above
     /// [`Self::highest`].
-    fn ack(&mut self, offsets: &[RangeInclusive<u64>]) -> PublishOutcome {
+    fn ack(&mut self, offsets: &[RangeInclusive<u64>], topic: Offsets<'_>) -> PublishOutcome {
         let highest = self.highest();
         if offsets.iter().any(|range| *range.end() > highest) {
             return PublishOutcome::OutOfGroupRange;
         }
-        for range in offsets {
-            for offset in (*range.start()).max(self.next_offset)..=*range.end() {
-                self.mark_done(offset);
+        for range in offsets.iter().filter(|range| !range.is_empty()) {
+            if range.contains(&self.next_offset) {
+                self.skip(range.end() + 1);
+                continue;
+            }
+            self.done.extend(self.without_gaps(range, topic));
+            while let Some((offset, _)) = self.deliveries.range(range.clone()).next() {
+                self.mark_done(*offset);
             }
         }
-        self.advance();
+        self.advance(topic);
         PublishOutcome::GroupChanged
     }
 
@@ -147,20 +178,30 @@ impl GroupState {
         self.done.insert(offset);
     }
 
-    /// Marks all offsets below `next_offset` as done.
+    /// Marks all offsets below `next_offset` as done. The caller must call [`Self::advance`] afterwards.
     fn skip(&mut self, next_offset: u64) {
-        if next_offset > self.next_offset {
-            self.next_offset = next_offset;
-            self.done = self.done.split_off(&next_offset);
-            self.deliveries = self.deliveries.split_off(&next_offset);
-            self.advance();
+        self.next_offset = self.next_offset.max(next_offset);
+        while self.done.first().is_some_and(|first| *first < next_offset) {
+            self.done.pop_first();
+        }
+        while let Some(first) = self
+            .deliveries
+            .first_entry()
+            .filter(|first| *first.key() < next_offset)
+        {
+            first.remove();
         }
     }
 
-    /// Moves `next_offset` to the lowest offset that is not done.
-    fn advance(&mut self) {
-        while self.done.first() == Some(&self.next_offset) {
-            self.done.pop_first();
+    /// Moves `next_offset` past gaps and records that are done. It stops at a delivered record even if that is deleted,
+    /// because a member may still be working on it.
+    fn advance(&mut self, topic: Offsets<'_>) {
+        let delivered = self.delivered().next().unwrap_or(u64::MAX);
+        loop {
+            self.skip(topic.skip_gap(self.next_offset).min(delivered));
+            if !self.done.remove(&self.next_offset) {
+                return;
+            }
             self.next_offset += 1;
         }
     }
@@ -223,10 +264,10 @@ impl Groups {
             .sum()
     }
 
-    /// Applies a change to a consumer group and returns the outcome. `high_watermark` is the newest offset of `topic`.
+    /// Applies a change to a consumer group and returns the outcome. `stored` describes `topic`.
     /// Dead letters are applied by [`Self::dead_lettered`] instead.
-    pub(super) fn change(&mut self, topic: &str, op: &GroupOp, high_watermark: u64) -> PublishOutcome {
-        let end = high_watermark + 1;
+    pub(super) fn change(&mut self, topic: &str, op: &GroupOp, stored: Offsets<'_>) -> PublishOutcome {
+        let end = stored.high_watermark + 1;
         if let GroupAction::Create {
             next_offset,
             settings,
@@ -241,11 +282,14 @@ impl Groups {
             return PublishOutcome::NoSuchGroup;
         };
         match &op.action {
-            GroupAction::Deliver { offsets } => return group.deliver(offsets, high_watermark),
-            GroupAction::Ack { offsets } => return group.ack(offsets),
+            GroupAction::Deliver { offsets } => return group.deliver(offsets, stored),
+            GroupAction::Ack { offsets } => return group.ack(offsets, stored),
             GroupAction::Configure { settings } => group.settings = *settings,
             GroupAction::Seek { next_offset } => group.seek((*next_offset).clamp(1, end)),
-            GroupAction::Skip { next_offset } => group.skip((*next_offset).min(end)),
+            GroupAction::Skip { next_offset } => {
+                group.skip((*next_offset).min(end));
+                group.advance(stored);
+            }
             // `Create` and `Delete` are handled above, and dead letters in `dead_lettered`.
             GroupAction::Create { .. } | GroupAction::Delete | GroupAction::DeadLetter { .. } => {}
         }
@@ -266,11 +310,11 @@ impl Groups {
     }
 
     /// Marks the record at `offset` of `topic` as done, because it was moved to the dead-letter topic.
-    pub(super) fn dead_lettered(&mut self, topic: &str, group: &str, offset: u64) {
+    pub(super) fn dead_lettered(&mut self, topic: &str, group: &str, offset: u64, stored: Offsets<'_>) {
         if let Some(group) = self.get_mut(topic, group) {
             group.dead_letters += 1;
             group.mark_done(offset);
-            group.advance();
+            group.advance(stored);
         }
     }
 

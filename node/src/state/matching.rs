@@ -3,12 +3,17 @@
 //! The newest entries are in one list for all topics ([`super::recent::Recent`]). Older entries are in one list for
 //! each topic, and this module merges these lists.
 
+mod stored;
+
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use super::{EntryNote, SegmentRange, SegmentTables, State, Tables};
+use super::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables};
 use crate::state::index_segment::{GrowingSegment, Run};
+
+/// A lookup visits at most this many topics under the lock. If more topics may match, the reader scans the log instead.
+pub const MAX_CANDIDATES: usize = 10_000;
 
 /// A log entry that contains records of matching topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,13 +33,27 @@ pub enum Matching {
         tables: SegmentTables,
         segment_ranges: Vec<(Arc<str>, SegmentRange)>,
     },
+    /// The next matching records may be in this chunk, and in no earlier one.
+    InChunk(ChunkPlace),
+    /// Too many topics may match. The caller must read the log entries `first..=last` to find out.
+    Unindexed { first: u64, last: u64 },
 }
 
 impl State {
-    /// Finds up to `limit` log entries with records of matching topics, from the log index `from` on. Skips entries
-    /// that retention deleted.
+    /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. The records may be
+    /// deleted.
     pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> Matching {
-        let from = from.max(self.first_index());
+        if let Some(chunk) = self.next_matching_chunk(pattern, from) {
+            return Matching::InChunk(chunk);
+        }
+        let from = from.max(self.first_index()).max(self.chunks.uncleaned);
+        let is_recent = self.segment_at(from).is_none() && self.growing.recent.rows_from(from).is_some();
+        if from < self.next_index() && !is_recent && self.has_many_candidates(pattern) {
+            return Matching::Unindexed {
+                first: from,
+                last: self.next_index() - 1,
+            };
+        }
         if let Some(segment) = self.segment_at(from) {
             let segment_ranges = self.ranges_from(pattern, self.segments[segment].meta.first_index);
             if let Some(tables) = segment_ranges
@@ -72,41 +91,6 @@ impl State {
             entries: with_notes(entries, |index| self.growing.note(index)),
             next,
         }
-    }
-
-    /// Returns whether retention may have deleted matching records at or after the log index `from`.
-    pub fn may_have_deleted(&self, pattern: &Pattern, from: u64) -> bool {
-        from < self.first_index()
-            && self.topics.iter().any(|(name, topic)| {
-                topic.log_start_offset > 1 && topic.last_log_index >= from && pattern.matches(name)
-            })
-    }
-
-    /// Counts the matching records from the log index `from` on. The result is an estimate if `from` is in the middle
-    /// of a sealed segment.
-    pub fn matching_records(&self, pattern: &Pattern, from: u64) -> u64 {
-        let segment = self.segment_at(from).map(|at| &self.segments[at].meta);
-        let topics = self.topics.iter().filter(|(name, topic)| {
-            topic.last_log_index >= from && topic.high_watermark > 0 && pattern.matches(name)
-        });
-        topics
-            .map(|(_, topic)| {
-                let segment_range = segment.and_then(|segment| topic.segment_range_from(segment.first_index));
-                let first = match (segment, segment_range) {
-                    (Some(segment), Some(segment_range))
-                        if segment_range.segment == segment.first_index && from > segment_range.segment =>
-                    {
-                        let end = topic.offset_after(segment_range.segment);
-                        let entries = segment.last.index + 1 - segment.first_index;
-                        let passed = from - segment.first_index;
-                        segment_range.base_offset + (end - segment_range.base_offset) * passed / entries
-                    }
-                    (_, Some(segment_range)) => segment_range.base_offset,
-                    (_, None) => topic.first_offset_in_growing(from),
-                };
-                (topic.high_watermark + 1).saturating_sub(first)
-            })
-            .sum()
     }
 
     /// Finds the first sealed segment that has records of matching topics, and returns these topics. The search starts
@@ -337,6 +321,7 @@ mod tests {
                     .unsaved
                     .expect("no segment is saved")
                     .matching(&segment_ranges, at, limit),
+                other => unreachable!("few topics and no chunks: {other:?}"),
             };
             assert!(entries.len() <= limit);
             let is_end = entries.is_empty() && next >= state.next_index();
@@ -388,9 +373,9 @@ mod tests {
             let records: u64 = log.iter().skip(usize::try_from(from).unwrap_or(0)).flatten()
                 .filter(|topic| pattern.matches(TOPICS[**topic])).count() as u64;
             if state.segment_at(from).is_none() {
-                prop_assert_eq!(state.matching_records(&pattern, from), records);
+                prop_assert_eq!(state.matching_records(&pattern, from), Some(records));
             }
-            prop_assert_eq!(state.matching_records(&pattern, 0), scanned_records(&log, &pattern));
+            prop_assert_eq!(state.matching_records(&pattern, 0), Some(scanned_records(&log, &pattern)));
         }
     }
 

@@ -11,7 +11,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Applied, Due, State, Topic, Waiting,
+    Applied, Due, Offsets, State, Topic, Waiting,
     admission::Claims,
     dedup::content,
     next_lamport,
@@ -108,8 +108,8 @@ impl State {
         if let Some(op) = &record.group_op
             && !record.is_message()
         {
-            let high_watermark = self.topics.high_watermark(&record.topic);
-            return self.groups.change(&record.topic, op, high_watermark);
+            let stored = Offsets::of(self.topics.get(&record.topic));
+            return self.groups.change(&record.topic, op, stored);
         }
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
             return outcome;
@@ -122,7 +122,8 @@ impl State {
 
     fn store(&mut self, log_index: u64, record: &Record) -> PublishOutcome {
         if let Some((topic, group, offset)) = dead_letter(record) {
-            self.groups.dead_lettered(topic, group, offset);
+            self.groups
+                .dead_lettered(topic, group, offset, Offsets::of(self.topics.get(topic)));
         }
         if record.extras().releases.is_some() {
             self.delayed

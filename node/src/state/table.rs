@@ -3,6 +3,7 @@
 
 mod form;
 mod rows;
+mod versions;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},

@@ -7,6 +7,7 @@
 mod change;
 mod form;
 mod lookup;
+mod walk;
 
 use std::{collections::VecDeque, ops::Range};
 

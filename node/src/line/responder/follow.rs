@@ -10,8 +10,8 @@ use wiber_protocol::{
 
 use super::{CATCH_UP_TIMEOUT, Disconnected, Responder};
 use crate::{
-    line::subscription::{Cursor, Form, PatternCursor, TopicCursor},
-    read::fetch::{FetchError, LogPlace},
+    line::subscription::{Cursor, Form, PatternCursor, TableRest, TopicCursor},
+    read::fetch::{FetchError, LogPlace, may_have_expired},
     replica::Replica,
 };
 
@@ -64,8 +64,42 @@ impl Responder {
             next_offset: Some(next),
         };
         reply.write(&mut self.out);
-        let cursor = TopicCursor::new(&replica, topic.clone(), next);
+        let mut cursor = TopicCursor::new(&replica, topic.clone(), next);
+        if matches!(start, SubscribeStart::Beginning | SubscribeStart::Since(_)) {
+            cursor.follow_start();
+        }
         self.start(replica, (topic, Form::Record), Cursor::Topic(cursor), order);
+        Ok(())
+    }
+
+    /// Starts a subscription that begins with the topic's table.
+    pub(super) async fn follow_table(
+        &mut self,
+        replica: Arc<Replica>,
+        topic: String,
+        start: SubscribeStart,
+    ) -> Result<(), Disconnected> {
+        // The table must contain the records that a subscription to new records would leave out, so wait for them, too.
+        self.await_caught_up(&replica).await?;
+        self.first_new(&replica, &topic).await?;
+        let from = match start {
+            SubscribeStart::From(offset) => Some(offset),
+            _ => None,
+        };
+        match TableRest::select(&replica, &topic, from).await {
+            Ok(table) => {
+                let reply = Reply::SubscribedTable {
+                    topic: &topic,
+                    next_offset: table.first,
+                    end: table.last,
+                };
+                reply.write(&mut self.out);
+                let mut cursor = TopicCursor::new(&replica, topic.clone(), table.first);
+                cursor.table = Some(table);
+                self.start(replica, (topic, Form::Record), Cursor::Topic(cursor), None);
+            }
+            Err(error) => self.refuse_start(&topic, error.into()),
+        }
         Ok(())
     }
 
@@ -80,7 +114,7 @@ impl Responder {
         let place = match start {
             SubscribeStart::New => self.newest_place(&replica, &pattern).await,
             // `From` cannot occur here, because the parser accepts an offset only for a single topic.
-            SubscribeStart::Beginning | SubscribeStart::From(_) => replica.place_of_start().await,
+            SubscribeStart::Beginning | SubscribeStart::From(_) => replica.place_of_start(&pattern).await,
             SubscribeStart::Since(corrected_us) => replica.place_since(&pattern, corrected_us).await,
             SubscribeStart::After(lamport) => replica.place_after(&pattern, lamport).await,
         };
@@ -145,7 +179,7 @@ impl Responder {
         };
         let state = replica.state.read();
         let log_start = state.topics.log_start_offset(topic);
-        if next < log_start {
+        if next < log_start && matches!(start, SubscribeStart::From(_) | SubscribeStart::After(_)) {
             let end = state.topics.high_watermark(topic);
             return Ok(Err(FetchError::OutOfRange {
                 start: log_start,
@@ -153,7 +187,7 @@ impl Responder {
             }
             .into()));
         }
-        Ok(Ok(next))
+        Ok(Ok(next.max(log_start)))
     }
 
     pub(super) fn refuse_start(&mut self, pattern: &str, refusal: Refusal) {
@@ -165,6 +199,12 @@ impl Responder {
                 tracing::error!(target: "storage", "cannot find the start position of a subscription to {pattern}: {error}");
                 let text = format!("cannot_read {error}");
                 Reply::Refused { text: &text }.write(&mut self.out);
+            }
+            Refusal::Fetch(error @ FetchError::Incomplete) => {
+                Reply::Unavailable {
+                    reason: &error.to_string(),
+                }
+                .write(&mut self.out);
             }
             Refusal::Behind { logical_time } => {
                 let reason = format!("this node has not reached logical time {logical_time} yet");
@@ -186,19 +226,16 @@ async fn first_after(replica: &Replica, topic: &str, lamport: u64) -> Result<u64
         });
     }
     let next = replica.first_after(topic, lamport).await?;
-    let (log_start, end) = {
-        let state = replica.state.read();
-        let topics = &state.topics;
-        (topics.log_start_offset(topic), topics.high_watermark(topic))
-    };
+    let state = replica.state.read();
     // Return an error if retention may have deleted records that the client has not received yet.
-    if next == log_start
-        && log_start > 1
-        && lamport < replica.lamport_of_cut().await.map_err(FetchError::from)?
+    if let Some((topic, expired)) = state.topics.get(topic).zip(state.ages.expired)
+        && next == topic.log_start_offset
+        && lamport < expired.lamport
+        && may_have_expired(topic, expired)
     {
         return Err(FetchError::OutOfRange {
-            start: log_start,
-            end,
+            start: next,
+            end: topic.high_watermark,
         }
         .into());
     }

@@ -195,20 +195,17 @@ impl Responder {
 fn group_lines(state: &State, pattern: Option<&Pattern>) -> Vec<GroupLine> {
     let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
     let all = state.groups.iter().filter(|(topic, ..)| is_requested(topic));
-    all.map(|(topic, group, of)| {
-        let start = state.topics.log_start_offset(topic);
-        GroupLine {
-            topic: topic.to_owned(),
-            group: group.to_owned(),
-            next_offset: of.next_offset(),
-            outstanding: of.outstanding(),
-            lag: of.lag(start, state.topics.high_watermark(topic)),
-            redelivered: of.redelivered(),
-            dead_letters: of.dead_letters(),
-            ack_timeout_ms: of.settings.ack_timeout_ms,
-            max_deliveries: of.settings.max_deliveries,
-            members: None,
-        }
+    all.map(|(topic, group, of)| GroupLine {
+        topic: topic.to_owned(),
+        group: group.to_owned(),
+        next_offset: of.next_offset(),
+        outstanding: of.outstanding(),
+        lag: of.lag(state.offsets(topic)),
+        redelivered: of.redelivered(),
+        dead_letters: of.dead_letters(),
+        ack_timeout_ms: of.settings.ack_timeout_ms,
+        max_deliveries: of.settings.max_deliveries,
+        members: None,
     })
     .collect()
 }

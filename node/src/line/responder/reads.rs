@@ -1,18 +1,17 @@
 //! Answers `READ` and `HISTORY`. The records are read page by page, so that a long answer is never in memory as a
 //! whole.
 
-use std::collections::VecDeque;
+mod newest;
 
-use wiber_protocol::line::{Consistency, ReadJson, ReadStart, Reply};
+use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 
+use self::newest::{newest_pages, start_of_last};
 use super::{Disconnected, FLUSH_BYTES, ReadStep, Responder};
 use crate::{
     read::fetch::{Committed, FetchError, PAGE_BYTES},
     replica::Replica,
+    state::{Filter, Query, Selection, Start},
 };
-
-/// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
-const BACK_STEP: u64 = 1_024;
 
 /// A function that formats a record.
 type Write = fn(&Committed, &mut Vec<u8>);
@@ -24,10 +23,21 @@ enum Refusal {
 }
 
 /// The values in the last line of the answer to a `READ`.
+#[derive(Clone, Copy)]
 struct ReadEnd {
     high_watermark: u64,
     log_start_offset: u64,
     next_offset: u64,
+}
+
+impl From<&Selection> for ReadEnd {
+    fn from(unread: &Selection) -> Self {
+        Self {
+            high_watermark: unread.high_watermark,
+            log_start_offset: unread.log_start_offset,
+            next_offset: unread.next_offset(),
+        }
+    }
 }
 
 impl From<FetchError> for Refusal {
@@ -43,16 +53,12 @@ impl Responder {
         };
         self.await_caught_up(&replica).await?;
         self.await_own_writes(&replica, topic).await;
-        let (start, end) = {
-            let state = replica.state.read();
-            (
-                state.topics.log_start_offset(topic),
-                state.topics.next_offset(topic),
-            )
+        let query = Query {
+            limit: records,
+            ..Query::new(topic, start_of_last(&replica, topic, records).await)
         };
-        let first = end.saturating_sub(records).max(start);
         let write: Write = |committed, out| committed.view().write_history(out);
-        match self.pages(&replica, topic, first, end, usize::MAX, write).await? {
+        match self.pages(&replica, query, usize::MAX, write).await? {
             Ok(_) => Reply::HistoryEnd.write(&mut self.out),
             Err(error) => self.refuse_read(topic, Refusal::Fetch(error), false),
         }
@@ -105,108 +111,103 @@ impl Responder {
                 self.await_own_writes(&replica, topic).await;
             }
         }
-        let (high_watermark, log_start_offset) = {
-            let state = replica.state.read();
-            (
-                state.topics.high_watermark(topic),
-                state.topics.log_start_offset(topic),
-            )
-        };
-        let end = high_watermark + 1;
         let write: Write = if read.json {
             |committed, out| committed.view().write_json(out)
         } else {
             |committed, out| committed.view().write_record(out)
         };
-        let first = match read.start {
+        let mut query = Query {
+            limit: read.limit,
+            filter: match &read.select {
+                ReadSelect::All => Filter::All,
+                ReadSelect::Value(key) => Filter::Value(key),
+                ReadSelect::Versions(key) => Filter::Key(key),
+                ReadSelect::Table => Filter::Table { tombstones: false },
+                ReadSelect::TableFrom => Filter::Table { tombstones: true },
+            },
+            ..Query::new(topic, Start::AtLeast(1))
+        };
+        match read.start {
+            _ if matches!(read.select, ReadSelect::Value(_) | ReadSelect::Table) => {}
             ReadStart::Last(count) => {
-                let first = end.saturating_sub(count).max(log_start_offset);
-                let shown = self.newest(&replica, read, first, end, write).await?;
-                return Ok(shown.map_err(Refusal::Fetch).map(|()| ReadEnd {
-                    high_watermark,
-                    log_start_offset,
-                    next_offset: end,
-                }));
+                query.limit = count;
+                let shown = self.newest(&replica, query, read.max_bytes, write).await?;
+                return Ok(shown.map_err(Refusal::Fetch));
             }
             ReadStart::Since(corrected_us) => match replica.first_since(topic, corrected_us).await {
-                // A read does not return records that were committed after it began.
-                Ok(first) => first.min(end),
+                Ok(first) => query.start = Start::AtLeast(first),
                 Err(error) => return Ok(Err(error.into())),
             },
-            ReadStart::From(offset) => offset.max(1),
-        };
-        if first < log_start_offset {
-            return Ok(Err(Refusal::Fetch(FetchError::OutOfRange {
-                start: log_start_offset,
-                end: high_watermark,
-            })));
+            ReadStart::From(offset) => query.start = Start::At(offset),
         }
-        let beyond = first.saturating_add(read.limit).min(end);
-        let shown = self
-            .pages(&replica, topic, first, beyond, read.max_bytes, write)
-            .await?;
-        Ok(shown.map_err(Refusal::Fetch).map(|next_offset| ReadEnd {
-            high_watermark,
-            log_start_offset,
-            next_offset,
-        }))
+        let shown = self.pages(&replica, query, read.max_bytes, write).await?;
+        Ok(shown.map_err(Refusal::Fetch))
     }
 
-    /// Writes the records with the offsets `first..end`, and stops before their lines exceed `max_bytes`. Always writes
-    /// the first record. Returns the offset after the last written record.
+    /// Writes the records of a query, and stops before their lines exceed `max_bytes`. Always writes the first record.
     async fn pages(
         &mut self,
         replica: &Replica,
-        topic: &str,
-        first: u64,
-        end: u64,
+        mut query: Query<'_>,
         max_bytes: usize,
         write: Write,
-    ) -> Result<Result<u64, FetchError>, Disconnected> {
-        let mut next = first;
-        let mut left_bytes = max_bytes;
-        while next < end {
-            let limit = usize::try_from(end - next).unwrap_or(usize::MAX);
-            let page_bytes = left_bytes.clamp(1, PAGE_BYTES);
-            let page = match replica.fetch(topic, next, limit, page_bytes).await {
-                Ok(page) => page,
+    ) -> Result<Result<ReadEnd, FetchError>, Disconnected> {
+        let (mut left_bytes, mut unread, mut shown) = (max_bytes, Selection::default(), None::<ReadEnd>);
+        loop {
+            let page_bytes = left_bytes.min(PAGE_BYTES);
+            let fetched = if unread.is_empty() {
+                replica.query(&query, page_bytes).await
+            } else {
+                replica.read_selected(query.topic, unread, page_bytes).await
+            };
+            let page;
+            (page, unread) = match fetched {
+                Ok(fetched) => fetched,
                 Err(error) => return Ok(Err(error)),
             };
-            if page.is_empty() {
-                break;
-            }
+            // The answer describes the topic at the moment when its first record was selected, and has no later records.
+            let mut end = shown.unwrap_or_else(|| ReadEnd::from(&unread));
             for committed in &page {
                 let before = self.out.len();
                 write(committed, &mut self.out);
                 let line_bytes = self.out.len() - before;
-                if line_bytes > left_bytes && next > first {
+                if line_bytes > left_bytes && shown.is_some() {
                     self.out.truncate(before);
-                    return Ok(Ok(next));
+                    return Ok(Ok(ReadEnd {
+                        next_offset: committed.offset,
+                        ..end
+                    }));
                 }
                 left_bytes = left_bytes.saturating_sub(line_bytes);
-                next = committed.offset + 1;
+                (shown, query.end) = (Some(end), end.high_watermark + 1);
             }
-            if left_bytes == 0 {
-                break;
+            end.next_offset = unread.next_offset();
+            query.continue_after(page.len(), &unread);
+            if page.is_empty() {
+                unread = Selection::default();
+            }
+            // A second selection would lack the keys that were replaced since the first one.
+            let ends_table =
+                matches!(query.filter, Filter::Table { .. }) && shown.is_some() && unread.is_empty();
+            if ends_table || left_bytes == 0 || query.limit == 0 || end.next_offset > end.high_watermark {
+                return Ok(Ok(end));
             }
             if self.out.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }
         }
-        Ok(Ok(next))
     }
 
-    /// Writes the newest records of `first..end` in order: as many as the byte limit allows, but at least one.
+    /// Writes the newest records of a query in order: as many as `max_bytes` allows, but at least one.
     async fn newest(
         &mut self,
         replica: &Replica,
-        read: &ReadStep,
-        first: u64,
-        end: u64,
+        query: Query<'_>,
+        max_bytes: usize,
         write: Write,
-    ) -> Result<Result<(), FetchError>, Disconnected> {
-        let pages = match newest_pages(replica, read, first, end, write).await {
-            Ok(pages) => pages,
+    ) -> Result<Result<ReadEnd, FetchError>, Disconnected> {
+        let (pages, end) = match newest_pages(replica, query, max_bytes, write).await {
+            Ok(read) => read,
             Err(error) => return Ok(Err(error)),
         };
         for page in pages {
@@ -215,7 +216,7 @@ impl Responder {
                 self.flush().await?;
             }
         }
-        Ok(Ok(()))
+        Ok(Ok(end))
     }
 
     fn refuse_read(&mut self, topic: &str, refusal: Refusal, json: bool) {
@@ -226,6 +227,10 @@ impl Responder {
                 Reply::Unavailable { reason: &text }
             }
             Refusal::Fetch(FetchError::OutOfRange { start, end }) => Reply::OffsetOutOfRange { start, end },
+            Refusal::Fetch(error @ FetchError::Incomplete) => {
+                text = error.to_string();
+                Reply::Unavailable { reason: &text }
+            }
             Refusal::Fetch(FetchError::Io(error)) => {
                 tracing::error!(target: "storage", "cannot read {topic}: {error}");
                 text = format!("cannot_read {error}");
@@ -237,81 +242,5 @@ impl Responder {
         } else {
             reply.write(&mut self.out);
         }
-    }
-}
-
-/// Reads backwards from `end` until it reaches the byte limit or `first`. Returns the lines, oldest first.
-async fn newest_pages(
-    replica: &Replica,
-    read: &ReadStep,
-    first: u64,
-    end: u64,
-    write: Write,
-) -> Result<VecDeque<Vec<u8>>, FetchError> {
-    let mut pages = VecDeque::new();
-    let (mut left_bytes, mut start, mut step) = (read.max_bytes, end, BACK_STEP);
-    while start > first {
-        let from = start.saturating_sub(step).max(first);
-        let limit = usize::try_from(start - from).unwrap_or(usize::MAX);
-        let page = replica.fetch(&read.topic, from, limit, PAGE_BYTES).await?;
-        if page.last().is_none_or(|last| last.offset + 1 < start) && start - from > 1 {
-            // These records do not all fit in a page, so try half as many.
-            step = (start - from) / 2;
-            continue;
-        }
-        let (mut lines, mut starts) = (Vec::new(), Vec::with_capacity(page.len()));
-        for committed in &page {
-            starts.push(lines.len());
-            write(committed, &mut lines);
-        }
-        let kept_from = newest_that_fit(&starts, lines.len(), left_bytes, pages.is_empty());
-        left_bytes -= (lines.len() - kept_from).min(left_bytes);
-        lines.drain(..kept_from);
-        pages.push_front(lines);
-        if kept_from > 0 {
-            break;
-        }
-        start = from;
-        step = (step * 2).min(BACK_STEP);
-    }
-    Ok(pages)
-}
-
-/// Returns where the last lines that fit in `max_bytes` begin. `starts` has the start of each line, and `end` is the
-/// end of the text. If `needs_one` is true, the last line is included even if it is too long.
-fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
-    let fits = starts.partition_point(|start| end - start > max_bytes);
-    match starts.get(fits) {
-        Some(start) => *start,
-        None if needs_one => starts.last().copied().unwrap_or(end),
-        None => end,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::newest_that_fit;
-
-    #[test]
-    fn the_newest_lines_within_the_limit_are_kept_and_at_least_one_if_needed() {
-        let (starts, end) = ([0, 10, 40], 50);
-        for (max_bytes, needs_one, kept_from) in [
-            (50, false, 0),
-            (49, false, 10),
-            (40, false, 10),
-            (39, false, 40),
-            (10, false, 40),
-            (9, false, 50),
-            (0, false, 50),
-            (9, true, 40),
-            (0, true, 40),
-        ] {
-            assert_eq!(
-                newest_that_fit(&starts, end, max_bytes, needs_one),
-                kept_from,
-                "{max_bytes} {needs_one}"
-            );
-        }
-        assert_eq!(newest_that_fit(&[], 0, 0, true), 0);
     }
 }

@@ -11,7 +11,10 @@ use wiber_protocol::{
 };
 
 use super::{Cursor, PAGE_BYTES, SubscriptionContext, lag::Lag};
-use crate::{line::memory_budget::OrderPermit, read::fetch::Committed};
+use crate::{
+    line::memory_budget::OrderPermit,
+    read::fetch::{Committed, FetchError},
+};
 
 /// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
 const HELD_RECORDS: usize = 16_384;
@@ -88,6 +91,11 @@ impl SubscriptionContext {
             cursor.mark_unchanged();
             let records = match cursor.records(self).await {
                 Ok(records) => records,
+                Err(FetchError::Incomplete) => {
+                    let now_us = ordered.now_us();
+                    ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
+                    continue;
+                }
                 Err(error) => {
                     ordered.deliver(&cursor, Buffer::pop_any).await?;
                     return self.end(error, &cursor.place()).await;

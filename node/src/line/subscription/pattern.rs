@@ -3,7 +3,7 @@
 //! The cursor asks the index for new log entries with matching records. It keeps no list of topics, so it also finds
 //! topics that are created later.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use tokio::sync::watch;
 use wiber_protocol::pattern::Pattern;
@@ -13,7 +13,7 @@ use crate::{
     line::lines::Lines,
     read::fetch::{Committed, FetchError, LogPlace},
     replica::Replica,
-    state::Matched,
+    state::{Matched, State, Topic},
 };
 
 /// Maximum number of log entries that one index lookup returns. A lookup is slow, so one lookup serves several pages.
@@ -27,18 +27,17 @@ const COLD_ENTRIES: usize = 32;
 /// The position of a subscription to a pattern.
 pub(in crate::line) struct PatternCursor {
     pattern: Pattern,
-    /// The log index of the next entry to deliver or to look up.
-    next: u64,
+    place: LogPlace,
     /// The log entries that the last lookup found and that are not delivered yet.
     found: VecDeque<Matched>,
     /// The log index at which the next lookup begins.
     found_up_to: u64,
     /// Whether the last lookup reached the end of the log.
     is_end: bool,
-    /// How many matching records of the log entry `next` were already delivered or skipped.
+    /// The addresses of the first and the last delivered record, and the number of delivered records.
+    progress: Option<(u64, u64, u64)>,
+    /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
-    /// Only records after this Lamport time are delivered.
-    after: u64,
     changed: watch::Receiver<u64>,
 }
 
@@ -46,12 +45,12 @@ impl PatternCursor {
     pub(in crate::line) fn new(replica: &Replica, pattern: Pattern, place: LogPlace) -> Self {
         Self {
             pattern,
-            next: place.next_index,
+            place,
             found: VecDeque::new(),
             found_up_to: place.next_index,
             is_end: false,
             delivered: 0,
-            after: place.lamport,
+            progress: None,
             changed: replica.watermarks.applied(),
         }
     }
@@ -71,85 +70,76 @@ impl PatternCursor {
         !self.found.is_empty() || !self.is_end
     }
 
-    /// Returns how many matching records are still to be delivered. The number is an estimate if the cursor is in a
-    /// sealed index segment.
+    /// Estimates how many matching records are still to be delivered.
     pub(super) fn behind(&self, replica: &Replica) -> u64 {
-        let records = replica.state.read().matching_records(&self.pattern, self.next);
-        records.saturating_sub(self.delivered as u64)
+        let (state, next) = (replica.state.read(), self.place.next_index);
+        match (state.matching_records(&self.pattern, next), self.progress) {
+            (Some(records), _) => records.saturating_sub(self.delivered as u64),
+            // Too many topics match to count. Assume that the rest of the log is like the delivered part.
+            (None, Some((first, last, records))) => {
+                state.next_index().saturating_sub(next).saturating_mul(records) / (last + 1 - first)
+            }
+            (None, None) => 0,
+        }
     }
 
     pub(super) fn place(&self) -> String {
-        format!("{} up to entry {}", self.pattern.as_str(), self.next)
+        format!("{} up to entry {}", self.pattern.as_str(), self.place.next_index)
     }
 
-    /// Returns the matching records of the next log entries, and moves the cursor past these entries. Returns no
-    /// records at the end of the log.
+    /// Returns the next records and moves the cursor past them. Returns no records at the end of the log.
     pub(super) async fn records(
         &mut self,
         context: &SubscriptionContext,
     ) -> Result<Vec<Committed>, FetchError> {
-        let replica = &context.replica;
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        while records.is_empty() && self.find_entries(replica).await? {
-            while let Some(matched) = self.found.front() {
-                let mut found = replica.hot_matched(matched)?;
-                if found.is_none() {
-                    let cold = vec![matched.clone()];
-                    found = replica.cold_matched(cold, PAGE_BYTES).await?.pop();
-                }
-                let Some(found) = found else {
-                    // Retention has just deleted this entry. The next lookup reports this to the client.
-                    self.found.clear();
-                    break;
-                };
-                let index = matched.note.log_index;
-                self.found.pop_front();
-                self.pass(index);
-                let last = found.last().map_or(0, |record| record.lamport);
-                for record in found.into_iter().filter(|record| record.lamport > self.after) {
-                    bytes += record.record.size_bytes();
-                    records.push(record);
-                }
-                self.after = self.after.max(last);
-                if records.len() >= PAGE_RECORDS || bytes >= PAGE_BYTES {
-                    return Ok(records);
-                }
+        loop {
+            let mut records = self.look_up(&context.replica).await?;
+            if self.found.is_empty() {
+                return Ok(records);
+            }
+            records = self.read_found(&context.replica).await?;
+            if !records.is_empty() {
+                return Ok(records);
             }
         }
-        Ok(records)
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` at the end of the log.
     pub(super) async fn page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        while self.find_entries(&context.replica).await? {
-            let mut page = self.hot_page(context)?;
-            // The next matching records are not in memory, so read them from the log files.
-            if page.as_ref().is_none_or(|page| page.count == 0) && !self.found.is_empty() {
-                page = self.cold_page(context).await?;
+        let (replica, form) = (&context.replica, context.key.1);
+        let page = loop {
+            let records = self.look_up(replica).await?;
+            if self.found.is_empty() {
+                break Page::of(&records, form);
             }
-            if let Some(mut page) = page.filter(|page| page.count > 0) {
-                page.is_full |= self.has_more();
-                return Ok(Some(page));
+            let page = match self.hot_page(context)? {
+                None => Page::of(&self.read_found(replica).await?, form),
+                hot => hot,
+            };
+            if page.is_some() {
+                break page;
             }
-        }
-        Ok(None)
+        };
+        Ok(page.map(|page| Page {
+            is_full: page.is_full || self.has_more(),
+            ..page
+        }))
     }
 
-    /// If `found` is empty, looks up the next log entries with matching records. Returns `false` if there are none.
-    async fn find_entries(&mut self, replica: &Replica) -> Result<bool, FetchError> {
+    /// If `found` is empty, fills it with the next log entries. Where the index cannot tell the entries, returns the
+    /// next records instead and moves the cursor past them. Both stay empty only at the end of the log.
+    async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         if !self.found.is_empty() {
-            return Ok(true);
+            return Ok(Vec::new());
         }
-        let matches = replica
-            .matching(&self.pattern, self.next, self.after, ENTRIES)
-            .await?;
+        let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
         self.is_end = matches.is_end;
         self.found_up_to = matches.next;
         self.found = matches.entries.into();
         let Some(first) = self.found.front() else {
-            (self.next, self.delivered) = (matches.next, 0);
-            return Ok(false);
+            let mut page = Taken::default();
+            self.is_end &= self.take(&mut page, matches.records);
+            return Ok(page.records);
         };
         let mut places = first.topics.len();
         let others = self.found.iter().skip(1).take_while(|matched| {
@@ -162,106 +152,138 @@ impl PatternCursor {
             self.is_end = false;
             self.found.truncate(kept);
         }
-        Ok(true)
+        Ok(Vec::new())
     }
 
+    /// Returns the lines of the next entries of `found`, as far as these are in memory.
     fn hot_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let mut page: Option<Page> = None;
-        while page.as_ref().is_none_or(|page| !page.is_full)
-            && let Some(matched) = self.found.pop_front()
+        let (replica, mut page) = (&context.replica, Page::default());
+        while !page.is_full
+            && let Some(matched) = self.found.front()
+            && let Some(lines) =
+                context.cached_lines(matched.note.log_index, || replica.hot_matched(matched))?
         {
-            let Some(lines) = self.hot_lines(context, &matched)? else {
-                self.found.push_front(matched);
-                break;
-            };
-            self.add(&mut page, matched, &lines);
-        }
-        Ok(page)
-    }
-
-    async fn cold_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let cold: Vec<_> = self.found.iter().take(COLD_ENTRIES).cloned().collect();
-        let read = context.replica.cold_matched(cold, PAGE_BYTES).await?;
-        if read.is_empty() {
-            // Retention has just deleted this entry. The next lookup reports this to the client.
-            self.found.clear();
-        }
-        let mut page = None;
-        for records in read {
-            let Some(matched) = self.found.pop_front() else {
-                break;
-            };
-            self.skip(&matched, &records);
-            let Some(lines) = Lines::of_entry(&records, context.key.1) else {
-                // This entry has no matching records after all. Skip it, or the next lookup would find it again.
-                self.pass(matched.note.log_index);
-                continue;
-            };
-            if self.add(&mut page, matched, &lines) {
-                break;
+            let state = replica.state.read();
+            if self.place.is_checked(&state) {
+                self.add_lines(&mut page, &lines, &state);
+            } else {
+                self.forget_found();
             }
         }
-        Ok(page)
+        Ok((page.count > 0).then_some(page))
     }
 
-    /// Moves the cursor past the log entry `index`. The caller must have removed the entry from `found`.
-    fn pass(&mut self, index: u64) {
+    /// Adds the stored records of the first entry of `found`. Lines that do not fit are left for the next page.
+    fn add_lines(&mut self, page: &mut Page, lines: &Lines, state: &State) {
+        let mut is_stored = state.stored_in(lines.log_id.index);
+        let mut at = lines
+            .records
+            .partition_point(|record| record.lamport <= self.place.lamport);
+        while at < lines.records.len() {
+            if page.is_full {
+                return;
+            }
+            let (_, fitting) = lines.text(at..lines.records.len(), PAGE_BYTES);
+            let next = lines.records[at..at + fitting].iter();
+            let stored = next
+                .take_while(|record| is_stored(&record.topic, record.offset))
+                .count();
+            if stored == 0 {
+                at += 1;
+            } else {
+                let added = page.add(lines, at..at + stored);
+                at += added;
+                self.note_delivery(lines.log_id.index, lines.records[at - 1].lamport, added);
+            }
+        }
+        self.pass_entry();
+    }
+
+    /// Returns the stored records of the next entries of `found`.
+    async fn read_found(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
+        let mut page = Taken::default();
+        while let Some(matched) = self.found.front()
+            && let Some(records) = replica.hot_matched(matched)?
+            && self.take_stored(replica, &mut page, records)
+        {}
+        if page.records.is_empty() && !self.found.is_empty() {
+            let cold = self.found.iter().take(COLD_ENTRIES).cloned().collect();
+            let read = replica.cold_matched(cold, PAGE_BYTES).await?;
+            if read.is_empty() {
+                self.forget_found();
+            }
+            for records in read {
+                if !self.take_stored(replica, &mut page, records) {
+                    break;
+                }
+            }
+        }
+        Ok(page.records)
+    }
+
+    /// Like [`Self::take`] for the records of the first entry of `found`, but skips deleted and delivered records.
+    fn take_stored(&mut self, replica: &Replica, page: &mut Taken, mut records: Vec<Committed>) -> bool {
+        let state = replica.state.read();
+        if !self.place.is_checked(&state) {
+            self.forget_found();
+            return false;
+        }
+        records.retain(|committed| {
+            let holds = |topic: &Topic| topic.holds(committed.offset, committed.log_id.index);
+            committed.lamport > self.place.lamport
+                && state.topics.get(&committed.record.topic).is_some_and(holds)
+        });
+        drop(state);
+        self.take(page, records)
+    }
+
+    /// Adds records until the page is full. Returns whether all were added. The others are read again for the next page,
+    /// because they may be deleted by then.
+    fn take(&mut self, page: &mut Taken, records: Vec<Committed>) -> bool {
+        for committed in records {
+            if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {
+                return false;
+            }
+            self.note_delivery(committed.log_id.index, committed.lamport, 1);
+            page.bytes += committed.record.size_bytes();
+            page.records.push(committed);
+        }
+        self.pass_entry();
+        true
+    }
+
+    /// Moves the cursor past `count` records at `address`. The last one has the Lamport time `lamport`.
+    fn note_delivery(&mut self, address: u64, lamport: u64, count: usize) {
+        if address != self.place.next_index {
+            self.delivered = 0;
+        }
+        self.delivered += count;
+        (self.place.next_index, self.place.lamport) = (address, lamport);
+        let (first, _, records) = self.progress.unwrap_or((address, address, 0));
+        self.progress = Some((first, address, records + count as u64));
+    }
+
+    /// Moves the cursor past the first entry of `found`, and to the end of the lookup if no entry is left.
+    fn pass_entry(&mut self) {
+        self.found.pop_front();
         self.delivered = 0;
-        self.next = if self.found.is_empty() {
-            self.found_up_to
-        } else {
-            index + 1
-        };
+        self.place.next_index = self
+            .found
+            .front()
+            .map_or(self.found_up_to, |next| next.note.log_index);
     }
 
-    /// Returns the lines of a log entry, or `None` if the entry is not in memory. Caches the lines for other
-    /// subscribers to the same pattern.
-    fn hot_lines(
-        &mut self,
-        context: &SubscriptionContext,
-        matched: &Matched,
-    ) -> Result<Option<Arc<Lines>>, FetchError> {
-        let (form, pattern) = (context.key.1, self.pattern.as_str());
-        let cache = &context.clients.lines;
-        let is_whole = matched.note.lamport_before >= self.after;
-        if is_whole && let Some(lines) = cache.get(matched.note.log_index, form, pattern) {
-            return Ok(Some(lines));
-        }
-        let Some(records) = context.replica.hot_matched(matched)? else {
-            return Ok(None);
-        };
-        let Some(lines) = Lines::of_entry(&records, form).map(Arc::new) else {
-            return Ok(None);
-        };
-        cache.put(form, pattern, lines.clone());
-        self.skip(matched, &records);
-        Ok(Some(lines))
+    /// Drops the result of a lookup that retention or cleaning has overtaken. The next lookup finds the copies of the
+    /// records, or reports their loss.
+    fn forget_found(&mut self) {
+        self.found.clear();
+        self.is_end = false;
     }
+}
 
-    /// Skips records up to the Lamport time `self.after`.
-    fn skip(&mut self, matched: &Matched, records: &[Committed]) {
-        if matched.note.log_index != self.next {
-            (self.next, self.delivered) = (matched.note.log_index, 0);
-        }
-        let before = records.partition_point(|record| record.lamport <= self.after);
-        self.delivered = self.delivered.max(before);
-    }
-
-    /// Adds the lines of a log entry to the page. Lines that do not fit are left for the next page. Returns whether the
-    /// page is full.
-    fn add(&mut self, page: &mut Option<Page>, matched: Matched, lines: &Lines) -> bool {
-        let index = matched.note.log_index;
-        if index != self.next {
-            (self.next, self.delivered) = (index, 0);
-        }
-        let delivered = Page::add(page, lines, self.delivered as u64);
-        if delivered < lines.next_offset() {
-            self.delivered = usize::try_from(delivered).unwrap_or(usize::MAX);
-            self.found.push_front(matched);
-        } else {
-            self.pass(index);
-            self.after = self.after.max(lines.last_lamport);
-        }
-        page.as_ref().is_some_and(|page| page.is_full)
-    }
+/// The records of a page, and their total size.
+#[derive(Default)]
+struct Taken {
+    records: Vec<Committed>,
+    bytes: usize,
 }

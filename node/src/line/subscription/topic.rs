@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext};
+use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext, TableRest};
 use crate::{
     line::lines::Lines,
     read::fetch::{Committed, FetchError},
     replica::Replica,
-    state::Found,
+    state::{Found, Position, Query, Selection, Start},
 };
 
 /// How many log entries are looked up in the index at once.
@@ -20,16 +20,33 @@ pub(in crate::line) struct TopicCursor {
     topic: String,
     /// The next offset to deliver.
     next: u64,
+    /// Whether the next read begins at the topic's start if that has passed `next`.
+    follows_start: bool,
+    /// Identifies the topic that `next` refers to, once it is known.
+    created_index: Option<u64>,
+    /// The table to deliver first, for `SUBSCRIBE --table`.
+    pub table: Option<TableRest>,
     changed: watch::Receiver<u64>,
 }
 
 impl TopicCursor {
     pub(in crate::line) fn new(replica: &Replica, topic: String, next: u64) -> Self {
+        let changed = replica.watermarks.topic(&topic);
+        let state = replica.state.read();
+        let known = state.topics.get(&topic).filter(|_| state.is_complete());
         Self {
-            changed: replica.watermarks.topic(&topic),
+            created_index: known.map(|topic| topic.created_index),
+            follows_start: false,
+            table: None,
+            changed,
             topic,
             next,
         }
+    }
+
+    /// Lets the first read succeed even if the oldest records are deleted before it.
+    pub(in crate::line) fn follow_start(&mut self) {
+        self.follows_start = true;
     }
 
     /// Marks the current high watermark as seen, so that [`Self::changed`] waits for the next change.
@@ -44,8 +61,11 @@ impl TopicCursor {
 
     /// Returns the number of records from the cursor to the end of the topic.
     pub(super) fn behind(&self, replica: &Replica) -> u64 {
-        let end = replica.state.read().topics.next_offset(&self.topic);
-        end.saturating_sub(self.next)
+        let state = replica.state.read();
+        state
+            .topics
+            .get(&self.topic)
+            .map_or(0, |topic| topic.count(self.next..u64::MAX))
     }
 
     pub(super) fn place(&self) -> String {
@@ -57,13 +77,8 @@ impl TopicCursor {
         &mut self,
         context: &SubscriptionContext,
     ) -> Result<Vec<Committed>, FetchError> {
-        let replica = &context.replica;
-        let records = replica
-            .fetch(&self.topic, self.next, PAGE_RECORDS, PAGE_BYTES)
-            .await?;
-        if let Some(last) = records.last() {
-            self.next = last.offset + 1;
-        }
+        let (records, unread) = context.replica.query(&self.query(), PAGE_BYTES).await?;
+        self.move_to(&unread);
         Ok(records)
     }
 
@@ -76,42 +91,78 @@ impl TopicCursor {
         Ok(Page::of(&records, context.key.1))
     }
 
-    /// Returns the next lines and moves the cursor past them. Returns `None` if their records are not in memory. Caches
-    /// the lines for other subscribers.
-    fn hot_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let (replica, clients, form) = (&context.replica, &context.clients, context.key.1);
-        let found = {
-            let state = replica.state.read();
-            if self.next < state.topics.log_start_offset(&self.topic) {
-                return Ok(None);
-            }
-            state.find(&self.topic, self.next, HOT_ENTRIES)
+    /// Returns the query for the next page.
+    pub(super) fn query(&self) -> Query<'_> {
+        let start = if self.follows_start {
+            Start::AtLeast
+        } else {
+            Start::At
         };
-        let Found::Positions(positions) = found else {
+        Query {
+            limit: PAGE_RECORDS as u64,
+            // Offset 1 is still the right position after the topic has begun at 1 again.
+            created_index: self.created_index.filter(|_| self.next > 1),
+            ..Query::new(&self.topic, start(self.next))
+        }
+    }
+
+    pub(super) fn move_to(&mut self, unread: &Selection) {
+        self.next = unread.next_offset();
+        self.created_index = unread.created_index;
+        self.follows_start = false;
+    }
+
+    /// Returns the next lines and moves the cursor past them. Returns `None` if their records are not in memory.
+    fn hot_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
+        let Some((mut unread, positions)) = self.next_entries(&context.replica) else {
             return Ok(None);
         };
-        let mut page: Option<Page> = None;
+        let mut page = Page::default();
         for position in positions {
-            let index = position.note.log_index;
-            let lines = match clients.lines.get(index, form, &self.topic) {
-                Some(lines) => lines,
-                None => match replica.hot_records(&position, &self.topic)? {
-                    Some(records) => {
-                        let Some(lines) = Lines::of(&records, form) else {
-                            break;
-                        };
-                        let lines = Arc::new(lines);
-                        clients.lines.put(form, &self.topic, lines.clone());
-                        lines
-                    }
-                    None => break,
-                },
+            let Some(lines) = self.hot_lines(context, &position)? else {
+                break;
             };
-            self.next = Page::add(&mut page, &lines, self.next);
-            if page.as_ref().is_some_and(|page| page.is_full) {
+            let in_entry = position.base_offset..position.base_offset + lines.records.len() as u64;
+            let line = |offset: u64| usize::try_from(offset - in_entry.start).unwrap_or(usize::MAX);
+            while !page.is_full
+                && let Some(offsets) = unread.front().filter(|offsets| in_entry.contains(&offsets.start))
+            {
+                let added = page.add(&lines, line(offsets.start)..line(offsets.end.min(in_entry.end)));
+                unread.advance(offsets.start + added as u64);
+            }
+            if page.is_full {
                 break;
             }
         }
-        Ok(page.filter(|page| page.count > 0))
+        if page.count == 0 {
+            return Ok(None);
+        }
+        page.is_full |= page.count == PAGE_RECORDS;
+        self.move_to(&unread);
+        Ok(Some(page))
+    }
+
+    /// Selects the next records, if they are in their original entries and the index of these is in memory.
+    fn next_entries(&self, replica: &Replica) -> Option<(Selection, Vec<Position>)> {
+        let state = replica.state.read();
+        let unread = state.select(&self.query()).filter(|unread| !unread.is_empty())?;
+        if !state.is_complete() || state.chunk_of_next(&self.topic, &unread).is_some() {
+            return None;
+        }
+        match state.find_selected(&self.topic, &unread, HOT_ENTRIES) {
+            Found::Positions(positions) => Some((unread, positions)),
+            Found::InFile(_) => None,
+        }
+    }
+
+    /// Returns the lines of a log entry, or `None` if the entry is not in memory. Caches the lines for other subscribers.
+    fn hot_lines(
+        &self,
+        context: &SubscriptionContext,
+        position: &Position,
+    ) -> Result<Option<Arc<Lines>>, FetchError> {
+        context.cached_lines(position.note.log_index, || {
+            context.replica.hot_records(position, &self.topic)
+        })
     }
 }

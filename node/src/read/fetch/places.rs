@@ -27,8 +27,8 @@ impl Replica {
         drop(applied.wait_for(|_| self.state.read().lamport >= lamport).await);
     }
 
-    /// Returns the Lamport time of the last record that retention deleted.
-    pub async fn lamport_of_cut(&self) -> io::Result<u64> {
+    /// Returns the Lamport time of the last record before the start of the log.
+    pub(super) async fn lamport_of_cut(&self) -> io::Result<u64> {
         self.lamport_before(0).await
     }
 
@@ -108,7 +108,7 @@ impl Replica {
         self.entry_after(lamport).await
     }
 
-    fn first_kept(&self) -> u64 {
+    pub(super) fn first_kept(&self) -> u64 {
         self.state.read().first_index()
     }
 }

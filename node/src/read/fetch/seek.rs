@@ -1,5 +1,5 @@
 //! Finding an offset in a topic by log index, Lamport time or cluster time. A binary search reads one record in each
-//! step.
+//! step. The result can be in the gap before the record that was searched for.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;
@@ -37,7 +37,7 @@ impl Replica {
         condition: impl Fn(&Committed) -> bool,
     ) -> Result<u64, FetchError> {
         let (mut first, mut beyond) = {
-            let state = self.state.read();
+            let state = self.complete_state().await?;
             let start = state.topics.log_start_offset(topic);
             (from.max(start), state.topics.next_offset(topic))
         };
@@ -45,10 +45,10 @@ impl Replica {
             let middle = first.midpoint(beyond);
             match self.fetch(topic, middle, 1, 1).await {
                 Ok(page) => match page.first() {
-                    Some(record) if !condition(record) => first = middle + 1,
+                    Some(record) if !condition(record) => first = beyond.min(record.offset + 1),
                     _ => beyond = middle,
                 },
-                // Retention has deleted the record in the meantime.
+                // The topic's start has passed the record in the meantime.
                 Err(FetchError::OutOfRange { start, .. }) if start > middle => {
                     first = start;
                     beyond = beyond.max(start);

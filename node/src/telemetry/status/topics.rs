@@ -26,13 +26,7 @@ pub(super) fn recent_topics(state: &State, limit: usize) -> Vec<TopicStatus> {
 
 /// Returns the `limit` consumer groups with the largest lag, sorted from the largest lag down.
 pub(super) fn lagging_groups(state: &State, limit: usize) -> Vec<GroupStatus> {
-    let lag = |topic: &str, group: &GroupState| {
-        let (start, end) = (
-            state.topics.log_start_offset(topic),
-            state.topics.high_watermark(topic),
-        );
-        group.lag(start, end)
-    };
+    let lag = |topic: &str, group: &GroupState| group.lag(state.offsets(topic));
     let all = state.groups.iter();
     let mut groups: Vec<_> = all.map(|of| (std::cmp::Reverse(lag(of.0, of.2)), of)).collect();
     // The sort is stable, so groups with the same lag remain sorted by name.

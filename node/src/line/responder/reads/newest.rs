@@ -1,0 +1,108 @@
+//! Finds the last records of a topic, for `READ --last` and `HISTORY`.
+
+use std::collections::VecDeque;
+
+use super::{ReadEnd, Write};
+use crate::{
+    read::fetch::{FetchError, PAGE_BYTES},
+    replica::Replica,
+    state::{Filter, Query, SELECTION_STEPS, Start},
+};
+
+/// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
+const BACK_STEP: u64 = 1_024;
+
+/// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
+pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
+    let mut before = u64::MAX;
+    while count > SELECTION_STEPS {
+        match replica.state.read().topics.get(topic) {
+            Some(topic) if count < topic.records() => {
+                before = topic.offset_back(before, SELECTION_STEPS, Filter::All);
+            }
+            _ => return Start::AtLeast(1),
+        }
+        count -= SELECTION_STEPS;
+        tokio::task::yield_now().await;
+    }
+    Start::Back { before, count }
+}
+
+/// Reads backwards until it reaches `max_bytes`, the query's limit or the topic's start. Returns the lines, oldest first.
+pub(super) async fn newest_pages(
+    replica: &Replica,
+    mut query: Query<'_>,
+    max_bytes: usize,
+    write: Write,
+) -> Result<(VecDeque<Vec<u8>>, ReadEnd), FetchError> {
+    let (mut pages, mut shown) = (VecDeque::new(), None);
+    let (mut left_bytes, mut step) = (max_bytes, BACK_STEP);
+    loop {
+        let count = step.min(query.limit);
+        query.start = Start::Back {
+            before: query.end,
+            count,
+        };
+        let (page, unread) = replica.query(&query, PAGE_BYTES).await?;
+        if !unread.is_empty() {
+            // These records do not all fit in a page, so try half as many.
+            step = count.div_ceil(2);
+            continue;
+        }
+        let end = *shown.get_or_insert(ReadEnd::from(&unread));
+        let (mut lines, mut starts) = (Vec::new(), Vec::with_capacity(page.len()));
+        for committed in &page {
+            starts.push(lines.len());
+            write(committed, &mut lines);
+        }
+        let kept_from = newest_that_fit(&starts, lines.len(), left_bytes, pages.is_empty());
+        left_bytes -= (lines.len() - kept_from).min(left_bytes);
+        lines.drain(..kept_from);
+        pages.push_front(lines);
+        query.limit -= count;
+        if kept_from > 0 || query.limit == 0 || (page.len() as u64) < count {
+            return Ok((pages, end));
+        }
+        (query.end, query.created_index) = (page[0].offset, unread.created_index);
+        step = (step * 2).min(BACK_STEP);
+    }
+}
+
+/// Returns where the last lines that fit in `max_bytes` begin. `starts` has the start of each line, and `end` is the
+/// end of the text. If `needs_one` is true, the last line is included even if it is too long.
+fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
+    let fits = starts.partition_point(|start| end - start > max_bytes);
+    match starts.get(fits) {
+        Some(start) => *start,
+        None if needs_one => starts.last().copied().unwrap_or(end),
+        None => end,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::newest_that_fit;
+
+    #[test]
+    fn the_newest_lines_within_the_limit_are_kept_and_at_least_one_if_needed() {
+        let (starts, end) = ([0, 10, 40], 50);
+        for (max_bytes, needs_one, kept_from) in [
+            (50, false, 0),
+            (49, false, 10),
+            (40, false, 10),
+            (39, false, 40),
+            (10, false, 40),
+            (9, false, 50),
+            (0, false, 50),
+            (9, true, 40),
+            (0, true, 40),
+        ] {
+            assert_eq!(
+                newest_that_fit(&starts, end, max_bytes, needs_one),
+                kept_from,
+                "{max_bytes} {needs_one}"
+            );
+        }
+        assert_eq!(newest_that_fit(&[], 0, 0, true), 0);
+    }
+}

@@ -1,0 +1,73 @@
+//! Decides whether the cluster's `retention` has deleted records that the reader of a pattern needs. Such a reader skips
+//! all other deleted records silently, because the settings of one topic must not end a subscription to many.
+
+use std::ops::Bound;
+
+use wiber_protocol::pattern::Pattern;
+
+use super::{FetchError, LogPlace};
+use crate::{
+    replica::Replica,
+    state::{Age, MAX_CANDIDATES, Topic},
+};
+
+/// Returns whether the retention step `expired`, or an earlier one, may have deleted records of the topic.
+pub(crate) fn may_have_expired(topic: &Topic, expired: Age) -> bool {
+    topic.log_start_offset > 1
+        && topic.exists()
+        && topic.settings().is_none()
+        && topic.created_index <= expired.last_index
+}
+
+impl Replica {
+    /// Fails with [`FetchError::OutOfRange`] if retention may have deleted matching records after `place` since the last
+    /// check.
+    pub(super) async fn check_retention(
+        &self,
+        pattern: &Pattern,
+        place: &mut LogPlace,
+    ) -> Result<(), FetchError> {
+        let expired = self.complete_state().await?.ages.expired;
+        if let Some(age) = expired
+            && expired != place.checked
+            && place.next_index <= age.last_index
+            && place.lamport < age.lamport
+        {
+            let is_missed =
+                |topic: &Topic| topic.last_log_index >= place.next_index && may_have_expired(topic, age);
+            if self.any_topic(pattern, is_missed).await {
+                return Err(FetchError::OutOfRange {
+                    start: age.lamport,
+                    end: self.state.read().lamport,
+                });
+            }
+        }
+        place.checked = expired;
+        Ok(())
+    }
+
+    /// Returns whether a matching topic satisfies `condition`. Releases the lock after every [`MAX_CANDIDATES`] topics.
+    pub(super) async fn any_topic(&self, pattern: &Pattern, condition: impl Fn(&Topic) -> bool) -> bool {
+        let prefix = pattern.prefix();
+        let mut next = prefix.to_owned();
+        loop {
+            {
+                let state = self.state.read();
+                let topics = state.topics.starting_at(Bound::Included(&next));
+                let mut topics = topics.take_while(|(name, _)| name.starts_with(prefix)).fuse();
+                if topics
+                    .by_ref()
+                    .take(MAX_CANDIDATES)
+                    .any(|(name, topic)| condition(topic) && pattern.matches(name))
+                {
+                    return true;
+                }
+                let Some((name, _)) = topics.next() else {
+                    return false;
+                };
+                next = name.to_string();
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}

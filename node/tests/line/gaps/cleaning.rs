@@ -1,0 +1,92 @@
+//! Tests that readers get the same records after cleaning has copied them.
+
+use super::*;
+
+/// So many large records do not fit into a connection's buffers, so a subscriber that does not read stays among them.
+const LARGE_RECORDS: u64 = 14;
+
+/// Checks all ways to read the topics `s.*`, whose records are `stored`.
+fn check_node(cluster: &Cluster, at: usize, stored: &[String]) {
+    let mut conn = wait_for("the node answers a strong read", TIMEOUT, || {
+        let mut conn = Conn::connect(cluster.address(at)).ok()?;
+        conn.reads_strongly("s.plain").then_some(conn)
+    });
+    assert_eq!(read(&mut conn, "s.plain --from 1").0, [1, 2, 3]);
+    assert_eq!(read(&mut conn, "s.keys --last 9").0, [2, 5, 6]);
+    assert_eq!(read(&mut conn, "s.keys --table").0, [2, 5, 6]);
+    assert_eq!(read(&mut conn, "s.keys --key b").0, [2]);
+    let after = |at: usize| format!("--after {}", record(&stored[at])["logical_time"]);
+    let seconds = |at: usize| record(&stored[at])["corrected_ts"].as_f64().expect("a time");
+    expect_offsets(
+        &mut subscriber(cluster, at, &format!("s.plain {}", after(1))),
+        &[2, 3],
+    );
+    for (start, first) in [
+        ("--start".to_owned(), 0),
+        ("--since 1 --order 1".to_owned(), 0),
+        (format!("--since {:.6}", seconds(1).midpoint(seconds(2))), 2),
+        (after(0), 1),
+        (after(2), 3),
+    ] {
+        let mut pattern = subscriber(cluster, at, &format!("s.* {start}"));
+        assert_eq!(
+            lines(&mut pattern, stored.len() - first),
+            stored[first..],
+            "{start}"
+        );
+    }
+}
+
+#[test]
+fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebuild() {
+    let mut cluster = Cluster::start(3);
+    let (leader, rebuilt) = (cluster.wait_for_leader(), cluster.follower());
+    let mut conn = cluster.conn(leader);
+    wait_for("all members support settings", TIMEOUT, || {
+        conn.ask("TOPIC s.keys --create --keep-per-key 1")
+            .starts_with("OK ")
+            .then_some(())
+    });
+    cluster.kill(rebuilt);
+    let large = "x".repeat(1_000_000);
+    put(&mut conn, "s.keys", "abac");
+    ok(&mut conn, "PUB s.plain first");
+    ok(&mut conn, "PUBLISH s.plain 1 --delay 6000000\nv");
+    for _ in 0..LARGE_RECORDS {
+        ok(&mut conn, &format!("PUB large.kept {large}"));
+    }
+    put(&mut conn, "s.keys", "c");
+    ok(&mut conn, "PUB s.plain second");
+    let mut stored = lines(&mut subscriber(&cluster, leader, "s.* --start"), 5);
+    let slow = ["large.kept --start", "large.* --start"].map(|start| subscriber(&cluster, leader, start));
+    for _ in LARGE_RECORDS..69 {
+        ok(&mut conn, &format!("PUB filler {large}"));
+    }
+    ok(&mut conn, "TOPIC filler --delete");
+    for at in cluster.running() {
+        wait_for("cleaning deletes the start of the log", TIMEOUT, || {
+            (cluster.status(at)?["first_log_index"].as_u64()? > 1).then_some(())
+        });
+    }
+    ok(&mut conn, "PUB large.kept last");
+    for mut overtaken in slow {
+        expect_offsets(&mut overtaken, &Vec::from_iter(1..=LARGE_RECORDS + 1));
+    }
+
+    // This replaces a record that is in a chunk.
+    let mut live = subscriber(&cluster, leader, "s.*");
+    put(&mut conn, "s.keys", "a");
+    ok(&mut conn, "PUB s.plain third");
+    stored.remove(1);
+    stored.extend(lines(&mut live, 2));
+    check_node(&cluster, leader, &stored);
+
+    cluster.start_node_with(rebuilt, &["--rebuild"]);
+    check_node(&cluster, rebuilt, &stored);
+    cluster.wait_for_leader();
+    cluster.kill_all();
+    (0..3).for_each(|at| cluster.start_node(at));
+    (0..3).for_each(|at| check_node(&cluster, at, &stored));
+    let mut member = subscriber(&cluster, cluster.wait_for_leader(), "s.keys --group g --start");
+    expect_offsets(&mut member, &[2, 5, 6]);
+}
