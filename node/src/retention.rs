@@ -73,7 +73,7 @@ pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
             (cut, state.is_format_2())
         };
         if let Some(last_index) = cut {
-            tracing::info!(target: "storage", "retention deletes the log up to entry {last_index}");
+            tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
             let proposal = if is_format_2 {
                 Upkeep::Expire { last_index }.into()
             } else {

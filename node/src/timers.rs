@@ -4,7 +4,12 @@
 //! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
 //! appends empty batches long before something is due. Otherwise, frequent restarts would delay it for ever.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
 use wiber_protocol::{
     entry::EntryKind,
@@ -131,36 +136,45 @@ pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>)
         .collect()
 }
 
-/// Reads delayed records, and returns the copies that deliver them. Leaves out cancelled records. Blocks.
+/// Reads delayed records, and returns the copies that deliver them. Blocks.
 pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
-    let mut found: BTreeMap<Origin, Option<Record>> = due.iter().map(|origin| (*origin, None)).collect();
-    for origin in due {
-        if found[origin].is_some() {
-            continue;
-        }
-        let chunk = reader.state.read().chunks.covering(origin.log_index);
-        let live = match chunk {
-            Some(place) => reader.in_chunk(place)?,
-            None => reader.in_entry(&reader.entry(origin.log_index)?)?,
+    let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
+    let mut found = BTreeMap::new();
+    while let Some(&first) = unread.first() {
+        let log_index = first.log_index;
+        let chunk = reader.state.read().chunks.covering(log_index);
+        let records: Vec<_> = if let Some(place) = chunk {
+            reader
+                .in_chunk(place)?
+                .into_iter()
+                .map(|copied| (copied.origin, copied.record))
+                .collect()
+        } else {
+            let is_due = |ordinal| unread.contains(&Origin { log_index, ordinal });
+            let batch =
+                Batch::decode_some(reader.entry(log_index)?.payload(), is_due).map_err(io::Error::other)?;
+            unread.iter().copied().zip(batch.records).collect()
         };
-        for copied in live {
-            if let Some(place) = found.get_mut(&copied.origin) {
-                let record = copied.record;
-                let extras = Extras {
-                    delay: None,
-                    releases: Some(copied.origin),
-                    ..record.extras().clone()
-                };
-                // The body is copied, because it would keep its whole log entry in memory.
-                let body = record.body.to_vec().into();
-                *place = Some(Record {
+        for (origin, record) in records.into_iter().filter(|(origin, _)| unread.remove(origin)) {
+            let extras = Extras {
+                delay: None,
+                releases: Some(origin),
+                ..record.extras().clone()
+            };
+            // The body is copied, because it would keep its whole log entry in memory.
+            let body = record.body.to_vec().into();
+            found.insert(
+                origin,
+                Record {
                     client_id: false,
                     extras: extras.boxed(),
                     body,
                     ..record
-                });
-            }
+                },
+            );
         }
+        // A chunk does not return a record that was cancelled in the meantime.
+        unread.remove(&first);
     }
-    Ok(due.iter().filter_map(|origin| found.remove(origin)?).collect())
+    Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())
 }

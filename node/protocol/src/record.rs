@@ -140,6 +140,11 @@ impl Batch {
 
     /// Decodes a batch. The message bodies share the input's memory.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        Self::decode_some(bytes, |_| true)
+    }
+
+    /// Decodes only the records at the positions for which `is_wanted` returns true.
+    pub fn decode_some(bytes: Bytes, is_wanted: impl Fn(u32) -> bool) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let version = reader.u8("batch version")?;
         if version != VERSION {
@@ -155,8 +160,11 @@ impl Batch {
         }
         let count = reader.count("batch records")?;
         let mut records = Vec::with_capacity(count);
-        for _ in 0..count {
-            records.push(read_record(Reader::new(reader.bytes("record")?), &names)?);
+        for ordinal in (0_u32..).take(count) {
+            let record = reader.bytes("record")?;
+            if is_wanted(ordinal) {
+                records.push(read_record(Reader::new(record), &names)?);
+            }
         }
         reader.finish("batch")?;
         Ok(Self { clock_ms, records })

@@ -108,9 +108,21 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
             Some(Plan::Cut(last_index)) => {
                 tracing::info!(target: "storage", "cleaning deletes the log up to entry {last_index}");
                 commit(replica, term, Upkeep::Cut { last_index }.into()).await?;
+                await_deletion(replica).await;
             }
             Some(Plan::Copy(last_index)) => copy(replica, term, last_index).await?,
         }
+    }
+}
+
+/// Waits while the snapshot of a cut is written or a backup keeps the log, so that copies do not pile up on the disk.
+async fn await_deletion(replica: &Replica) {
+    let is_writing = || matches!(replica.state.read().jobs().1, Some(crate::state::Job::Cut { .. }));
+    let is_purged = || {
+        replica.log.log().purged().map(|(_, index)| index) >= replica.state.read().cut.map(|cut| cut.index)
+    };
+    while !is_purged() && (is_writing() || *replica.backups.borrow() > 0) {
+        sleep(PERIOD / 20).await;
     }
 }
 

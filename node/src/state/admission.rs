@@ -83,10 +83,10 @@ impl State {
                 PublishOutcome::Conflict
             });
         }
-        let generation = topic.map_or(0, Topic::generation);
+        let scope = topic?.id_scope();
         record
             .client_id
-            .then(|| self.dedup.known_outcome(record, generation))?
+            .then(|| self.dedup.known_outcome(record, scope))?
     }
 
     fn exceeded_limit<'a>(

@@ -105,9 +105,9 @@ impl DedupWindow {
     }
 
     /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Otherwise returns
-    /// `None`. Each `generation` of a topic has its own ids.
-    pub fn known_outcome(&self, record: &Record, generation: u64) -> Option<PublishOutcome> {
-        let key = key(record, generation);
+    /// `None`. Each `scope` of a topic name has its own ids.
+    pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
+        let key = key(record, scope);
         let Some(number) = self
             .numbers
             .find(hash_key(key), |number| self.at(*number).key == key)
@@ -125,9 +125,9 @@ impl DedupWindow {
     }
 
     /// Adds the id of a record that was stored at `offset`.
-    pub fn remember(&mut self, record: &Record, generation: u64, offset: u64, clock_ms: u64) {
+    pub fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
         self.put(Remembered {
-            key: key(record, generation),
+            key: key(record, scope),
             content: content(record),
             offset,
             clock_ms,
@@ -200,16 +200,16 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
     (number - forgotten) as usize
 }
 
-fn key(record: &Record, generation: u64) -> Key {
+fn key(record: &Record, scope: u64) -> Key {
     let numbered = numbered(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
     let mut hasher = blake3::Hasher::new();
     hasher.update(record.topic.as_bytes());
     hasher.update(&[0]);
     hasher.update(named.as_bytes());
-    if generation > 0 {
+    if scope > 0 {
         hasher.update(&[0]);
-        hasher.update(&generation.to_le_bytes());
+        hasher.update(&scope.to_le_bytes());
     }
     let hash = hasher.finalize();
     let mut words = hash.as_bytes().chunks_exact(8).map(word);

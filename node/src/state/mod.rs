@@ -193,7 +193,7 @@ impl State {
             ..Self::default()
         };
         if !state.is_format_2() {
-            // A snapshot of format 1 is ahead of the checkpoints: it already shows the effect of its retention entry.
+            // Files of the first release lack this field. In format 1, the log is cleaned exactly as far as it is expired.
             state.chunks.uncleaned = state.ages.expired_index().map_or(0, |index| index + 1);
         }
         state.dedup.producers = checkpoint.producers;

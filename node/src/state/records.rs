@@ -134,15 +134,15 @@ impl State {
             segment: self.growing.first_index,
             clock_ms: self.clock_ms,
         };
-        let (is_first, offset, generation) = self.open_topic(&record.topic, log_index, |topic| {
-            (topic.add(record, now), topic.high_watermark, topic.generation())
+        let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
+            (topic.add(record, now), topic.high_watermark, topic.id_scope())
         });
         if is_first {
             self.growing.add_run(log_index, offset, record.topic.clone());
         }
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
-        self.remember(record, generation, offset);
+        self.remember(record, scope, offset);
         PublishOutcome::Published {
             offset,
             lamport: self.lamport,
@@ -150,7 +150,7 @@ impl State {
     }
 
     fn delay(&mut self, origin: Origin, record: &Record, delay: Delay) -> PublishOutcome {
-        let generation = self.open_topic(&record.topic, origin.log_index, |topic| topic.generation());
+        let scope = self.open_topic(&record.topic, origin.log_index, |topic| topic.id_scope());
         let waiting = Waiting {
             due: match delay {
                 Delay::ForMs(ms) => Due::ClockMs(self.clock_ms.saturating_add(ms)),
@@ -162,7 +162,7 @@ impl State {
         };
         self.delayed
             .insert((record.topic.clone(), record.id.as_str().into()), waiting);
-        self.remember(record, generation, 0);
+        self.remember(record, scope, 0);
         PublishOutcome::Delayed
     }
 
@@ -179,9 +179,9 @@ impl State {
         })
     }
 
-    pub(super) fn remember(&mut self, record: &Record, generation: u64, offset: u64) {
+    pub(super) fn remember(&mut self, record: &Record, scope: u64, offset: u64) {
         if record.client_id {
-            self.dedup.remember(record, generation, offset, self.clock_ms);
+            self.dedup.remember(record, scope, offset, self.clock_ms);
             self.growing.ids += 1;
         }
     }

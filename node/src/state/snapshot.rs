@@ -74,15 +74,15 @@ impl Snapshot {
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
         let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);
-        let mut sum = Sum::of(&self.deltas, self.checkpoint.cut.map(|cut| cut.index))?;
+        let sum = || Sum::of(&self.deltas, self.checkpoint.cut.map(|cut| cut.index));
         if self.is_format_2() {
             self.checkpoint.put(&mut out, None);
             match &*self.deltas {
                 [only] => only.put(&mut out),
-                _ => sum.into_delta()?.put(&mut out),
+                _ => sum()?.into_delta()?.put(&mut out),
             }
         } else {
-            let mut ends = Vec::new();
+            let (mut sum, mut ends) = (sum()?, Vec::new());
             while let Some((name, topic)) = sum.next_topic()? {
                 ends.push(TopicEnd {
                     name,

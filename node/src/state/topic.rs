@@ -126,9 +126,15 @@ impl Topic {
         self.rare.as_ref()?.deleted_ms
     }
 
-    /// Returns how often a topic of this name was deleted. Each generation has its own message ids.
+    /// Returns how often a topic of this name was deleted.
     pub fn generation(&self) -> u64 {
         self.rare.as_ref().map_or(0, |rare| rare.generation)
+    }
+
+    /// Returns a number that separates this topic's message ids from those of deleted topics of the same name, even
+    /// forgotten ones. It is 0 in log format 1.
+    pub(super) fn id_scope(&self) -> u64 {
+        self.created_index.rotate_left(24) ^ self.generation()
     }
 
     /// Returns the number of stored records.
@@ -185,6 +191,14 @@ impl Topic {
             .map(|span| span.end().min(end) - span.first.max(start))
             .sum();
         in_spans + self.table().map_or(0, |table| table.count(start..end))
+    }
+
+    /// Returns the average size of the records in the span that contains `offset`.
+    pub(super) fn average_bytes(&self, offset: u64) -> Option<u64> {
+        self.spans_from(offset)
+            .next()
+            .filter(|span| span.first <= offset)
+            .map(|span| span.bytes_of(1))
     }
 
     /// Returns the spans that end after `offset`.

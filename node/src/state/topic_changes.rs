@@ -10,7 +10,7 @@ use wiber_protocol::{
 
 use super::{State, Table, Topic};
 
-/// The generation under which the ids of changes are remembered. Unlike message ids, they outlive a deletion, so that a
+/// The scope in which the ids of changes are remembered. Unlike message ids, they outlive a deletion, so that a
 /// late retry cannot delete the topic's successor.
 const CHANGES: u64 = u64::MAX;
 

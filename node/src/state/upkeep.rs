@@ -63,12 +63,15 @@ impl State {
     }
 
     fn add_chunk(&mut self, log_index: u64, chunk: &Chunk) {
-        let bytes = chunk
-            .records
-            .iter()
-            .map(|copied| copied.record.body.len() as u64)
-            .sum();
-        self.growing.weight += weight(chunk.records.len() as u64, bytes);
+        // A copy must weigh what a survey will count for it. Otherwise it could look dead, and be copied for ever.
+        let sizes = chunk.records.iter().map(|copied| {
+            let in_span = self
+                .topics
+                .get(&copied.record.topic)
+                .and_then(|topic| topic.average_bytes(copied.offset));
+            in_span.unwrap_or(copied.record.body.len() as u64)
+        });
+        self.growing.weight += weight(chunk.records.len() as u64, sizes.sum());
         let is_first_copy = chunk.first_index == self.chunks.uncleaned;
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;

@@ -1,8 +1,9 @@
 //! Tests of bounds and deletions that are too large or take too long for a real cluster or the simulation.
 
 use wiber_protocol::{
-    record::Extras,
+    record::{Extras, Origin},
     topic_op::{Setting, TopicOp},
+    upkeep::{Chunk, Copied},
 };
 
 use super::*;
@@ -159,4 +160,82 @@ fn a_segment_saves_only_the_topics_that_changed() {
         .map(|of| of.delta.size_bytes() + of.after.encode().len())
         .collect();
     assert!(sizes[0] > 50_000 && sizes[1] < 200, "{sizes:?}");
+}
+
+#[test]
+fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
+    let mut state = format_2(ClusterLimits {
+        topics: 1,
+        ..ClusterLimits::default()
+    });
+    for (clock_ms, name) in [(1, "t"), (2, "u")] {
+        at(
+            &mut state,
+            clock_ms,
+            [record(name, "a", "x", 1), change(name, TopicOp::Delete)],
+        );
+    }
+    let outcomes = at(
+        &mut state,
+        3,
+        [record("t", "b", "x", 1), record("t", "a", "x", 1)],
+    );
+    assert!(
+        matches!(outcomes[1], PublishOutcome::Published { offset: 2, .. }),
+        "{outcomes:?}"
+    );
+}
+
+/// Regression test: a large record among purged small ones looked dead in its chunk, and was copied for ever.
+#[test]
+fn a_new_chunk_is_wholly_live() {
+    let mut state = format_2(ClusterLimits::default());
+    state.limits.segment_entries = 1;
+    let large = Record {
+        body: vec![0; 100_000].into(),
+        ..message("t", Extras::default())
+    };
+    let purge = change(
+        "t",
+        TopicOp::Purge {
+            before: Some(1_001),
+            key: None,
+        },
+    );
+    at(
+        &mut state,
+        1,
+        [
+            vec![message("t", Extras::default()); 1_000],
+            vec![large.clone(), purge],
+        ]
+        .concat(),
+    );
+    let copied = Copied {
+        origin: Origin {
+            log_index: 1,
+            ordinal: 1_000,
+        },
+        term: 1,
+        offset: 1_001,
+        record: large,
+    };
+    let chunk = Chunk {
+        first_index: 0,
+        last_index: 1,
+        records: vec![copied],
+    };
+    state.apply(
+        LogId { term: 1, index: 2 },
+        100_000,
+        &Change::Upkeep(Upkeep::Chunk(chunk)),
+    );
+    let mut survey = Survey::new(&state);
+    while survey.step(&state) {}
+    let live: Vec<_> = survey
+        .finish()
+        .iter()
+        .map(|(_, usage)| usage.live_bytes)
+        .collect();
+    assert_eq!(live, [0, 100_000]);
 }

@@ -48,8 +48,17 @@ impl Topic {
         } else {
             self.add_to_span(bytes, now);
         }
-        (0..STEPS_AT_ONCE).all(|_| self.discard_oldest());
+        self.repeat(Self::discard_oldest);
         is_first
+    }
+
+    /// Repeats a step until it returns false, at most [`STEPS_AT_ONCE`] times.
+    fn repeat(&mut self, step: impl Fn(&mut Self) -> bool) {
+        for _ in 0..STEPS_AT_ONCE {
+            if !step(self) {
+                return;
+            }
+        }
     }
 
     fn add_row(&mut self, record: &Record, bytes: u32, now: Now) {
@@ -240,7 +249,7 @@ impl Topic {
         if let Some(table) = self.table_mut().filter(|_| keeps_fewer) {
             table.sweep_offset = Some(0);
         }
-        (0..STEPS_AT_ONCE).all(|_| self.enforce_next());
+        self.repeat(Self::enforce_next);
     }
 
     pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {

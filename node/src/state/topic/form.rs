@@ -200,7 +200,7 @@ impl Topic {
             last_log_index: end.last_log_index,
             ..Self::default()
         };
-        // A segment does not know the topic's first offset. It stays 0, which changes nothing when it is read.
+        // A segment's file lacks `log_start_offset`. The value 0 makes `read_changes` keep the earlier one.
         let Some((meta, records)) = records else {
             topic.log_start_offset = end.high_watermark + 1;
             return topic;
