@@ -23,6 +23,8 @@ mod subscriptions;
 mod support;
 #[path = "line/topics.rs"]
 mod topics;
+#[path = "line/writes/mod.rs"]
+mod writes;
 
 use support::cluster::Cluster;
 

@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use futures_util::FutureExt as _;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex},
     time::timeout,
@@ -95,4 +96,31 @@ async fn clients_that_do_not_read_their_answers_do_not_block_the_large_messages_
         .0
         .expect("the node reads it");
     assert_eq!(answer, "ERR not_leader\n");
+}
+
+#[tokio::test]
+async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used_up() {
+    let clients = clients();
+    let mut connections = Vec::new();
+    let start = [b"BATCH 9\n".to_vec(), message(10_000).repeat(8)].concat();
+    for _ in 0..memory_budget::LARGE_INPUTS {
+        let (mut writer, reader) = connect(&clients, 4_096, 4_096);
+        writer.write_all(&start).await.expect("the node reads it");
+        connections.push((writer, reader));
+    }
+    let is_free = || clients.memory_budget.for_large_input().now_or_never().is_some();
+    // A task that has used up its turn would get no permit either.
+    tokio::task::yield_now().await;
+    assert!(!is_free());
+
+    let (mut writer, mut reader) = connections.remove(0);
+    let written = timeout(TIMEOUT, writer.write_all(&message(100_000))).await;
+    written
+        .expect("no second permit is needed")
+        .expect("the node reads it");
+    let expected = format!("OK batch 9\n{}", "ERR not_leader\n".repeat(9));
+    let mut answers = vec![0; expected.len()];
+    reader.read_exact(&mut answers).await.expect("all answers");
+    assert_eq!(answers, expected.as_bytes());
+    assert!(is_free());
 }

@@ -64,17 +64,20 @@ async fn may(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
 async fn first_line(mut stream: Stream, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.expect("a connection");
     stream.flush().await.expect("a connection");
-    BufReader::new(stream)
-        .lines()
-        .next_line()
-        .await
-        .expect("a connection")
-        .expect("an answer")
+    let mut lines = BufReader::new(stream).lines();
+    loop {
+        let line = lines.next_line().await.expect("a connection").expect("an answer");
+        // Rights are checked for the parts of a batch.
+        if line != "OK batch 1" {
+            return line;
+        }
+    }
 }
 
 async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool {
     let stream = connector.open_and_log_in(HOST, port).await.expect("a login");
-    let body = if command.starts_with("PUBLISH") {
+    let command = command.replace("`, then `", "\n");
+    let body = if command.contains("PUBLISH") {
         "hello\n"
     } else {
         ""
@@ -82,7 +85,9 @@ async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool 
     let answer = first_line(stream, &format!("{command}\n{body}")).await;
     match answer.split(' ').collect::<Vec<_>>()[..] {
         ["ERR", "unauthorized:" | "forbidden:", ..] | ["OK", "topics_end" | "groups_end", "0"] => false,
-        ["ERR", kind, ..] if !matches!(kind, "not_delivered" | "no_group") => panic!("{command}: {answer}"),
+        ["ERR", kind, ..] if !matches!(kind, "not_delivered" | "no_group" | "not_delayed") => {
+            panic!("{command}: {answer}")
+        }
         _ => true,
     }
 }

@@ -5,6 +5,7 @@ mod bodies;
 mod listings;
 mod new_verbs;
 mod properties;
+mod topics;
 
 use super::*;
 use crate::record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_TOPIC_BYTES};

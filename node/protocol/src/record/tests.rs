@@ -1,5 +1,7 @@
 //! Tests of the encoding of batches.
 
+mod format_2;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -15,6 +17,7 @@ fn record() -> impl Strategy<Value = Record> {
             any::<bool>(),
             any::<Option<u64>>(),
             proptest::option::of(group_op()),
+            proptest::option::of(format_2::extras()),
         ),
         proptest::collection::vec(any::<u8>(), 0..64),
     )
@@ -24,7 +27,7 @@ fn record() -> impl Strategy<Value = Record> {
                 (ts_us, corrected_us, error_bound_us, lamport),
                 flags,
                 headers,
-                (binary_safe, expect, group_op),
+                (binary_safe, expect, group_op, extras),
                 body,
             )| {
                 Record {
@@ -41,7 +44,7 @@ fn record() -> impl Strategy<Value = Record> {
                     binary_safe,
                     expect,
                     group_op,
-                    extras: None,
+                    extras: extras.and_then(Extras::boxed),
                     body: body.into(),
                 }
             },

@@ -181,14 +181,7 @@ fn responses() -> Vec<Response> {
             actual: None,
         }),
         Response::Snapshot(vote),
-        Response::Forward(ForwardReply::Done(vec![
-            PublishOutcome::Published {
-                offset: 1,
-                lamport: 2,
-            },
-            PublishOutcome::Duplicate { offset: 3 },
-            PublishOutcome::Conflict,
-        ])),
+        Response::Forward(ForwardReply::Done(outcomes())),
         Response::Forward(ForwardReply::NotLeader),
         Response::Forward(ForwardReply::Unknown("why".into())),
         Response::Forward(ForwardReply::NoRoom),
@@ -209,6 +202,30 @@ fn responses() -> Vec<Response> {
             ],
         }),
         Response::Refused("another cluster".into()),
+    ]
+}
+
+fn outcomes() -> Vec<PublishOutcome> {
+    vec![
+        PublishOutcome::Published {
+            offset: 1,
+            lamport: 2,
+        },
+        PublishOutcome::Duplicate { offset: 3 },
+        PublishOutcome::Conflict,
+        PublishOutcome::TopicChanged { removed: u64::MAX },
+        PublishOutcome::NoSuchTopic,
+        PublishOutcome::TopicExists,
+        PublishOutcome::DeleteDenied,
+        PublishOutcome::TopicBusy,
+        PublishOutcome::TopicFull,
+        PublishOutcome::KeyMismatch { offset: 300 },
+        PublishOutcome::TooManyTracked,
+        PublishOutcome::TooManyDelayed,
+        PublishOutcome::Delayed,
+        PublishOutcome::NotDelayed,
+        PublishOutcome::BatchRefused,
+        PublishOutcome::NeedsFormat2,
     ]
 }
 

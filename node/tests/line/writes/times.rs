@@ -1,0 +1,64 @@
+//! Tests expiry and later delivery across crashes.
+
+use super::{column, publish, texts};
+use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
+
+/// Sets timers of two seconds and of an hour through a follower, and checks them after `crash`.
+fn timers_survive(crash: impl FnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::start(3);
+    let conn = &mut cluster.conn(cluster.follower());
+    conn.check("TOPIC aging --create --max-age 2000", "OK topic_created aging");
+    publish(conn, "PUBLISH expiring 4 --ttl 3600000\nlong");
+    let due = column(conn, "READ expiring", "corrected_ts")[0]
+        .as_f64()
+        .expect("a time")
+        + 2.0;
+    publish(conn, "PUBLISH expiring 5 --ttl 2000\nshort");
+    publish(conn, "PUBLISH aging 0");
+    conn.check(
+        "PUBLISH later 0 --id gone --delay 2000\nCANCEL later gone --id c",
+        "OK delayed gone",
+    );
+    conn.expect("OK cancelled gone");
+    let delayed = "PUBLISH later 0 --id soon --delay 2000 --key k --header h=v";
+    conn.check(delayed, "OK delayed soon");
+    conn.check(&format!("PUBLISH timed 0 --id at --at {due:.6}"), "OK delayed at");
+    conn.check("PUBLISH later 0 --id far --delay 3600000", "OK delayed far");
+
+    crash(&mut cluster);
+    for (topic, records) in [("later", 1), ("timed", 1), ("expiring", 1), ("aging", 0)] {
+        wait_for(&format!("{topic} has {records} records"), TIMEOUT, || {
+            (cluster.settled_history(topic).len() == records).then_some(())
+        });
+    }
+    let conn = &mut cluster.conn(cluster.wait_for_leader());
+    conn.check(delayed, "OK delayed soon");
+    assert_eq!(column(conn, "TOPICS later", "delayed"), [1]);
+    assert_eq!(column(conn, "READ later", "id"), ["soon"]);
+    assert_eq!(column(conn, "READ later --key k", "headers")[0]["h"], "v");
+    assert_eq!(texts(conn, "expiring"), ["long"]);
+    for read in ["READ later", "READ timed"] {
+        let delivered = column(conn, read, "corrected_ts")[0].as_f64().expect("a time");
+        // The margin is for the error of cluster time on a busy machine.
+        assert!(delivered > due - 0.25, "{read}: {delivered} is before {due}");
+    }
+    conn.check("CANCEL later gone --id c", "OK cancelled gone");
+    conn.check("CANCEL later soon", "ERR not_delayed soon");
+    conn.check("CANCEL later far", "OK cancelled far");
+}
+
+#[test]
+fn timers_survive_a_crash_of_the_leader() {
+    timers_survive(|cluster| {
+        let leader = cluster.wait_for_leader();
+        cluster.kill(leader);
+    });
+}
+
+#[test]
+fn timers_survive_a_crash_of_all_nodes() {
+    timers_survive(|cluster| {
+        cluster.kill_all();
+        (0..3).for_each(|at| cluster.start_node(at));
+    });
+}
