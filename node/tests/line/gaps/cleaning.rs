@@ -70,7 +70,7 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
     }
     ok(&mut conn, "PUB large.kept last");
     for mut overtaken in slow {
-        expect_offsets(&mut overtaken, &Vec::from_iter(1..=LARGE_RECORDS + 1));
+        expect_offsets(&mut overtaken, &(1..=LARGE_RECORDS + 1).collect::<Vec<_>>());
     }
 
     // This replaces a record that is in a chunk.
@@ -89,4 +89,37 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
     (0..3).for_each(|at| check_node(&cluster, at, &stored));
     let mut member = subscriber(&cluster, cluster.wait_for_leader(), "s.keys --group g --start");
     expect_offsets(&mut member, &[2, 5, 6]);
+}
+
+#[test]
+fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
+    let mut cluster = Cluster::of(1);
+    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    cluster.start();
+    let mut conn = cluster.conn(0);
+    ok(&mut conn, "TOPIC s.kept --create --max-records 2");
+    put(&mut conn, "s.lost", "a");
+    put(&mut conn, "s.kept", "abc");
+    let large = "x".repeat(1_000_000);
+    for _ in 0..71 {
+        ok(&mut conn, &format!("PUB filler {large}"));
+    }
+    wait_for("cleaning deletes the start of the log", TIMEOUT, || {
+        (cluster.status(0)?["first_log_index"].as_u64()? > 1).then_some(())
+    });
+    for start in [
+        "s.* --start",
+        "*.kept --after 0",
+        "*.kept --since 1",
+        "s.kept --after 0",
+    ] {
+        expect_offsets(&mut subscriber(&cluster, 0, start), &[2, 3]);
+    }
+    for start in ["s.* --after 0", "s.* --since 1", "s.lost --after 0"] {
+        let answer = conn.ask(&format!("SUBSCRIBE {start}"));
+        assert!(
+            answer.starts_with("ERR offset_out_of_range "),
+            "{start}: {answer}"
+        );
+    }
 }

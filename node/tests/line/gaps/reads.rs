@@ -54,7 +54,7 @@ fn long_reads_continue_over_several_selections() {
     assert_eq!(history, conn.history("t", 99_999)[501..]);
     assert_eq!(
         read(&mut conn, "t --last 1500 --limit 1500").0,
-        Vec::from_iter(15_503..=17_002)
+        (15_503..=17_002).collect::<Vec<_>>()
     );
     assert_eq!(subscriber(&cluster, 0, "t --table").until("LIVE t").len(), 17_001);
 }
