@@ -7,7 +7,9 @@
 use crate::api::{MAX_ENTRY_BYTES, Stamp};
 
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
-pub(crate) const FORMAT_VERSION: u32 = 1;
+pub(crate) const FIRST_VERSION: u32 = 1;
+/// Version 2 has the layout of version 1, see [`crate::Log::raise_version`].
+pub(crate) const NEWEST_VERSION: u32 = 2;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 128;
 pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFRM");
 pub(crate) const FRAME_HEADER_BYTES: usize = 48;
@@ -43,6 +45,7 @@ pub(crate) enum HeaderError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
+    pub(crate) version: u32,
     pub(crate) stamp: Stamp,
     pub(crate) base_index: u64,
     /// The term of the entry before this segment, or 0 if there is no such entry.
@@ -60,7 +63,7 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut out = [0; SEGMENT_HEADER_BYTES];
         out[0..8].copy_from_slice(&SEGMENT_MAGIC);
-        out[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+        out[8..12].copy_from_slice(&self.version.to_le_bytes());
         out[12..16].copy_from_slice(&self.stamp.group.to_le_bytes());
         out[16..32].copy_from_slice(&self.stamp.cluster.to_le_bytes());
         out[32..40].copy_from_slice(&self.base_index.to_le_bytes());
@@ -85,7 +88,7 @@ impl SegmentHeader {
         )
         .map_err(HeaderError::Torn)?;
         let version = u32_at(bytes, 8);
-        if version != FORMAT_VERSION {
+        if !(FIRST_VERSION..=NEWEST_VERSION).contains(&version) {
             return Err(HeaderError::Version(version));
         }
         let stamp = Stamp {
@@ -96,6 +99,7 @@ impl SegmentHeader {
             return Err(HeaderError::Stamp(stamp));
         }
         Ok(Self {
+            version,
             stamp,
             base_index: u64_at(bytes, 32),
             base_term: u64_at(bytes, 40),
@@ -268,6 +272,7 @@ mod tests {
     #[test]
     fn a_segment_header_is_read_back_and_any_flipped_byte_is_detected() {
         let header = SegmentHeader {
+            version: FIRST_VERSION,
             stamp: STAMP,
             base_index: 9,
             base_term: 3,
@@ -346,6 +351,7 @@ mod tests {
             "5746524d0500000004000000000000000200000000000000030000000000000077186a23179d809609000000021e620f"
         );
         let header = SegmentHeader {
+            version: FIRST_VERSION,
             stamp: STAMP,
             base_index: 4,
             base_term: 3,

@@ -25,7 +25,7 @@
 //! ```text
 //! segment header, 128 bytes
 //!   0  magic          8 bytes "WIBERSEG"
-//!   8  version u32    1
+//!   8  version u32    that of `start` when the segment was created
 //!  12  group u32      with cluster: the stamp
 //!  16  cluster u128
 //!  32  base_index u64 the first index, as in the file name
@@ -49,7 +49,7 @@
 //!
 //! slot, 128 bytes at 0 and at 4096 of `vote`, `start` and `committed` (8192 bytes each)
 //!   0  magic u32      "WSLT"
-//!   4  version u32    1
+//!   4  version u32    1; in `start`, 2 after `Log::raise_version`
 //!   8  sequence u64   the valid slot with the higher number is current; odd numbers are written at 4096
 //!  16  cluster u128
 //!  32  group u32

@@ -3,6 +3,7 @@
 //! A call changes the log in memory at once. The writer changes the files later, in the order of the calls.
 
 mod mark;
+mod version;
 
 use std::{collections::VecDeque, io, path::Path, sync::Arc, thread};
 

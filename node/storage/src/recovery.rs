@@ -14,7 +14,7 @@ use crate::{
     api::{Recovered, Stamp},
     disk::Disk,
     error::OpenError,
-    format::{FORMAT_VERSION, FrameSeed, HeaderError, Mismatch, SEGMENT_HEADER_BYTES, SegmentHeader},
+    format::{FrameSeed, HeaderError, Mismatch, NEWEST_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader},
     scan::{Scanned, Stop, Window, flushed_end_after, is_zero_from, scan_frames},
     segment::{Segment, SegmentId, parse_name, segment_path},
     terms::TermRuns,
@@ -270,7 +270,7 @@ fn open_segment(
             Err(HeaderError::Version(found)) => {
                 return Err(OpenError::UnknownVersion {
                     file: path.to_owned(),
-                    expected: FORMAT_VERSION,
+                    expected: NEWEST_VERSION,
                     found,
                 });
             }

@@ -59,6 +59,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
         disk,
         dir,
         stamp,
+        start_slots.version,
         id,
         End {
             index: 0,
@@ -71,6 +72,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
     let vote = Slots::create(disk, dir, SlotKind::Vote, stamp, &[])?;
     with_context("fsync", dir, disk.sync_dir(dir))?;
     let state = State::new(
+        start_slots.version,
         None,
         0,
         0,
@@ -114,7 +116,15 @@ impl Resuming<'_> {
                 prefix_hash: 0,
                 chain_from: index,
             };
-            tail = Tail::create(self.disk, self.dir, self.options.stamp, id, end, 0)?;
+            tail = Tail::create(
+                self.disk,
+                self.dir,
+                self.options.stamp,
+                found.start_slots.version,
+                id,
+                end,
+                0,
+            )?;
             let void = std::mem::replace(&mut found.segments, vec![Segment::new(id, index)]);
             let void: Vec<_> = void
                 .iter()
@@ -125,6 +135,7 @@ impl Resuming<'_> {
         }
         found.terms.purge(found.start.first_index);
         let state = State::new(
+            found.start_slots.version,
             found.recovered.purged,
             found.start.first_index,
             tail.end_index,

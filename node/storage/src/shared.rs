@@ -51,6 +51,9 @@ pub(crate) enum Task {
         index: u64,
         done: Done,
     },
+    RaiseVersion {
+        done: Done,
+    },
     /// Checks that the disk accepts writes, by saving the log's start position again.
     Probe {
         done: Done,
@@ -72,6 +75,7 @@ impl Task {
             | Self::Vote { done, .. }
             | Self::Truncate { done, .. }
             | Self::Purge { done, .. }
+            | Self::RaiseVersion { done }
             | Self::Probe { done }
             | Self::Barrier { done } => Some(done),
             Self::Committed { .. } => None,

@@ -16,6 +16,8 @@ use crate::{
 };
 
 pub(crate) struct State {
+    /// See [`crate::Log::version`].
+    pub(crate) version: u32,
     /// The first index that the log may contain.
     pub(crate) first_index: u64,
     /// `(term, index)` of the last purged entry.
@@ -38,6 +40,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(
+        version: u32,
         purged: Option<(u64, u64)>,
         first_index: u64,
         end_index: u64,
@@ -46,6 +49,7 @@ impl State {
         segments: Vec<Segment>,
     ) -> Self {
         Self {
+            version,
             first_index,
             purged,
             end_index,

@@ -86,11 +86,12 @@ impl Tail {
         disk: &dyn Disk,
         dir: &Path,
         stamp: Stamp,
+        version: u32,
         id: SegmentId,
         end: End,
         reserve_bytes: u64,
     ) -> Result<Self, Failure> {
-        let created = Self::try_create(disk, dir, stamp, id, end, reserve_bytes);
+        let created = Self::try_create(disk, dir, stamp, version, id, end, reserve_bytes);
         if let Err(failure) = &created
             && failure.is_full()
         {
@@ -109,12 +110,14 @@ impl Tail {
         disk: &dyn Disk,
         dir: &Path,
         stamp: Stamp,
+        version: u32,
         id: SegmentId,
         end: End,
         reserve_bytes: u64,
     ) -> Result<Self, Failure> {
         let path = segment_path(dir, end.index);
         let header = SegmentHeader {
+            version,
             stamp,
             base_index: end.index,
             base_term: end.last_term,

@@ -15,13 +15,14 @@ use crate::{
     disk::{Disk, DiskFile},
     error::OpenError,
     failure::{Failure, with_context},
-    format::{FORMAT_VERSION, HeaderError, Mismatch, check_crc, u32_at, u64_at, u128_at},
+    format::{FIRST_VERSION, HeaderError, Mismatch, NEWEST_VERSION, check_crc, u32_at, u64_at, u128_at},
 };
 
 const SLOT_MAGIC: u32 = u32::from_le_bytes(*b"WSLT");
 pub(crate) const SLOT_BYTES: usize = 128;
 const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
+const VERSION_AT: usize = 4;
 const PAYLOAD_AT: usize = 48;
 
 /// The kind of record in a file. The file contains it as a number.
@@ -50,6 +51,8 @@ pub(crate) struct Slots {
     kind: SlotKind,
     stamp: Stamp,
     sequence: u64,
+    /// The version of the next write.
+    pub(crate) version: u32,
 }
 
 impl Slots {
@@ -67,7 +70,7 @@ impl Slots {
         let file = with_context("create", &temp, disk.create(&temp))?;
         with_context("grow", &temp, file.set_len(FILE_BYTES))?;
         for sequence in [1, 2] {
-            let slot = encode(kind, stamp, sequence, payload);
+            let slot = encode(FIRST_VERSION, kind, stamp, sequence, payload);
             with_context("write", &temp, file.write_at(&slot, position(sequence)))?;
         }
         with_context("sync", &temp, file.sync_all())?;
@@ -78,6 +81,7 @@ impl Slots {
             kind,
             stamp,
             sequence: 2,
+            version: FIRST_VERSION,
         })
     }
 
@@ -96,6 +100,7 @@ impl Slots {
         };
         let file = disk.open(&path).map_err(|error| io("open", error))?;
         let size = file.size_bytes().map_err(|error| io("size", error))?;
+        let mut version = FIRST_VERSION;
         let mut newest: Option<(u64, Bytes)> = None;
         let mut mismatch = Mismatch::new(format!("{FILE_BYTES} bytes"), format!("{size} bytes"));
         for slot in [0, 1] {
@@ -108,13 +113,14 @@ impl Slots {
             match decode(&bytes, kind, stamp) {
                 Ok((sequence, payload)) if newest.as_ref().is_none_or(|(best, _)| *best < sequence) => {
                     newest = Some((sequence, payload));
+                    version = u32_at(&bytes, VERSION_AT);
                 }
                 Ok(_) => {}
                 Err(HeaderError::Torn(found)) => mismatch = found,
                 Err(HeaderError::Version(found)) => {
                     return Err(OpenError::UnknownVersion {
                         file: path,
-                        expected: FORMAT_VERSION,
+                        expected: NEWEST_VERSION,
                         found,
                     });
                 }
@@ -143,6 +149,7 @@ impl Slots {
                 kind,
                 stamp,
                 sequence,
+                version,
             },
             payload,
         ))
@@ -155,7 +162,7 @@ impl Slots {
     /// Writes `payload` to the slot with the older record. The new record is durable after [`Slots::sync`].
     pub(crate) fn write(&mut self, payload: &[u8]) -> Result<(), Failure> {
         let sequence = self.sequence + 1;
-        let slot = encode(self.kind, self.stamp, sequence, payload);
+        let slot = encode(self.version, self.kind, self.stamp, sequence, payload);
         let written = self.file.write_at(&slot, position(sequence));
         with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
         // After a failed write, the next write must use the same slot again, because the other one has the newest
@@ -173,12 +180,12 @@ fn position(sequence: u64) -> u64 {
     (sequence % 2) * SLOT_SPACING_BYTES
 }
 
-fn encode(kind: SlotKind, stamp: Stamp, sequence: u64, payload: &[u8]) -> [u8; SLOT_BYTES] {
+fn encode(version: u32, kind: SlotKind, stamp: Stamp, sequence: u64, payload: &[u8]) -> [u8; SLOT_BYTES] {
     debug_assert!(payload.len() <= MAX_VOTE_BYTES, "the log refuses larger votes");
     let mut out = [0; SLOT_BYTES];
     let len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     out[0..4].copy_from_slice(&SLOT_MAGIC.to_le_bytes());
-    out[4..8].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+    out[4..8].copy_from_slice(&version.to_le_bytes());
     out[8..16].copy_from_slice(&sequence.to_le_bytes());
     out[16..32].copy_from_slice(&stamp.cluster.to_le_bytes());
     out[32..36].copy_from_slice(&stamp.group.to_le_bytes());
@@ -198,8 +205,8 @@ fn decode(bytes: &[u8; SLOT_BYTES], kind: SlotKind, expected: Stamp) -> Result<(
         return Err(torn(&format!("slot magic {SLOT_MAGIC:08x}"), magic));
     }
     check_crc("slot", crc32c::crc32c(&bytes[..124]), u32_at(bytes, 124)).map_err(HeaderError::Torn)?;
-    let version = u32_at(bytes, 4);
-    if version != FORMAT_VERSION {
+    let version = u32_at(bytes, VERSION_AT);
+    if !(FIRST_VERSION..=NEWEST_VERSION).contains(&version) {
         return Err(HeaderError::Version(version));
     }
     let stamp = Stamp {
@@ -309,7 +316,7 @@ mod tests {
     /// The format of version 1 is final, so do not change the expected bytes.
     #[test]
     fn version_1_is_these_bytes() {
-        let bytes = encode(SlotKind::Vote, STAMP, 6, b"ABCD");
+        let bytes = encode(FIRST_VERSION, SlotKind::Vote, STAMP, 6, b"ABCD");
         let hex = bytes
             .iter()
             .fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
@@ -325,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_slot_is_read_back_and_any_flipped_byte_is_detected() {
-        let bytes = encode(SlotKind::Vote, STAMP, 6, b"ABCD");
+        let bytes = encode(FIRST_VERSION, SlotKind::Vote, STAMP, 6, b"ABCD");
         assert_eq!(
             decode(&bytes, SlotKind::Vote, STAMP),
             Ok((6, Bytes::from_static(b"ABCD")))

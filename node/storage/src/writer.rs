@@ -140,6 +140,7 @@ impl Writer {
             Task::Vote { vote, .. } => self.save_vote(vote),
             Task::Truncate { end_index, .. } => self.truncate(*end_index),
             Task::Purge { term, index, .. } => self.purge(*term, *index),
+            Task::RaiseVersion { .. } => self.raise_version(),
             Task::Probe { .. } => self.save_start(self.start),
             Task::Append { .. } | Task::Committed { .. } | Task::Barrier { .. } => Ok(()),
         }
@@ -176,7 +177,7 @@ impl Writer {
 
     /// Starts a new segment. Returns `false` if the disk is full. New entries then go into the reserved space of the
     /// old segment.
-    fn roll(&mut self) -> Result<bool, Failure> {
+    pub(crate) fn roll(&mut self) -> Result<bool, Failure> {
         let unused = self.tail.unused_reservation();
         match self.open_segment(self.tail.end(), self.options.reserve_bytes) {
             Ok(()) => {
@@ -275,8 +276,8 @@ impl Writer {
     pub(crate) fn open_segment(&mut self, end: End, reserve_bytes: u64) -> Result<(), Failure> {
         let id = SegmentId(self.next_segment_id);
         self.next_segment_id += 1;
-        let stamp = self.options.stamp;
-        self.tail = Tail::create(&*self.disk, &self.dir, stamp, id, end, reserve_bytes)?;
+        let (stamp, version) = (self.options.stamp, self.start_slots.version);
+        self.tail = Tail::create(&*self.disk, &self.dir, stamp, version, id, end, reserve_bytes)?;
         self.must_roll = false;
         self.shared.open_files.put(id, Arc::clone(self.tail.file()));
         self.shared

@@ -178,3 +178,43 @@ fn a_new_log_may_start_at_any_index() {
     driven.store(entries(7..8, 2, 10));
     assert_eq!(driven.log.last(), Some((2, 7)));
 }
+
+#[test]
+fn a_raised_version_survives_truncation_purge_a_full_disk_and_every_crash() {
+    for (stored, free_bytes) in [(0, None), (5, None), (5, Some(0))] {
+        for changes in 0.. {
+            let disk = MemoryDisk::new();
+            let mut driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+            driven.store(entries(0..stored, 1, 100));
+            assert_eq!(driven.log.version(), 1);
+            disk.set_free_bytes(free_bytes);
+            disk.cut_power_after(changes);
+            let acks = Acks::default();
+            driven.log.raise_version(acks.done());
+            driven
+                .log
+                .append(entries(stored..7, 2, 100), acks.done())
+                .unwrap();
+            driven.log.truncate_after(Some(2), acks.done());
+            driven.turn();
+            disk.set_free_bytes(None);
+            driven.log.purge(2, 50, acks.done());
+            driven.turn();
+            let is_complete = !disk.is_off();
+            disk.crash(changes);
+            let opened = Driven::open(&disk, options(2_000, 0)).unwrap();
+            if acks.called()[0].1.is_ok() || opened.read_all() != entries(0..stored, 1, 100) {
+                assert_eq!(opened.log.version(), 2, "after {changes} changes");
+            }
+            if is_complete {
+                assert_eq!(acks.all_ok(), 4);
+                let segments = disk
+                    .contents()
+                    .into_values()
+                    .filter(|file| file.starts_with(b"WIBERSEG"));
+                assert_eq!(segments.map(|file| file[8]).collect::<Vec<_>>(), [2]);
+                break;
+            }
+        }
+    }
+}
