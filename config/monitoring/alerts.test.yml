@@ -164,3 +164,14 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberGatewayErrors",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_limit_used{job="wiber-bad",limit="topics"}', values: "80x40" }
+      - { series: 'wiber_limit_max{job="wiber-bad",limit="topics"}', values: "100x40" }
+      - { series: 'wiber_limit_used{job="wiber-good",limit="topics"}', values: "79x40" }
+      - { series: 'wiber_limit_max{job="wiber-good",limit="topics"}', values: "100x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberNearLimit",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

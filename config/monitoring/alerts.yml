@@ -62,7 +62,16 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so the node takes no messages."
-          description: "Free disk space. The node continues by itself."
+          description: "Free disk space, or delete records. The node continues by itself."
+
+      - alert: WiberNearLimit
+        expr: max by (job, limit) (wiber_limit_used / (wiber_limit_max > 0)) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster {{ $labels.job }} uses 80% or more of its limit of {{ $labels.limit }}."
+          description: "Delete some, or raise limits.max_{{ $labels.limit }} in cluster.yaml."
 
       - alert: WiberSlowDisk
         expr: histogram_quantile(0.99, rate(wiber_flush_duration_seconds_bucket[5m])) > 0.1

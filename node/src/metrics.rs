@@ -1,5 +1,6 @@
 //! The counters of a node, and the text of `/metrics` in the Prometheus format.
 
+mod capacity;
 mod clock;
 mod groups;
 mod members;
@@ -75,6 +76,7 @@ pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> P
     topics(&mut page, status);
     groups::render(&mut page, status);
     storage(&mut page, status);
+    capacity::render(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
     times::render(&mut page, status, counters);

@@ -116,6 +116,12 @@ fn examine(folder: &DataDir, log_cluster: ClusterId) -> anyhow::Result<Found> {
     let (term, index) = log
         .last()
         .context("--force-new-cluster: the log of this node is empty")?;
+    if let Some(needed) = indexed.cut_entry.filter(|needed| *needed > index) {
+        bail!(
+            "--force-new-cluster: this node was still copying the cluster's data: its log ends with entry {index}, and \
+             its records are complete only with entry {needed}. Use the option on another node, or restore a backup"
+        );
+    }
     let mut next = indexed.applied.map_or(0, |at| at.index + 1);
     let mut membership = indexed.membership.1;
     while next <= index {

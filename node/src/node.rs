@@ -394,6 +394,7 @@ impl Node {
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, retention::propose(replica(), self.retention));
+        spawn_until(ended, crate::disk_space::run(replica()));
         spawn_until(ended, crate::log_format::run(replica()));
         spawn_until(ended, crate::cleaning::run(replica()));
         spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));

@@ -19,6 +19,7 @@ use wiber_protocol::{
     membership::Member,
     record::{Batch, Record},
     rpc::PublishOutcome,
+    topic_op::TopicOp,
 };
 
 pub(crate) use batcher::Batcher;
@@ -57,7 +58,7 @@ pub enum PublishResult {
     /// Nothing was sent, because this node has no connection to the leader. The value names the leader, so that the
     /// client can connect to it.
     Unreachable(Member),
-    /// Nothing was appended: the leader's disk is full.
+    /// Nothing was appended: the disk of the leader or of a needed follower is full.
     NoRoom,
     /// The result is unknown: the records may be committed already, may be committed later, or may never be committed.
     Unknown,
@@ -90,6 +91,13 @@ impl Submission {
 
     fn bytes(&self) -> usize {
         self.records.iter().map(Record::size_bytes).sum()
+    }
+
+    /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
+    fn may_free_space(&self) -> bool {
+        self.records
+            .iter()
+            .all(|record| !matches!(record.extras().topic_op, None | Some(TopicOp::Create { .. })))
     }
 
     /// Sends the result to the submitter, unless the submitter has stopped waiting.

@@ -17,6 +17,9 @@ use crate::clock::Clock;
 
 /// The length of a window, in microseconds.
 const WINDOW_US: u64 = 10_000_000;
+/// Maximum number of topics that are counted in one window. Further topics have the rate 0. A busy topic is among the
+/// first ones of each window.
+const MAX_TOPICS: usize = 50_000;
 
 /// A number of records, and the total size of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +40,7 @@ pub struct Rates {
     clock: Arc<dyn Clock>,
     /// False while the node starts, because it then applies old records, which must not be counted.
     is_counting: AtomicBool,
-    topics: Mutex<HashMap<Arc<str>, Windows>>,
+    windows: Mutex<Windows>,
 }
 
 impl Rates {
@@ -46,7 +49,7 @@ impl Rates {
         Self {
             clock,
             is_counting: AtomicBool::new(false),
-            topics: Mutex::default(),
+            windows: Mutex::default(),
         }
     }
 
@@ -61,67 +64,64 @@ impl Rates {
             return;
         }
         let now_us = self.clock.monotonic_us();
-        let mut topics = self.topics.lock();
+        let mut windows = self.windows.lock();
         for (topic, amount) in amounts {
-            match topics.get_mut(topic) {
-                Some(windows) => windows.add(now_us, amount),
-                None => topics.entry(topic.clone()).or_default().add(now_us, amount),
-            }
+            windows.add(now_us, topic, amount);
         }
     }
 
     /// Returns the current rate of each topic in `names`, in the same order.
     pub fn of<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<Rate> {
         let now_us = self.clock.monotonic_us();
-        let topics = self.topics.lock();
-        let rate = |name| {
-            topics
-                .get(name)
-                .map_or(Rate::default(), |windows| windows.rate(now_us))
-        };
-        names.into_iter().map(rate).collect()
+        let mut windows = self.windows.lock();
+        names.into_iter().map(|name| windows.rate(now_us, name)).collect()
     }
 }
 
-/// The two counters of a topic.
-#[derive(Clone, Copy, Debug, Default)]
+/// The counters of the topics that were written in the last two windows.
+#[derive(Debug, Default)]
 struct Windows {
     /// The number of the current window: the time divided by the length of a window.
     window: u64,
-    current: Amount,
-    previous: Amount,
+    current: HashMap<Arc<str>, Amount>,
+    previous: HashMap<Arc<str>, Amount>,
 }
 
 impl Windows {
-    /// Returns the counters at the time `now_us`. If a new window has begun, its counter starts at 0.
-    fn at(mut self, now_us: u64) -> Self {
+    fn advance(&mut self, now_us: u64) {
         let window = now_us / WINDOW_US;
         if window > self.window {
+            let ended = std::mem::take(&mut self.current);
             let is_next = window == self.window + 1;
-            self.previous = if is_next { self.current } else { Amount::default() };
-            (self.window, self.current) = (window, Amount::default());
+            self.previous = if is_next { ended } else { HashMap::new() };
+            self.window = window;
         }
-        self
     }
 
-    fn add(&mut self, now_us: u64, amount: Amount) {
-        *self = self.at(now_us);
-        self.current.records += amount.records;
-        self.current.bytes += amount.bytes;
+    fn add(&mut self, now_us: u64, topic: &Arc<str>, amount: Amount) {
+        self.advance(now_us);
+        if let Some(sum) = self.current.get_mut(topic) {
+            sum.records += amount.records;
+            sum.bytes += amount.bytes;
+        } else if self.current.len() < MAX_TOPICS {
+            self.current.insert(topic.clone(), amount);
+        }
     }
 
     #[expect(
         clippy::cast_precision_loss,
         reason = "the rate is displayed to people, who need no exact value"
     )]
-    fn rate(self, now_us: u64) -> Rate {
-        let windows = self.at(now_us);
+    fn rate(&mut self, now_us: u64, topic: &str) -> Rate {
+        self.advance(now_us);
+        let [current, previous] =
+            [&self.current, &self.previous].map(|window| window.get(topic).copied().unwrap_or_default());
         let length_s = WINDOW_US as f64 / 1e6;
         let weight = 1.0 - (now_us % WINDOW_US) as f64 / WINDOW_US as f64;
         let per_s = |current: u64, previous: u64| (current as f64 + previous as f64 * weight) / length_s;
         Rate {
-            records_per_s: per_s(windows.current.records, windows.previous.records),
-            bytes_per_s: per_s(windows.current.bytes, windows.previous.bytes),
+            records_per_s: per_s(current.records, previous.records),
+            bytes_per_s: per_s(current.bytes, previous.bytes),
         }
     }
 }
@@ -130,8 +130,8 @@ impl Windows {
 mod tests {
     use super::*;
 
-    fn rate(windows: Windows, now_us: u64) -> (f64, f64) {
-        let rate = windows.rate(now_us);
+    fn rate(windows: &mut Windows, now_us: u64) -> (f64, f64) {
+        let rate = windows.rate(now_us, "t");
         (rate.records_per_s, rate.bytes_per_s)
     }
 
@@ -143,15 +143,16 @@ mod tests {
             bytes: 1_000,
         };
         for second in 0..10 {
-            windows.add(second * 1_000_000, amount);
+            windows.add(second * 1_000_000, &"t".into(), amount);
         }
-        assert_eq!(rate(windows, 9_999_999), (10.0, 1_000.0));
-        assert_eq!(rate(windows, 10_000_000), (10.0, 1_000.0));
-        assert_eq!(rate(windows, 15_000_000), (5.0, 500.0));
+        assert_eq!(rate(&mut windows, 9_999_999), (10.0, 1_000.0));
+        assert_eq!(rate(&mut windows, 10_000_000), (10.0, 1_000.0));
+        assert_eq!(rate(&mut windows, 15_000_000), (5.0, 500.0));
         for second in 10..15 {
-            windows.add(second * 1_000_000, amount);
+            windows.add(second * 1_000_000, &"t".into(), amount);
         }
-        assert_eq!(rate(windows, 15_000_000), (10.0, 1_000.0));
-        assert_eq!(rate(windows, 30_000_000), (0.0, 0.0));
+        assert_eq!(rate(&mut windows, 15_000_000), (10.0, 1_000.0));
+        assert_eq!(rate(&mut windows, 30_000_000), (0.0, 0.0));
+        assert!(windows.current.is_empty() && windows.previous.is_empty());
     }
 }

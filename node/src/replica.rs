@@ -12,6 +12,7 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
+    disk_space::DiskSpace,
     history::Histories,
     index::Index,
     leader_clock::LeaderClock,
@@ -30,6 +31,7 @@ pub struct Replica {
     pub raft: Raft,
     pub log: LogStore,
     pub log_format: Arc<LogFormat>,
+    pub disk_space: Arc<DiskSpace>,
     pub index: Arc<Index>,
     pub state: Arc<RwLock<State>>,
     pub watermarks: Arc<Watermarks>,

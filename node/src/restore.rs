@@ -11,6 +11,7 @@ use anyhow::{Context as _, anyhow, bail};
 use rand::Rng;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
+    entry::EntryKind,
     ids::{ClusterId, LogId},
     lock::StartedBy,
 };
@@ -195,6 +196,10 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
     };
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     while let Some(entry) = backup.next_entry()? {
+        // This also covers a snapshot of format 2: the entry that decided its cut is in the backup.
+        if entry.kind == EntryKind::Upkeep && log.version() == 1 {
+            log.raise_version(Box::new(|_| ()));
+        }
         batch_bytes += entry.bytes().len();
         batch.push(StoredEntry {
             index: entry.log_id.index,
@@ -229,10 +234,7 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use wiber_protocol::{
-        entry::{Entry, EntryKind},
-        ids::GroupId,
-    };
+    use wiber_protocol::{entry::Entry, ids::GroupId};
     use wiber_storage::MemoryDisk;
 
     use super::*;

@@ -17,6 +17,7 @@ use wiber_protocol::{
 };
 
 use crate::{
+    disk_space::Purpose,
     leadership::Leader,
     platform::runtime,
     publish::{BATCH_BYTES, Stamper},
@@ -66,14 +67,21 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     let cluster_us = moment
         .synchronised
         .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
-    let (due, needs_tick) = {
+    let (due, needs_tick) = if replica.disk_space.is_full() {
+        // Delayed records wait for space. Expiry may free some.
+        let has_space = replica.disk_space.budget(Purpose::Expiry) > 0;
+        (
+            Vec::new(),
+            has_space && needs_tick(&replica.state.read(), clock_ms, false),
+        )
+    } else {
         let state = replica.state.read();
         (
             due_records(&state, clock_ms, cluster_us),
-            needs_tick(&state, clock_ms),
+            needs_tick(&state, clock_ms, true),
         )
     };
-    if (due.is_empty() && !needs_tick) || !replica.log.log().has_disk_space() {
+    if due.is_empty() && !needs_tick {
         return Ok(false);
     }
     let reader = replica.live_reader();
@@ -96,13 +104,13 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     Ok(is_applied && (has_more || state.due_ms().is_some_and(|due_ms| due_ms <= clock_ms)))
 }
 
-fn needs_tick(state: &State, clock_ms: u64) -> bool {
+fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {
     let delayed_ms = match state
         .delayed
         .in_order((Due::ClockMs(0), Origin::default()))
         .next()
     {
-        Some((Due::ClockMs(ms), ..)) => Some(ms),
+        Some((Due::ClockMs(ms), ..)) if with_delayed => Some(ms),
         _ => None,
     };
     state

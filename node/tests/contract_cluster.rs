@@ -12,6 +12,11 @@ mod crashes;
 #[path = "cluster/damage.rs"]
 mod damage;
 #[cfg(target_os = "linux")]
+#[path = "cluster/full_disk.rs"]
+mod full_disk;
+#[path = "cluster/log_format.rs"]
+mod log_format;
+#[cfg(target_os = "linux")]
 #[path = "cluster/machines.rs"]
 mod machines;
 #[path = "cluster/members.rs"]

@@ -7,13 +7,16 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use support::{backup::Backup, cluster::Cluster, conn::Conn, rows::record};
+use support::{TIMEOUT, backup::Backup, cluster::Cluster, conn::Conn, rows::record, wait_for};
 use wiber_node::restore;
 use wiber_protocol::config::ClusterConfig;
 
 /// Makes a backup of the released data in `archive`, and restores it as a new cluster of `count` nodes.
 fn restored(archive: &str, count: usize) -> Cluster {
-    let released = Cluster::open_released(archive);
+    restored_from(Cluster::open_released(archive), count)
+}
+
+fn restored_from(released: Cluster, count: usize) -> Cluster {
     let mut cluster = Cluster::of(count);
     let file = cluster.path("backup");
     Backup::begin(&released, 0).store(&file);
@@ -207,6 +210,37 @@ fn the_retention_cut_of_a2336d8_is_kept() {
     check_retention_cut(&restored("a2336d8-cut.tar.gz", 1));
 }
 
+#[test]
+fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_nodes() {
+    let mut cluster = Cluster::open_released("a2336d8-cut.tar.gz");
+    let first_index = |cluster: &Cluster| cluster.status(0)?["first_log_index"].as_u64();
+    let before = first_index(&cluster);
+    // The oldest index segment ends near the offset 8,400, so some of its records must be copied.
+    let kept = read_topic(&mut cluster.conn(0), "bulk", 8_301);
+    cluster
+        .conn(0)
+        .check("TOPIC bulk --set --max-records 1700", "OK topic_set bulk 4100");
+    wait_for("cleaning cuts the log", TIMEOUT, || {
+        (first_index(&cluster) > before).then_some(())
+    });
+    let cleaning = &cluster.status(0).expect("a status")["cleaning"];
+    assert!(cleaning["copied_bytes"].as_u64() > Some(16_000), "{cleaning}");
+    cluster.kill(0);
+    cluster.start_node_with(0, &["--force-new-cluster"]);
+    cluster.wait_for_leader();
+
+    // The second node gets a snapshot of format 2.
+    let cluster = restored_from(cluster, 2);
+    for at in 0..2 {
+        assert!(
+            read_topic(&mut cluster.conn(at), "bulk", 8_301) == kept,
+            "the records have changed"
+        );
+        let start = fs::read(cluster.node_folder(at).join("log/start")).expect("a file");
+        assert_eq!(start[4], 2, "the version of the log's files");
+    }
+}
+
 fn check_retention_cut(cluster: &Cluster) {
     const FIRST: u64 = 4201;
     let mut conn = cluster.conn(0);
@@ -255,7 +289,6 @@ fn group_states_and_the_full_list_of_topics_of_a2336d8_are_kept() {
 
 fn check_groups(cluster: &Cluster) {
     let mut conn = cluster.conn(cluster.wait_for_leader());
-    conn.check("PUB one-too-many x", "ERR too_many_topics 10000");
     let group = |group: &str, numbers: [u64; 7]| {
         let [
             next,
@@ -322,4 +355,8 @@ fn check_groups(cluster: &Cluster) {
     assert_eq!(deliveries(cluster, "nacked", 2), [(3, 2), (4, 1)]);
     assert_eq!(deliveries(cluster, "moved", 2), [(15, 1), (16, 1)]);
     assert_eq!(deliveries(cluster, "timed-out", 2), [(2, 1), (3, 1)]);
+
+    // The log contains a refused publish to this topic. It stays refused under the limits of log format 2.
+    let answer = conn.ask("PUB one-too-many --id more x");
+    assert!(answer.starts_with("OK published more 1 "), "{answer}");
 }

@@ -2,11 +2,15 @@
 //!
 //! All values are the node's own state at `at_us`. An unknown value is `null`, never 0.
 
+#[cfg(not(target_arch = "wasm32"))]
+mod capacity;
 mod clock;
 mod members;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(not(target_arch = "wasm32"))]
+pub use self::capacity::{CleaningStatus, LimitUse, LimitsStatus};
 pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
@@ -149,8 +153,16 @@ pub struct NodeStatus {
     pub record_count: u64,
     pub clock: ClockStatus,
     pub storage: StorageStatus,
-    /// One warning for each difference between `cluster.yaml` and the committed membership, and one if the disk is
-    /// full.
+    /// The format of the log, 1 or 2. Like the next two fields, it is `null` until the node has opened its log, and for
+    /// nodes of older versions.
+    #[cfg(not(target_arch = "wasm32"))]
+    pub log_format: Option<u32>,
+    #[cfg(not(target_arch = "wasm32"))]
+    pub cleaning: Option<CleaningStatus>,
+    #[cfg(not(target_arch = "wasm32"))]
+    pub limits: Option<LimitsStatus>,
+    /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
+    /// `cluster.yaml` and the committed membership.
     pub warnings: Vec<String>,
 }
 

@@ -8,7 +8,7 @@
 //! 32  made_at_us i64   by the node's clock, since the Unix epoch
 //! 40  first_index u64  of the first log entry in the file
 //! 48  last_index u64   of the last one
-//! 56  zeros, reserved
+//! 56  snapshot_len u32 its upper half
 //! 60  crc32c u32       of bytes 0..60
 //! 64  the snapshot, see [`crate::state::Snapshot`]
 //!     the log entries: each with its length as u32, then its bytes, see [`wiber_protocol::entry`]
@@ -89,15 +89,18 @@ impl Encoder {
         (first_index, last_index): (u64, u64),
         snapshot: &[u8],
     ) -> io::Result<(Self, Bytes)> {
+        let snapshot_len = u64::try_from(snapshot.len())
+            .map_err(io::Error::other)?
+            .to_le_bytes();
         let mut out = BytesMut::with_capacity(HEADER_BYTES + snapshot.len());
         out.put_slice(MAGIC);
         out.put_u32_le(VERSION);
-        out.put_u32_le(u32::try_from(snapshot.len()).map_err(io::Error::other)?);
+        out.put_slice(&snapshot_len[..4]);
         out.put_u128_le(cluster_id.0);
         out.put_i64_le(made_at_us);
         out.put_u64_le(first_index);
         out.put_u64_le(last_index);
-        out.put_u32_le(0);
+        out.put_slice(&snapshot_len[4..]);
         out.put_u32_le(crc32c::crc32c(&out));
         out.put_slice(snapshot);
         let mut sum = Sum::default();
@@ -156,17 +159,25 @@ impl<R: Read> Reader<R> {
         if version != VERSION {
             return Err(BackupError::Version(version));
         }
-        let snapshot_len = bytes.get_u32_le() as usize;
+        let lower_half = u64::from(bytes.get_u32_le());
         let header = Header {
             cluster_id: ClusterId(bytes.get_u128_le()),
             made_at_us: bytes.get_i64_le(),
             first_index: bytes.get_u64_le(),
             last_index: bytes.get_u64_le(),
         };
+        let snapshot_len = u64::from(bytes.get_u32_le()) << 32 | lower_half;
+        let snapshot_len = usize::try_from(snapshot_len).map_err(io::Error::other)?;
         let snapshot = read(&mut input, &mut sum, snapshot_len)?;
         let mut last = None;
         if !snapshot.is_empty() {
             let decoded = Snapshot::decode(&snapshot).map_err(|error| damaged(sum, error.to_string()))?;
+            if decoded.checkpoint.cut_entry > Some(header.last_index) {
+                return Err(damaged(
+                    sum,
+                    "the log ends before the copies of the snapshot's records",
+                ));
+            }
             last = decoded.checkpoint.applied;
         }
         if last.map_or(0, |last| last.index + 1) != header.first_index {
@@ -320,6 +331,17 @@ mod tests {
         }
         let error = read_all(&[&good[..], b"x"].concat()).unwrap_err();
         assert!(error.to_string().contains("more bytes follow"), "{error}");
+    }
+
+    #[test]
+    fn a_backup_that_ends_before_the_entry_of_its_cut_is_refused() {
+        let mut snapshot = Snapshot::default();
+        snapshot.checkpoint.applied = Some(LogId { term: 1, index: 4 });
+        let snapshot = snapshot.at_cut(Some(7)).encode().unwrap();
+        for last in [6, 7] {
+            let (_, begin) = Encoder::begin(ClusterId(9), 17, (5, last), &snapshot).unwrap();
+            assert_eq!(Reader::new(&begin[..]).is_ok(), last == 7);
+        }
     }
 
     #[test]

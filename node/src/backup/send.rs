@@ -61,22 +61,8 @@ pub(crate) async fn send(
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // The log has all entries after the snapshot. It keeps them, because `running` counts.
-    let index = replica.index.clone();
-    let read = move || match index.snapshot()? {
-        Some(cut) => Ok((
-            cut.checkpoint.applied,
-            cut.encode().map_err(std::io::Error::other)?,
-        )),
-        None => Ok((None, Bytes::new())),
-    };
-    let (cut, snapshot) = runtime::blocking(read)
-        .await
-        .flatten()
-        .map_err(|error| error.to_string())?;
-    // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
-    let (first, last) = (cut.map_or(0, |cut| cut.index + 1), replica.applied_index());
-    let (mut encoder, begin) = Encoder::begin(cluster_id, made_at_us, (first, last), &snapshot)
-        .map_err(|error| error.to_string())?;
+    let prepared = runtime::blocking(move || begin(&replica, cluster_id, made_at_us)).await;
+    let ((first, last), mut encoder, begin) = prepared.flatten().map_err(|error| error.to_string())?;
     Ok(try_stream! {
         let running = running;
         yield begin;
@@ -93,4 +79,23 @@ pub(crate) async fn send(
         }
         yield encoder.end();
     })
+}
+
+/// Returns the first and the last log index of the backup, and its beginning with the snapshot. Blocks.
+fn begin(
+    replica: &Replica,
+    cluster_id: ClusterId,
+    made_at_us: i64,
+) -> io::Result<((u64, u64), Encoder, Bytes)> {
+    let (snapshot, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
+    let first = snapshot.checkpoint.applied.map_or(0, |cut| cut.index + 1);
+    // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
+    let last = replica.applied_index();
+    if snapshot.checkpoint.cut_entry > Some(last) {
+        return Err(io::Error::other(
+            "this node is still copying records from the leader; try again later",
+        ));
+    }
+    let (encoder, begin) = Encoder::begin(cluster_id, made_at_us, (first, last), &bytes)?;
+    Ok(((first, last), encoder, begin))
 }

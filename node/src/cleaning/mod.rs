@@ -17,6 +17,7 @@ pub(crate) use self::{
     plan::{Plan, decide},
 };
 use crate::{
+    disk_space::Purpose,
     leadership::Leader,
     platform::runtime,
     raft::{Decision, Proposal},
@@ -99,10 +100,12 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
             tokio::task::yield_now().await;
         }
         let snapshot_bytes = replica.state.read().delta_bytes();
-        match decide(&survey.finish(), snapshot_bytes) {
+        let segments = survey.finish();
+        // Surveys without a result must take only a small part of the leader's time.
+        let pause = (began.elapsed() * PAUSE_PER_WORK).min(10 * PERIOD);
+        match decide(&segments, snapshot_bytes) {
             None => {
-                // Surveys without a result must take only a small part of the leader's time.
-                sleep((began.elapsed() * PAUSE_PER_WORK).min(10 * PERIOD)).await;
+                sleep(pause).await;
                 return Ok(());
             }
             Some(Plan::Cut(last_index)) => {
@@ -110,7 +113,16 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
                 commit(replica, term, Upkeep::Cut { last_index }.into()).await?;
                 await_deletion(replica).await;
             }
-            Some(Plan::Copy(last_index)) => copy(replica, term, last_index).await?,
+            Some(Plan::Copy(last_index)) => {
+                // A round that cannot end would use up the reserve of a full disk and free nothing.
+                let round = segments.iter().take_while(|(last, _)| *last <= last_index);
+                let live_bytes: u64 = round.map(|(_, usage)| usage.live_bytes).sum();
+                if live_bytes >= replica.disk_space.budget(Purpose::Copies) {
+                    sleep(pause).await;
+                    return Err(Interrupted::DiskFull);
+                }
+                copy(replica, term, last_index).await?;
+            }
         }
     }
 }
@@ -130,7 +142,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
     let mut round = Round::new(replica.live_reader(), last_index);
     let (mut records, mut has_copied) = (0, false);
     loop {
-        if !replica.log.log().has_disk_space() {
+        if replica.disk_space.budget(Purpose::Copies) == 0 {
             return Err(Interrupted::DiskFull);
         }
         let began = Instant::now();

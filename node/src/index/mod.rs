@@ -7,6 +7,7 @@
 //!
 //! A segment is written only after its log entries are flushed. So the index never reaches beyond the end of the log.
 
+mod cut_file;
 mod file;
 mod open;
 mod rebuild;
@@ -29,11 +30,8 @@ pub(crate) use open::{Opened, open};
 pub(crate) use writer::IndexWriter;
 
 use crate::{
-    platform::{
-        atomic_file::{Temporary, at, read, replace, sync_dir},
-        data_dir::REBUILD,
-    },
-    state::{Remembered, SealedSegment, Snapshot, StateLimits, Tables, WindowLimits},
+    platform::atomic_file::{Temporary, at, replace, sync_dir},
+    state::{Checkpoint, Remembered, SealedSegment, Snapshot, StateLimits, Tables, WindowLimits},
 };
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
@@ -64,6 +62,8 @@ pub struct Index {
     /// The log that damaged segments are rebuilt from.
     log: Log,
     writing: Mutex<Written>,
+    /// The checkpoint of the snapshot on disk, if it is known.
+    cut_checkpoint: Mutex<Option<Checkpoint>>,
     /// Whether the [`IndexWriter`] is paused because the disk is full.
     is_disk_full: AtomicBool,
     /// Whether the disk had no space for the last snapshot that the leader sent.
@@ -123,16 +123,8 @@ impl Index {
         self.reserve_if_possible(&mut written, 0)
     }
 
-    /// Reads the snapshot at the retention cut. Returns `None` if retention has not deleted anything yet.
-    pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
-        let path = self.cut_path();
-        let Some(bytes) = read(&*self.disk, &path)? else {
-            return Ok(None);
-        };
-        Snapshot::decode(&bytes.into()).map(Some).map_err(|error| {
-            let text = format!("{}: {error}; {REBUILD}", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, text)
-        })
+    pub fn log(&self) -> &Log {
+        &self.log
     }
 
     /// Returns the tables of the saved segment that starts at the log index `segment`. Rebuilds a missing or damaged
@@ -309,6 +301,7 @@ impl Index {
             self.reset_reservation(written)?;
             return Err(error);
         }
+        *self.cut_checkpoint.lock() = Some(snapshot.checkpoint.clone());
         written.cut = snapshot.checkpoint.applied.map(|at| at.index);
         Ok(())
     }

@@ -62,6 +62,7 @@ pub(crate) fn open(
         limits,
         log: log.clone(),
         writing: Mutex::default(),
+        cut_checkpoint: Mutex::default(),
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
         cached: Mutex::new(Vec::new()),
@@ -79,6 +80,7 @@ pub(crate) fn open(
         }
         other => other?,
     };
+    *index.cut_checkpoint.get_mut() = snapshot.as_ref().map(|cut| cut.checkpoint.clone());
     let cut = snapshot.as_ref().and_then(|cut| cut.checkpoint.applied);
     if let Some(purged) = purged.filter(|purged| cut.is_none_or(|cut| cut.index < *purged)) {
         let text = format!(

@@ -4,6 +4,7 @@
 //! the format ([`Demand`]), and only if every member has said that it reads the format.
 
 mod demand;
+mod limits;
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,6 +14,7 @@ use wiber_protocol::{
     ids::RaftId,
     upkeep::{ClusterLimits, Upkeep},
 };
+use wiber_storage::Log;
 
 pub(crate) use self::demand::{Demand, NewTopics};
 use crate::{
@@ -30,6 +32,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Decides about the format of one log.
 pub struct LogFormat {
     pub(crate) raft: Raft,
+    pub(crate) log: Log,
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) local: Arc<Local>,
     /// The limits in this node's `cluster.yaml`.
@@ -87,7 +90,8 @@ impl LogFormat {
 
     /// Returns why the node `id` must not become a member.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
-        (self.is_format_2() && self.local.peer_formats.reads_format_2(id) != Some(true)).then(|| {
+        // The files have the new version even while the switch is not applied yet.
+        (self.log.version() > 1 && self.local.peer_formats.reads_format_2(id) != Some(true)).then(|| {
             format!("this cluster uses log format 2, which the version of {name} cannot read; upgrade {name}")
         })
     }
@@ -127,11 +131,18 @@ impl LogFormat {
     }
 }
 
-/// Commits the configured limits whenever this node leads and the log has other limits. Runs forever.
+/// Commits the configured limits whenever this node leads and the log has other limits. Logs each limit that is
+/// nearly reached. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
+    let mut warned = Vec::new();
     loop {
         tokio::time::sleep(PERIOD).await;
+        let warnings = format.warnings();
+        for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
+            tracing::warn!(target: "node", "{warning}");
+        }
+        warned = warnings.into_iter().map(|(name, _)| name).collect();
         let Leader::Own { term } = replica.leader() else {
             continue;
         };

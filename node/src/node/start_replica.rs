@@ -11,6 +11,7 @@ use wiber_storage::{LogOptions, OpenError, Stamp};
 use super::{Node, flushes::FlushObserver, spawn_until};
 use crate::{
     clock::RunningTime,
+    disk_space::DiskSpace,
     history::{Histories, deleted::DeletedEntries},
     index::{self, IndexWriter},
     leader_clock::LeaderClock,
@@ -105,6 +106,7 @@ impl Node {
     fn start_log_format(
         &self,
         raft: &Raft,
+        store: &LogStore,
         state: &Arc<RwLock<State>>,
         ended: &CancellationToken,
     ) -> Arc<LogFormat> {
@@ -112,6 +114,7 @@ impl Node {
         let path = self.log_dir.with_file_name("peers.json");
         spawn_until(ended, async move { local.peer_formats.keep(files, path).await });
         Arc::new(LogFormat {
+            log: store.log().clone(),
             raft: raft.clone(),
             state: state.clone(),
             local: self.local.clone(),
@@ -175,8 +178,10 @@ impl Node {
         spawn_until(ended, purge_log(purging, fatal));
         let (publisher, queues) = Publisher::new();
         let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));
-        let log_format = self.start_log_format(&raft, &state, ended);
+        let log_format = self.start_log_format(&raft, &store, &state, ended);
+        let disk_space = Arc::new(DiskSpace::new(store.log().clone()));
         let batcher = Batcher {
+            disk_space: disk_space.clone(),
             log_format: log_format.clone(),
             raft: raft.clone(),
             log: store.log().clone(),
@@ -197,6 +202,7 @@ impl Node {
             raft,
             log: store,
             log_format,
+            disk_space,
             index,
             state,
             watermarks,

@@ -104,7 +104,8 @@ async fn run_stream(
 /// Returns how many entries of `append` this node accepts, counted from the first one.
 fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     let log = replica.log.log();
-    if log.has_disk_space() {
+    let bytes = || append.entries.iter().map(|entry| entry.len() as u64).sum::<u64>();
+    if log.has_disk_space() || bytes() <= replica.disk_space.budget_of(append.vote.voted_for) {
         return append.entries.len();
     }
     full_disk::accepted_entries(append, log.spare_bytes(), |id| {

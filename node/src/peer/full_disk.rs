@@ -3,11 +3,14 @@
 //! The follower refuses new records, but spends its reserved disk space on entries without records: a membership change,
 //! a retention decision, or the first entry of a leader's term. Without them, strong reads would fail, and retention could
 //! not free disk space. A log has no gaps, so the follower also needs the records before such an entry.
+//!
+//! Copies of records count as records. While the leader itself refuses new records, [`crate::disk_space`] allows more.
 
 use wiber_protocol::{
     entry::{Entry, EntryKind},
     ids::LogId,
     rpc::AppendRequest,
+    upkeep::Upkeep,
 };
 use wiber_storage::UNFLUSHED_BYTES;
 
@@ -44,9 +47,7 @@ pub(super) fn accepted_entries(
         if new_bytes > max_new_bytes {
             break;
         }
-        if is_stored
-            || entry.kind != EntryKind::Records
-            || (is_inherited(entry.log_id) && spare_bytes >= MIN_SPARE_BYTES)
+        if is_stored || !has_records(&entry) || (is_inherited(entry.log_id) && spare_bytes >= MIN_SPARE_BYTES)
         {
             accepted = before + 1;
         }
@@ -54,9 +55,17 @@ pub(super) fn accepted_entries(
     accepted
 }
 
+fn has_records(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Records
+        || (entry.kind == EntryKind::Upkeep && Upkeep::is_chunk(&entry.payload()))
+}
+
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::ids::{GroupId, Vote};
+    use wiber_protocol::{
+        ids::{GroupId, Vote},
+        upkeep::Chunk,
+    };
 
     use super::*;
 
@@ -91,6 +100,15 @@ mod tests {
             entries: entries.iter().zip(first..).map(entry).collect(),
         };
         accepted_entries(&append, spare_mib << 20, |_| false)
+    }
+
+    #[test]
+    fn a_chunk_counts_as_records_and_a_cut_does_not() {
+        let log_id = LogId { term: 1, index: 9 };
+        let entry =
+            |step: Upkeep| Entry::encode(GroupId(0), log_id, EntryKind::Upkeep, (0, false), &step.encode());
+        assert!(has_records(&entry(Upkeep::Chunk(Chunk::default()))));
+        assert!(!has_records(&entry(Upkeep::Cut { last_index: 5 })));
     }
 
     #[test]

@@ -152,6 +152,9 @@ impl Handlers {
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
             Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
             Request::ReadIndex => Ok(Response::ReadIndex(read_index(replica).await)),
+            Request::DiskSpace { refuses_records } => {
+                Ok(replica.disk_space.answer(from, refuses_records, replica.timings))
+            }
             Request::History(history) => {
                 let reply = replica.histories.answer(history).await;
                 reply.map(Response::History)
@@ -175,18 +178,25 @@ impl Handlers {
         }
         let whole = self.incoming.lock().take(from, &chunk)?;
         let Some(whole) = whole else {
+            if chunk.offset == 0 {
+                // Refuse early, so that the leader does not send a large snapshot again and again.
+                make_room(replica, chunk.total_bytes).await?;
+            }
             return Ok(Response::Snapshot(chunk.vote));
         };
         conflict::check_snapshot(replica, &chunk, from).await?;
-        let (index, size_bytes) = (replica.index.clone(), whole.len() as u64);
-        let reserved = runtime::blocking(move || index.make_room(size_bytes)).await;
-        if let Ok(Err(error)) = reserved
-            && is_full(&error)
-        {
-            return Err("the disk is full".to_owned());
-        }
+        make_room(replica, chunk.total_bytes).await?;
         let vote = replica.raft.install_snapshot(&chunk, whole.freeze()).await;
         vote.map(Response::Snapshot).map_err(|error| error.to_string())
+    }
+}
+
+/// Reserves disk space for a snapshot. Other errors than a full disk are reported when the snapshot is installed.
+async fn make_room(replica: &Replica, size_bytes: u64) -> Result<(), String> {
+    let index = replica.index.clone();
+    match runtime::blocking(move || index.make_room(size_bytes)).await {
+        Ok(Err(error)) if is_full(&error) => Err("the disk is full".to_owned()),
+        _ => Ok(()),
     }
 }
 

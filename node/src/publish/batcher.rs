@@ -14,6 +14,7 @@ use wiber_storage::{Log, UNFLUSHED_BYTES};
 
 use super::{BATCHES_IN_FLIGHT, PendingBatch, PublishResult, Submission};
 use crate::{
+    disk_space::{DiskSpace, Purpose},
     leader_clock::LeaderClock,
     log_format::{Demand, LogFormat, NewTopics, Switch},
     metrics::Counters,
@@ -28,6 +29,7 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 pub struct Batcher {
     pub raft: Raft,
     pub log: Log,
+    pub disk_space: Arc<DiskSpace>,
     pub log_format: Arc<LogFormat>,
     pub clock: Arc<LeaderClock>,
     pub trace: Trace,
@@ -91,19 +93,27 @@ impl Batcher {
             let Some(first) = first else { return };
             let term = first.term;
             let mut batch = PendingBatch::default();
-            batch.add(first);
-            while !batch.is_full() {
+            let is_disk_full = self.disk_space.is_full();
+            let add = |batch: &mut PendingBatch, submission: Submission| {
+                if is_disk_full && !submission.may_free_space() {
+                    submission.finish(PublishResult::NoRoom);
+                } else {
+                    batch.add(submission);
+                }
+            };
+            add(&mut batch, first);
+            while !batch.is_empty() && !batch.is_full() {
                 let Some(next) = intake.waiting() else { break };
                 if next.term != term {
                     held_back = Some(next);
                     break;
                 }
-                batch.add(next);
+                add(&mut batch, next);
             }
             if batch.is_empty() {
                 continue;
             }
-            if !self.log.has_disk_space() {
+            if is_disk_full && batch.bytes as u64 >= self.disk_space.budget(Purpose::TopicChange) {
                 batch.finish(&PublishResult::NoRoom);
                 continue;
             }

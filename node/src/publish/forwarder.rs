@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use wiber_protocol::rpc::{FORMAT_2_FRAMES, ForwardReply, ForwardRequest, Request, Response};
 
-use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult};
+use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
 use crate::{
     log_format::LogFormat,
     raft::Raft,
@@ -61,10 +61,13 @@ impl Forwarder {
                 continue;
             };
             let mut batch = PendingBatch::default();
+            // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
+            let kind = |submission: &Submission| (submission.term, submission.may_free_space());
+            let first_kind = kind(&first.submission);
             batch.add(first.submission);
             while !batch.is_full() {
                 match queue.try_recv() {
-                    Ok(next) if next.leader == leader && next.submission.term == term => {
+                    Ok(next) if next.leader == leader && kind(&next.submission) == first_kind => {
                         batch.add(next.submission);
                     }
                     Ok(other) => {

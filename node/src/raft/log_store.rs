@@ -21,7 +21,7 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    entry::Entry,
+    entry::{Entry, EntryKind},
     event::EventKind,
     ids,
     status::{EntryMark, TAIL_ENTRIES},
@@ -308,6 +308,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().map(LogEntry::encoded).collect();
+        if entries
+            .iter()
+            .any(|entry| entry.encode().kind == EntryKind::Upkeep)
+            && self.log.version() == 1
+        {
+            // If this fails, the append fails with the same error.
+            self.log.raise_version(Box::new(drop));
+        }
         let stored = entries.iter().map(|entry| stored(&entry.encode())).collect();
         self.mark(&entries);
         if let Some(last) = entries.last().map(|entry| convert::from_log_id(&entry.log_id))
@@ -353,13 +361,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-fn done() -> (Done, oneshot::Receiver<io::Result<()>>) {
+pub(super) fn done() -> (Done, oneshot::Receiver<io::Result<()>>) {
     let (sender, receiver) = oneshot::channel();
     // The send may fail while the engine stops. Then nobody needs the result.
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
-async fn flushed(wait: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+pub(super) async fn flushed(wait: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     wait.await
         .map_err(|_| io::Error::other("the log's writer has stopped"))?
 }

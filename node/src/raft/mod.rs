@@ -10,6 +10,7 @@ mod network;
 mod proposing;
 mod requests;
 mod runtime;
+mod snapshot_data;
 mod state;
 mod state_machine;
 #[cfg(test)]

@@ -28,6 +28,7 @@ use wiber_protocol::{
 
 use super::{
     convert,
+    snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
 use crate::{
@@ -41,6 +42,8 @@ use crate::{
 
 /// The size of the chunks in which a snapshot is sent, in bytes.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
+/// The last chunk is answered after the snapshot is installed. The timeout grows by a second for this many bytes.
+const INSTALLED_BYTES_PER_S: u64 = 2 << 20;
 
 /// Decides whether a message of the engine may be sent to a peer.
 pub trait PeerCheck: Send + Sync + 'static {
@@ -91,6 +94,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
             target: RaftId(target),
             append_timeout: self.append_timeout,
             is_heartbeat: false,
+            snapshot: None,
         }
     }
 
@@ -110,6 +114,8 @@ pub struct Peer<C> {
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
     is_heartbeat: bool,
+    /// The snapshot that is being sent, with its last entry. It is kept for further attempts.
+    snapshot: Option<(Option<LogId>, Bytes)>,
 }
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -138,6 +144,27 @@ impl<C: PeerCheck> Peer<C> {
         } else {
             Request::Append(append)
         }
+    }
+
+    async fn load(&mut self, snapshot: &Snapshot) -> Result<Bytes, LinkError> {
+        let last = snapshot.meta.last_log_id;
+        let kept = self.snapshot.take().filter(|(kept, _)| *kept == last);
+        if !self.link.is_connected() {
+            return Err(LinkError::NotConnected(self.link.address().name));
+        }
+        let loaded = match kept {
+            Some((_, bytes)) => Ok(bytes),
+            None => {
+                snapshot
+                    .snapshot
+                    .clone()
+                    .load(convert::from_log_ids(last.as_ref()))
+                    .await
+            }
+        };
+        let bytes = loaded.map_err(|error| self.link.refused(error.to_string()))?;
+        self.snapshot = Some((last, bytes.clone()));
+        Ok(bytes)
     }
 
     fn mismatch<T>(&self) -> Rpc<T> {
@@ -179,7 +206,7 @@ fn stream_result(reply: &AppendReply) -> StreamAppendResult<TypeConfig> {
 }
 
 impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
@@ -312,8 +339,9 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut cancel = pin!(cancel);
-        let total_bytes = snapshot.snapshot.len() as u64;
-        let mut rest = snapshot.snapshot.clone();
+        let mut rest = self.load(&snapshot).await.map_err(|error| failed(&error))?;
+        let total_bytes = rest.len() as u64;
+        let max_wait = option.soft_ttl() + Duration::from_secs(total_bytes / INSTALLED_BYTES_PER_S);
         loop {
             let offset = total_bytes - rest.len() as u64;
             let data = rest.split_to(rest.len().min(SNAPSHOT_CHUNK_BYTES));
@@ -329,7 +357,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             let response = tokio::select! {
                 biased;
                 closed = &mut cancel => return Err(closed.into()),
-                response = self.call(Request::Snapshot(chunk), option.soft_ttl()) => response?,
+                response = self.call(Request::Snapshot(chunk), max_wait) => response?,
             };
             let Response::Snapshot(seen) = response else {
                 return Err(failed(&self.link.mismatch()).into());

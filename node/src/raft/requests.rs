@@ -15,6 +15,7 @@ use super::{
     convert::{from_log_id, from_log_ids, from_vote, log_id, membership, vote},
     entry::LogEntry,
     handle::{EngineError, Raft},
+    snapshot_data::SnapshotData,
     state::EngineStopped,
     types::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -113,7 +114,7 @@ impl Raft {
                     membership(&chunk.membership).map_err(stopped)?,
                 ),
             },
-            snapshot: data,
+            snapshot: SnapshotData::InMemory(data),
         };
         let installed = self.0.install_full_snapshot(vote(chunk.vote), snapshot).await;
         installed

@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::{
     OptionalSend, RaftSnapshotBuilder,
@@ -17,6 +16,8 @@ use wiber_protocol::{
 
 use super::{
     convert,
+    log_store::{done, flushed},
+    snapshot_data::SnapshotData,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
@@ -124,7 +125,11 @@ impl StateMachine {
             return self.snapshot_at_last_applied();
         }
         let index = self.index.clone();
-        runtime::blocking(move || index.snapshot()?.as_ref().map(to_engine).transpose()).await?
+        let checkpoint = runtime::blocking(move || index.cut_checkpoint()).await??;
+        let data = SnapshotData::OnDisk(self.index.clone());
+        checkpoint
+            .map(|checkpoint| with_meta(&checkpoint, data))
+            .transpose()
     }
 }
 
@@ -138,13 +143,17 @@ impl StateMachine {
 }
 
 pub(super) fn to_engine(snapshot: &state::Snapshot) -> io::Result<Snapshot> {
-    let checkpoint = &snapshot.checkpoint;
+    let bytes = snapshot.encode().map_err(invalid)?;
+    with_meta(&snapshot.checkpoint, SnapshotData::InMemory(bytes))
+}
+
+fn with_meta(checkpoint: &state::Checkpoint, data: SnapshotData) -> io::Result<Snapshot> {
     Ok(Snapshot {
         meta: SnapshotMeta {
             last_log_id: checkpoint.applied.map(convert::log_id),
             last_membership: stored_membership(&checkpoint.membership)?,
         },
-        snapshot: snapshot.encode().map_err(invalid)?,
+        snapshot: data,
     })
 }
 
@@ -162,7 +171,7 @@ fn invalid(error: wiber_protocol::codec::DecodeError) -> io::Error {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -191,15 +200,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> Result<(), io::Error> {
-        let snapshot = state::Snapshot::decode(&data).map_err(invalid)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
+        let last = convert::from_log_ids(meta.last_log_id.as_ref());
+        let data = data.load(last).await?;
+        let snapshot = runtime::blocking(move || state::Snapshot::decode(&data).map_err(invalid)).await??;
         let applied = snapshot.checkpoint.applied;
-        if applied != meta.last_log_id.as_ref().map(convert::from_log_id) {
+        if applied != last {
             let text = format!(
                 "the snapshot contains the state at {applied:?}, but was sent as one at {:?}",
                 meta.last_log_id
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        if snapshot.is_format_2() {
+            let (done, wait) = done();
+            self.index.log().raise_version(done);
+            flushed(wait).await?;
         }
         let index = self.index.clone();
         let limits = self.state.read().limits;
@@ -220,7 +236,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     /// Builds a snapshot of the state at the retention cut, not of the newest state. A node that installs a snapshot
     /// never gets the records before it, so a newer snapshot would lose records.

@@ -5,7 +5,6 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::Stream;
 use openraft::{
     OptionalSend, RaftSnapshotBuilder, StorageError,
@@ -26,6 +25,7 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use super::{
     LogStore, Network, PeerCheck, Raft, StateMachine,
+    snapshot_data::SnapshotData,
     state_machine::to_engine,
     types::{self, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -48,7 +48,7 @@ use crate::{
 struct SnapshotsLatest(StateMachine);
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotsLatest {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<types::Snapshot, io::Error> {
         let snapshot = {
@@ -64,7 +64,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotsLatest {
 }
 
 impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -82,7 +82,7 @@ impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
         self.0.install_snapshot(meta, data).await
     }
 

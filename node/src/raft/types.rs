@@ -7,7 +7,7 @@ use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 use wiber_protocol::{entry::EntryKind, membership::Member, upkeep::Upkeep};
 
-use super::{entry::LogEntry, state_machine::StateMachine};
+use super::{entry::LogEntry, snapshot_data::SnapshotData, state_machine::StateMachine};
 use crate::state::Applied;
 
 /// A log entry that the leader proposes. It has no index yet.
@@ -65,4 +65,4 @@ pub(super) type Membership = openraft::Membership<u64, Member>;
 pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(super) type Metrics = openraft::RaftMetrics<TypeConfig>;
 pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub(super) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Bytes>;
+pub(super) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;

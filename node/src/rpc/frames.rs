@@ -64,6 +64,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Join(_)
         | Request::Forward(_)
         | Request::ReadIndex
+        | Request::DiskSpace { .. }
         | Request::Hello(_)
         | Request::History(_) => 0,
     }

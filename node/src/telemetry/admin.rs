@@ -48,7 +48,7 @@ use crate::{
 /// The functions of a node that the admin port uses.
 pub trait StatusSource: Send + Sync + 'static {
     fn status(&self) -> NodeStatus;
-    /// Returns the status with every topic and every consumer group.
+    /// Returns the status with up to 10,000 topics and every consumer group.
     fn status_with_all_topics(&self) -> NodeStatus {
         self.status()
     }

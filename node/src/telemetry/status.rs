@@ -19,12 +19,12 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        ClockFault, ClockStatus, Formation, InjectedFault, NodeStatus, PeerStatus, Role, STATUS_GROUPS,
-        STATUS_TOPICS, StorageStatus,
+        CleaningStatus, ClockFault, ClockStatus, Formation, InjectedFault, NodeStatus, PeerStatus, Role,
+        STATUS_GROUPS, StorageStatus,
     },
 };
 
-use self::topics::{lagging_groups, recent_topics};
+use self::topics::{all_topics, lagging_groups, recent_topics};
 use crate::{
     backup,
     clock::FaultError,
@@ -146,6 +146,9 @@ impl StatusBoard {
             status.warnings.extend(self.differences(state));
             status.warnings.extend(self.moved());
         }
+        status.limits = Some(replica.log_format.limits());
+        let limits = replica.log_format.warnings().into_iter();
+        status.warnings.extend(limits.map(|(_, warning)| warning));
         status.warnings.extend(replica.histories.warning());
         status.warnings.extend(replica.why_no_leader());
         let slow = slowness::misfits(replica, &figures).into_iter();
@@ -168,7 +171,14 @@ impl StatusBoard {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         status.record_count = state.record_count;
         status.topic_count = state.topics.len() as u64;
-        status.topics = recent_topics(&state, STATUS_TOPICS);
+        status.topics = recent_topics(&state);
+        status.log_format = Some(if state.is_format_2() { 2 } else { 1 });
+        let usage = state.usage();
+        status.cleaning = Some(CleaningStatus {
+            live_bytes: usage.live_bytes,
+            dead_bytes: usage.dead_bytes,
+            copied_bytes: state.copied_bytes,
+        });
         status.group_count = state.groups.len() as u64;
         status.groups = lagging_groups(&state, STATUS_GROUPS);
     }
@@ -294,7 +304,7 @@ impl StatusSource for StatusBoard {
         let mut status = self.status();
         if let Some(replica) = self.replica.get() {
             let state = replica.state.read();
-            status.topics = recent_topics(&state, usize::MAX);
+            status.topics = all_topics(&state);
             status.groups = lagging_groups(&state, usize::MAX);
         }
         status
@@ -318,6 +328,9 @@ impl StatusSource for StatusBoard {
             }
             if let Some(reason) = replica.out_of_service() {
                 return Err(reason);
+            }
+            if !replica.state.read().is_complete() {
+                return Err("this node is still copying records from the leader".to_owned());
             }
             replica
                 .await_read_index()

@@ -64,6 +64,29 @@ impl Cluster {
         Conn::connect(self.address(at)).expect("a node that listens")
     }
 
+    /// Repeats a command until the first line of the answer begins with `expected`.
+    #[track_caller]
+    pub(crate) fn await_answer(&self, at: usize, command: &str, expected: &str) {
+        let mut told = String::new();
+        wait_for(&format!("`{expected}` to `{command:.80}`"), TIMEOUT, || {
+            let answer = Conn::connect(self.address(at)).ok()?.try_ask(command).ok()?;
+            if answer != told {
+                eprintln!("{}: {answer:.200}", node_id(at));
+                told = answer;
+            }
+            told.starts_with(expected).then_some(())
+        });
+    }
+
+    /// Waits until a node has logged `text`.
+    #[track_caller]
+    pub(crate) fn await_log_line(&self, at: usize, text: &str) {
+        wait_for(&format!("the log line `{text}`"), TIMEOUT, || {
+            let log = fs::read_to_string(self.node_folder(at).join("logs/console.log")).ok()?;
+            log.contains(text).then_some(())
+        });
+    }
+
     /// Returns the number of files and sockets that a node has open.
     #[cfg(target_os = "linux")]
     pub(crate) fn open_files(&self, at: usize) -> usize {

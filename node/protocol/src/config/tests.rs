@@ -398,6 +398,9 @@ fn retention_and_limits_accept_numbers_with_units() {
         ("retention", "max_bytes", "10G", "a size with its unit"),
         ("retention", "max_bytes", "1,5GB", "a size with its unit"),
         ("retention", "max_bytes", "7d", "a size with its unit"),
+        ("limits", "max_topics", "0", "a whole number above 0"),
+        ("limits", "max_tracked_records", "2M", "a whole number above 0"),
+        ("limits", "max_delayed_records", "-1", "a whole number above 0"),
         ("limits", "max_message", "2MiB", "at most 1MiB"),
         (
             "limits",

@@ -211,7 +211,7 @@ pub enum ForwardReply {
     NotLeader,
     /// The leader does not know whether the records will be committed.
     Unknown(String),
-    /// The leader's disk is full. Nothing was appended.
+    /// The disk of the leader or of a needed follower is full. Nothing was appended.
     NoRoom,
 }
 
@@ -295,6 +295,10 @@ pub enum Request {
     ReadIndex,
     Hello(Hello),
     History(HistoryRequest),
+    /// A leader asks for a follower's disk space, and says whether it refuses new records because of full disks.
+    DiskSpace {
+        refuses_records: bool,
+    },
 }
 
 /// The body of a response.
@@ -314,6 +318,10 @@ pub enum Response {
     ReadIndex(ReadIndexReply),
     Hello(Hello),
     History(HistoryReply),
+    /// The reserved space that is left on a full disk, or `u64::MAX` if the disk is not full.
+    DiskSpace {
+        spare_bytes: u64,
+    },
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -333,7 +341,7 @@ impl Request {
             Self::Forward(_) => RpcKind::Forward,
             Self::ReadIndex => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } => RpcKind::History,
         }
     }
 }
@@ -352,7 +360,7 @@ impl Response {
             Self::Forward(_) => RpcKind::Forward,
             Self::ReadIndex(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } => RpcKind::History,
             Self::Refused(_) => return None,
         })
     }

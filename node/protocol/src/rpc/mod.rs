@@ -40,7 +40,7 @@ const VERSION: u8 = 1;
 /// |---|---|
 /// | 1 | those of the first release, without [`Hello`] |
 /// | 2 | and [`Hello`], [`HistoryRequest`] |
-/// | 3 | and entries, snapshots and forwarded records in log format 2 |
+/// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
 pub const FRAMES: u32 = 3;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;

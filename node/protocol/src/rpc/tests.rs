@@ -134,6 +134,9 @@ fn requests() -> Vec<Request> {
             records: Bytes::from_static(b"batch"),
         }),
         Request::ReadIndex,
+        Request::DiskSpace {
+            refuses_records: true,
+        },
         Request::Hello(hello),
         Request::History(HistoryRequest { at: vec![1, 40] }),
     ]
@@ -189,6 +192,7 @@ fn responses() -> Vec<Response> {
         Response::ReadIndex(ReadIndexReply::NotLeader),
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),
+        Response::DiskSpace { spare_bytes: 7 },
         Response::History(HistoryReply {
             committed: log_id,
             marks: vec![

@@ -38,6 +38,7 @@ const READ_INDEX: u8 = 9;
 const HEARTBEAT: u8 = 10;
 const HELLO: u8 = 11;
 const HISTORY: u8 = 12;
+const DISK_SPACE: u8 = 13;
 const REFUSED: u8 = 255;
 
 impl Request {
@@ -55,6 +56,7 @@ impl Request {
             Self::ReadIndex => READ_INDEX,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
+            Self::DiskSpace { .. } => DISK_SPACE,
         }
     }
 
@@ -110,6 +112,7 @@ impl Request {
                 out.put_slice(&forward.records);
             }
             Self::ReadIndex => {}
+            Self::DiskSpace { refuses_records } => out.put_u8(u8::from(*refuses_records)),
             Self::Hello(hello) => put_hello(out, hello),
             Self::History(history) => {
                 put_varint(out, history.at.len() as u64);
@@ -157,6 +160,9 @@ impl Request {
             HISTORY => Self::History(HistoryRequest {
                 at: reader.list("history indexes", |reader| reader.u64("history index"))?,
             }),
+            DISK_SPACE => Self::DiskSpace {
+                refuses_records: reader.flag("refuses records")?,
+            },
             other => return Err(DecodeError::unknown("request kind", other)),
         })
     }
@@ -176,6 +182,7 @@ impl Response {
             Self::ReadIndex(_) => READ_INDEX,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
+            Self::DiskSpace { .. } => DISK_SPACE,
             Self::Refused(_) => REFUSED,
         }
     }
@@ -271,6 +278,7 @@ impl Response {
                     }
                 }
             }
+            Self::DiskSpace { spare_bytes } => out.put_u64_le(*spare_bytes),
             Self::Refused(reason) => put_bytes(out, reason.as_bytes()),
         }
     }
@@ -344,6 +352,9 @@ impl Response {
                 committed: read_log_id(reader)?,
                 marks: reader.list("log marks", read_mark)?,
             }),
+            DISK_SPACE => Self::DiskSpace {
+                spare_bytes: reader.u64("spare bytes")?,
+            },
             REFUSED => Self::Refused(reader.string("refusal")?),
             other => return Err(DecodeError::unknown("response kind", other)),
         })

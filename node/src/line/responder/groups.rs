@@ -18,7 +18,7 @@ use crate::{
 /// The default for `--max-in-flight`, the maximum number of unacknowledged records that a member holds at once.
 const DEFAULT_IN_FLIGHT: u32 = 64;
 const FULL: &str = "the group has the maximum number of members";
-const DISK_FULL: &str = "the leader's disk is full: the group was not created";
+const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not created";
 
 impl Responder {
     /// Answers `SUBSCRIBE --group`. Only the leader accepts members. The membership replaces an earlier subscription

@@ -72,7 +72,7 @@ impl Responder {
                 (outcomes, true)
             }
             PublishResult::NoRoom => {
-                let reason = "the leader's disk is full: nothing was published";
+                let reason = "the leader's disk is full, or those of its followers: nothing was published";
                 return self.for_each(named, |_| Reply::Unavailable { reason });
             }
             PublishResult::NotLeader => {

@@ -3,9 +3,9 @@
 use bytes::BytesMut;
 use wiber_protocol::{ids::RaftId, rpc::SnapshotChunk};
 
-/// Maximum size of a snapshot that a node accepts. Real snapshots are much smaller, because they contain only the dedup
-/// window, the topics and the consumer groups.
-const MAX_SNAPSHOT_BYTES: u64 = 1 << 30;
+/// Maximum size of a snapshot that a node accepts. With the default limits and the longest keys, a snapshot has less than
+/// 10 GiB. Memory is taken only for chunks that have arrived.
+const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 
 /// The snapshot that is being received, if any. A new snapshot replaces an unfinished one.
 #[derive(Default)]

@@ -1,21 +1,37 @@
 //! Selects the topics and consumer groups that a status lists.
 
-use wiber_protocol::status::{GroupStatus, TopicStatus};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Bound};
 
-use crate::state::{GroupState, State};
+use wiber_protocol::status::{GroupStatus, STATUS_TOPICS, TopicStatus};
 
-/// Returns the `limit` topics that were written last, the latest one first.
-pub(super) fn recent_topics(state: &State, limit: usize) -> Vec<TopicStatus> {
-    let mut topics: Vec<_> = state.topics.iter().collect();
-    let newest_first = |(name, topic): &(&str, &crate::state::Topic)| {
-        (std::cmp::Reverse(topic.last_log_index), (*name).to_owned())
-    };
-    if topics.len() > limit {
-        topics.select_nth_unstable_by_key(limit, newest_first);
-        topics.truncate(limit);
+use crate::state::{GroupState, State, Topic};
+
+/// Maximum number of topics in `/metrics?topics=all`.
+const ALL_TOPICS: usize = 10_000;
+
+/// Returns the topics that were written last, the latest one first. If those are deleted, others fill the list.
+pub(super) fn recent_topics(state: &State) -> Vec<TopicStatus> {
+    let others = state.topics.starting_at(Bound::Unbounded).take(ALL_TOPICS);
+    let others = others
+        .filter(|(_, topic)| topic.exists())
+        .map(|(name, topic)| (&**name, topic));
+    listed(state.topics.latest().chain(others), STATUS_TOPICS)
+}
+
+/// Returns the recent topics and the first ones by name, [`ALL_TOPICS`] at most.
+pub(super) fn all_topics(state: &State) -> Vec<TopicStatus> {
+    listed(state.topics.latest().chain(state.topics.iter()), ALL_TOPICS)
+}
+
+/// Returns the first `limit` different topics, the one that was written last first.
+fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit: usize) -> Vec<TopicStatus> {
+    let mut topics = BTreeMap::new();
+    while topics.len() < limit
+        && let Some((name, topic)) = candidates.next()
+    {
+        topics.insert((Reverse(topic.last_log_index), name), topic);
     }
-    topics.sort_by_cached_key(newest_first);
-    let shown = topics.into_iter().map(|(name, topic)| TopicStatus {
+    let shown = topics.into_iter().map(|((_, name), topic)| TopicStatus {
         name: name.to_owned(),
         high_watermark: topic.high_watermark,
         log_start_offset: topic.log_start_offset,

@@ -1,0 +1,44 @@
+//! The parts of a status that say how much of the log and of the cluster's limits is in use.
+
+use serde::{Deserialize, Serialize};
+
+/// How much of the log is still needed, and what cleaning has cost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CleaningStatus {
+    /// An estimate of the log's bytes that belong to stored records.
+    pub live_bytes: u64,
+    /// An estimate of the log's bytes that are no longer needed.
+    pub dead_bytes: u64,
+    /// The bytes that cleaning has written again since the log began.
+    pub copied_bytes: u64,
+}
+
+/// The use of the cluster's limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LimitsStatus {
+    pub topics: LimitUse,
+    /// The stored records with a key or a time to live.
+    pub tracked_records: LimitUse,
+    pub delayed_records: LimitUse,
+}
+
+/// A count and its limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LimitUse {
+    pub used: u64,
+    pub max: u64,
+}
+
+impl LimitsStatus {
+    /// Returns each limit with the name of its field.
+    pub fn named(self) -> [(&'static str, LimitUse); 3] {
+        [
+            ("topics", self.topics),
+            ("tracked_records", self.tracked_records),
+            ("delayed_records", self.delayed_records),
+        ]
+    }
+}

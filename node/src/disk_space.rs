@@ -1,0 +1,162 @@
+//! Spends the log's reserved space on entries that can free a full disk: changes that delete records, and cleaning.
+//!
+//! A log has no gaps, so a full follower needs all earlier records before such an entry. It can afford them only if no
+//! new ones follow. So a leader whose commits stall asks the followers for their space. If it has no majority with space,
+//! it refuses new records and tells the followers, which then accept everything that it sends.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    rpc::{FORMAT_2_FRAMES, Request, Response},
+};
+use wiber_storage::Log;
+
+use crate::{replica::Replica, timings::Timings};
+
+/// How often the leader checks whether commits stall, and asks the followers while they do or disks are full.
+const PERIOD: Duration = Duration::from_millis(250);
+/// The spare bytes of a disk that is not full.
+const UNLIMITED: u64 = u64::MAX;
+
+/// A use of the reserved space. Each leaves some of it to the following ones.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    Copies,
+    Expiry,
+    TopicChange,
+    /// The entries of a leader that refuses new records. The rest is for elections and cuts.
+    Replication,
+}
+
+impl Purpose {
+    fn kept_bytes(self) -> u64 {
+        match self {
+            Self::Copies => 4 << 20,
+            Self::Expiry => 3 << 20,
+            Self::TopicChange => 2 << 20,
+            Self::Replication => 1 << 20,
+        }
+    }
+}
+
+/// The space for new log entries.
+pub struct DiskSpace {
+    log: Log,
+    /// While this node leads, the spare bytes that a majority has.
+    of_majority: Mutex<u64>,
+    /// The leader that refuses new records, and until when this node relies on that.
+    refusing_leader: Mutex<Option<(RaftId, Instant)>>,
+}
+
+impl DiskSpace {
+    pub(crate) fn new(log: Log) -> Self {
+        Self {
+            log,
+            of_majority: Mutex::new(UNLIMITED),
+            refusing_leader: Mutex::new(None),
+        }
+    }
+
+    /// Returns whether this leader must refuse new records.
+    pub(crate) fn is_full(&self) -> bool {
+        self.spare_bytes() < UNLIMITED
+    }
+
+    /// Returns how many bytes may still be appended for `purpose`.
+    pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
+        self.spare_bytes().saturating_sub(purpose.kept_bytes())
+    }
+
+    /// Returns how many bytes of any entries this follower accepts from `leader` on a full disk.
+    pub(crate) fn budget_of(&self, leader: RaftId) -> u64 {
+        let refusing = *self.refusing_leader.lock();
+        match refusing {
+            Some((id, until)) if id == leader && Instant::now() < until => self.budget(Purpose::Replication),
+            _ => 0,
+        }
+    }
+
+    /// Answers [`Request::DiskSpace`].
+    pub(crate) fn answer(&self, leader: RaftId, refuses_records: bool, timings: &Timings) -> Response {
+        let until = Instant::now() + 2 * (PERIOD + timings.comparison);
+        *self.refusing_leader.lock() = refuses_records.then_some((leader, until));
+        Response::DiskSpace {
+            spare_bytes: self.own_spare_bytes(),
+        }
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        self.own_spare_bytes().min(*self.of_majority.lock())
+    }
+
+    fn own_spare_bytes(&self) -> u64 {
+        if self.log.has_disk_space() {
+            return UNLIMITED;
+        }
+        self.log.spare_bytes().saturating_sub(self.log.unflushed_bytes())
+    }
+}
+
+/// Keeps track of the followers' space while this node leads. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let space = &replica.disk_space;
+    let (mut earlier_last, mut was_full) = (None, false);
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let (leads, committed, last) = replica
+            .raft
+            .state(|state| (state.is_leader(), state.commit_index(), state.last_log_index()));
+        let is_full = space.is_full();
+        if !leads {
+            *space.of_majority.lock() = UNLIMITED;
+        } else if (is_full || was_full || committed < earlier_last)
+            && let Some(spare_bytes) = ask_members(&replica, is_full).await
+        {
+            *space.of_majority.lock() = spare_bytes;
+        }
+        (earlier_last, was_full) = (last, is_full);
+    }
+}
+
+/// Returns the spare bytes that a majority has, or `None` if no majority answers.
+async fn ask_members(replica: &Replica, refuses_records: bool) -> Option<u64> {
+    let membership = replica.raft.state(|state| state.membership());
+    let asked = membership
+        .members
+        .iter()
+        .map(|(id, member)| async move { Some((*id, ask(replica, *id, member, refuses_records).await?)) });
+    let answers: BTreeMap<RaftId, u64> = join_all(asked).await.into_iter().flatten().collect();
+    let of_sets = membership.voter_sets.iter().map(|voters| {
+        let mut spare: Vec<u64> = voters.iter().filter_map(|id| answers.get(id).copied()).collect();
+        spare.sort_unstable();
+        spare.into_iter().nth_back(voters.len() / 2)
+    });
+    of_sets.min().flatten()
+}
+
+async fn ask(replica: &Replica, id: RaftId, member: &Member, refuses_records: bool) -> Option<u64> {
+    // The leader's own disk is checked at each use.
+    if id == replica.own {
+        return Some(UNLIMITED);
+    }
+    let link = replica.links.get(member)?;
+    if link.connected()?.frames() < FORMAT_2_FRAMES {
+        return Some(UNLIMITED);
+    }
+    match link
+        .call(
+            Request::DiskSpace { refuses_records },
+            Some(id),
+            replica.timings.comparison,
+        )
+        .await
+    {
+        Ok(Response::DiskSpace { spare_bytes }) => Some(spare_bytes),
+        _ => None,
+    }
+}

@@ -1,0 +1,43 @@
+//! Reports how much of the cluster's limits is in use, and warns from 80 % on.
+
+use wiber_protocol::status::{LimitUse, LimitsStatus};
+
+use super::LogFormat;
+
+impl LogFormat {
+    /// Returns the limits that a publisher would meet. Those of format 1 count only while a member prevents the switch.
+    pub(crate) fn limits(&self) -> LimitsStatus {
+        let would_switch = !self.is_format_2() && self.obstacle().is_none();
+        let state = self.state.read();
+        let max = if would_switch {
+            self.configured
+        } else {
+            state.cluster_limits()
+        };
+        let of = |used, max| LimitUse { used, max };
+        LimitsStatus {
+            topics: of(state.topics.len() as u64, max.topics),
+            tracked_records: of(state.topics.totals().tracked_records, max.tracked_records),
+            delayed_records: of(state.delayed.count(), max.delayed_records),
+        }
+    }
+
+    /// Returns the name of each limit that is nearly reached, with a warning.
+    pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
+        let limits = self.limits().named().into_iter();
+        limits
+            .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
+            .map(|(name, LimitUse { used, max })| {
+                let way_out = match self.obstacle().filter(|_| !self.is_format_2()) {
+                    Some(obstacle) => format!("more need log format 2, but {obstacle}"),
+                    None => format!("delete some, or raise limits.max_{name} in cluster.yaml"),
+                };
+                let things = name.replace('_', " ");
+                (
+                    name,
+                    format!("the cluster has {used} of at most {max} {things}; {way_out}"),
+                )
+            })
+            .collect()
+    }
+}

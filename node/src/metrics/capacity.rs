@@ -1,0 +1,37 @@
+//! The metrics of the log's format, of cleaning and of the cluster's limits.
+
+use wiber_protocol::status::NodeStatus;
+use wiber_telemetry::metrics::{Kind, Page};
+
+pub(super) fn render(page: &mut Page, status: &NodeStatus) {
+    if let Some(format) = status.log_format {
+        let help = "The format of the log. Older versions read only format 1.";
+        page.single(Kind::Gauge, "wiber_log_format", help, format);
+    }
+    if let Some(cleaning) = status.cleaning {
+        let help = "Estimated bytes of the log that belong to stored records.";
+        page.single(Kind::Gauge, "wiber_log_live_bytes", help, cleaning.live_bytes);
+        let help = "Estimated bytes of the log that are no longer needed.";
+        page.single(Kind::Gauge, "wiber_log_dead_bytes", help, cleaning.dead_bytes);
+        let help = "Bytes that cleaning has written again since the log began.";
+        page.single(
+            Kind::Counter,
+            "wiber_log_copied_bytes_total",
+            help,
+            cleaning.copied_bytes,
+        );
+    }
+    if let Some(limits) = status.limits {
+        page.gauge(
+            "wiber_limit_used",
+            "How much of a limit of the cluster is in use.",
+        );
+        for (name, limit) in limits.named() {
+            page.sample("wiber_limit_used", &[("limit", name)], limit.used);
+        }
+        page.gauge("wiber_limit_max", "A limit of the cluster.");
+        for (name, limit) in limits.named() {
+            page.sample("wiber_limit_max", &[("limit", name)], limit.max);
+        }
+    }
+}

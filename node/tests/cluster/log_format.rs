@@ -1,0 +1,110 @@
+//! Tests the switch to log format 2, and the limits that come with it.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
+
+#[track_caller]
+fn await_status(cluster: &Cluster, pointer: &str, expected: &Value) {
+    for at in cluster.running() {
+        wait_for(&format!("{pointer} is {expected}"), TIMEOUT, || {
+            (cluster.status(at)?.pointer(pointer)? == expected).then_some(())
+        });
+    }
+}
+
+/// Returns a killed cluster in format 1 whose nodes have saved each other's versions.
+fn killed_cluster() -> Cluster {
+    let mut cluster = Cluster::start(3);
+    cluster.await_answer(0, "PUB plain --id 1 x", "OK ");
+    for at in 0..3 {
+        wait_for("the node saves the versions of the others", TIMEOUT, || {
+            let file = fs::read(cluster.node_folder(at).join("peers.json")).ok()?;
+            let peers: Value = serde_json::from_slice(&file).expect("JSON");
+            let status = cluster.status(at)?;
+            let others = status["peers"].as_array()?.iter();
+            (others
+                .filter_map(|other| peers.get(other["raft_id"].as_str()?))
+                .count()
+                == 2)
+                .then_some(())
+        });
+    }
+    await_status(&cluster, "/record_count", &1.into());
+    await_status(&cluster, "/log_format", &1.into());
+    cluster.kill_all();
+    cluster
+}
+
+#[test]
+fn a_conversation_switches_the_format_while_a_known_member_is_down() {
+    let mut cluster = killed_cluster();
+    (1..3).for_each(|at| cluster.start_node(at));
+    cluster.await_answer(cluster.follower(), "PUB dm:a:b x", "OK ");
+    await_status(&cluster, "/log_format", &2.into());
+    cluster.start_node(0);
+    await_status(&cluster, "/log_format", &2.into());
+}
+
+#[test]
+fn a_member_of_unknown_version_prevents_only_the_new_forms() {
+    let mut cluster = killed_cluster();
+    for at in 0..2 {
+        fs::remove_file(cluster.node_folder(at).join("peers.json")).expect("a file");
+        cluster.start_node(at);
+    }
+    for at in 0..2 {
+        let refusal = "ERR unavailable this request needs log format 2, but the version of n3 is unknown";
+        cluster.await_answer(at, "TOPIC t --create", refusal);
+        cluster.await_answer(
+            at,
+            &format!("PUB dm:a:b from {}\nTOPIC t --create", node_id(at)),
+            "OK ",
+        );
+    }
+    await_status(&cluster, "/log_format", &1.into());
+    cluster.start_node(2);
+    cluster.await_answer(0, "TOPIC t --create", "OK topic_created t");
+}
+
+#[test]
+fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
+    let mut cluster = Cluster::of(1);
+    cluster.configure("limits: { max_topics: 5, max_tracked_records: 6, max_delayed_records: 7 }\n");
+    cluster.start();
+    let publish = |cluster: &Cluster, number| cluster.await_answer(0, &format!("PUB t{number} x"), "OK ");
+    let warning = "the cluster has 4 of at most 5 topics; delete some, or raise limits.max_topics";
+    (1..=3).for_each(|number| publish(&cluster, number));
+    assert!(
+        !cluster
+            .get(0, "/status")
+            .expect("a status")
+            .1
+            .contains("max_topics")
+    );
+    publish(&cluster, 4);
+    assert!(cluster.get(0, "/status").expect("a status").1.contains(warning));
+    cluster.await_log_line(0, warning);
+    publish(&cluster, 5);
+    cluster.conn(0).check("PUB t6 x", "ERR too_many_topics 5");
+    let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
+    for sample in [
+        "wiber_log_format 2",
+        "wiber_limit_used{limit=\"topics\"} 5",
+        "wiber_limit_max{limit=\"tracked_records\"} 6",
+        "wiber_limit_max{limit=\"delayed_records\"} 7",
+    ] {
+        assert!(metrics.lines().any(|line| line == sample), "{sample}");
+    }
+    cluster.stop(0);
+    cluster.configure_nodes(1);
+    cluster.start();
+    publish(&cluster, 6);
+    await_status(
+        &cluster,
+        "/limits/topics",
+        &json!({ "used": 6, "max": 2_000_000 }),
+    );
+}
