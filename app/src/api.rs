@@ -127,9 +127,9 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// Returns true for a 4xx status. A publish request with such an answer cannot succeed on a retry.
+    /// Returns true for a 4xx status or a full topic. The page does not retry such a publish request.
     pub fn is_refusal(&self) -> bool {
-        self.status.is_some_and(|status| (400..500).contains(&status))
+        matches!(self.status, Some(400..500 | 507))
     }
 }
 

@@ -18,15 +18,10 @@ pub fn Head() -> impl IntoView {
     view! {
         <div class="head-wrap">
             <header class="head">
-                <a class="brand" href=prefixed("/") aria-label="Wiber, the cluster">
-                    <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
-                        <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
-                        <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
-                    </svg>
-                    "Wiber"
-                </a>
+                {brand(prefixed("/"))}
                 <nav class="places" aria-label="Pages">
                     {PAGES.map(|(_, href, name)| view! { <A href=prefixed(href) exact=true>{name}</A> })}
+                    <a href=prefixed("/topics") rel="external">"Topics"</a>
                 </nav>
                 <div class="head-end">
                     <Freshness />
@@ -37,6 +32,19 @@ pub fn Head() -> impl IntoView {
         </div>
     }
     .into_any()
+}
+
+/// The logo and the name, as a link to `home`.
+pub fn brand(home: String) -> impl IntoView {
+    view! {
+        <a class="brand" href=home aria-label="Wiber, the cluster">
+            <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
+                <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
+                <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
+            </svg>
+            "Wiber"
+        </a>
+    }
 }
 
 /// The connection state as the page header shows it.

@@ -166,6 +166,8 @@ pub enum ServiceError {
     /// 503: the operation failed, or its result is unknown. If it is unknown whether a message was published, the
     /// sentence says so.
     Unavailable(String),
+    /// 507: the settings of the topic refuse further messages.
+    TopicFull(String),
 }
 
 impl ServiceError {
@@ -178,6 +180,7 @@ impl ServiceError {
             | Self::IdConflict(text)
             | Self::MembersConflict(text)
             | Self::Invalid(text)
+            | Self::TopicFull(text)
             | Self::Unavailable(text) => text,
         }
     }
@@ -190,6 +193,7 @@ impl ServiceError {
             Self::IdConflict(_) | Self::MembersConflict(_) => 409,
             Self::Invalid(_) => 422,
             Self::Unavailable(_) => 503,
+            Self::TopicFull(_) => 507,
         }
     }
 }

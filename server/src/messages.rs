@@ -10,8 +10,8 @@ use wiber_app::{
     service::{HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError},
 };
 use wiber_client::{
-    Client, Consistency, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom, ReadPage,
-    RecordLine, Subscribe, Subscription, SubscriptionEvent,
+    Client, Consistency, Detailed, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
+    ReadPage, RecordLine, Refusal, Subscribe, Subscription, SubscriptionEvent,
 };
 
 use crate::cluster::Cluster;
@@ -148,18 +148,28 @@ impl Messages {
         let recreated = self.cluster.recreated();
         Ok(stream! {
             tokio::pin!(recreated);
-            let start = loop {
-                match messages.last(&convo, 1).await {
+            let mut expected = loop {
+                match messages.last(&convo, from.map_or(DEFAULT_HISTORY, |_| 1)).await {
                     Ok(page) => break first_offset(&page, from),
                     Err(error) => yield FollowEvent::Disconnected { detail: error.detail().to_owned() },
                 }
                 sleep(RETRY_INTERVAL).await;
             };
-            let Ok(mut subscription) = messages.client.subscribe(&convo, Some(start)) else { return };
+            let Ok(mut subscription) = messages.client.subscribe(&convo, Some(expected)) else { return };
             while let Some(event) = next_event(&mut subscription, recreated.as_mut()).await {
-                if let Some(event) = follow_event(event) {
-                    yield event;
+                let Some(event) = follow_event(event) else { continue };
+                match &event {
+                    FollowEvent::Connected { next_offset } => expected = *next_offset,
+                    FollowEvent::Message(message) => {
+                        // Replaced and expired records leave gaps. The page takes an unannounced gap for a loss.
+                        if message.offset > expected {
+                            yield FollowEvent::Connected { next_offset: message.offset };
+                        }
+                        expected = message.offset + 1;
+                    }
+                    FollowEvent::Disconnected { .. } => {}
                 }
+                yield event;
             }
         })
     }
@@ -169,7 +179,7 @@ impl Messages {
     pub(crate) fn subscribe(
         &self,
         subscribe: &Subscribe,
-    ) -> Result<impl Stream<Item = SubscriptionEvent> + use<>, LineError> {
+    ) -> Result<impl Stream<Item = Detailed<SubscriptionEvent>> + use<>, LineError> {
         let mut subscription = self.client.subscribe_to(subscribe)?;
         let recreated = self.cluster.recreated();
         Ok(stream! {
@@ -236,7 +246,13 @@ impl Messages {
 fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
     let end = page.high_watermark + 1;
     match from {
-        None => end.saturating_sub(DEFAULT_HISTORY).max(page.log_start_offset),
+        None => {
+            let without_gaps = end.saturating_sub(DEFAULT_HISTORY).max(page.log_start_offset);
+            page.records
+                .first()
+                .map_or(end, |first| first.offset)
+                .min(without_gaps)
+        }
         Some(from) if page.consistency == Consistency::Strong => from.clamp(1, end),
         Some(from) => from.max(1),
     }
@@ -246,24 +262,26 @@ fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
 async fn next_event(
     subscription: &mut Subscription,
     recreated: impl Future<Output = ()>,
-) -> Option<SubscriptionEvent> {
+) -> Option<Detailed<SubscriptionEvent>> {
     tokio::select! {
         biased;
         () = recreated => None,
-        event = subscription.next() => Some(event),
+        event = subscription.next_detailed() => Some(event),
     }
 }
 
 /// Converts an event of the client library. Returns `None` for events that the page does not show, such as the report
 /// that the reader is slow.
-fn follow_event(event: SubscriptionEvent) -> Option<FollowEvent> {
+fn follow_event(event: Detailed<SubscriptionEvent>) -> Option<FollowEvent> {
     Some(match event {
-        SubscriptionEvent::Connected { next_offset, .. } => FollowEvent::Connected { next_offset },
-        SubscriptionEvent::Record(record) => FollowEvent::Message(Box::new(message_view("MSG", *record))),
-        SubscriptionEvent::Disconnected { reason } => FollowEvent::Disconnected { detail: reason },
-        SubscriptionEvent::ConnectedAfter { .. }
-        | SubscriptionEvent::Lagging { .. }
-        | SubscriptionEvent::Skipped { .. } => return None,
+        Detailed::Record(record) => FollowEvent::Message(Box::new(message_view("MSG", record.line))),
+        Detailed::Other(SubscriptionEvent::Connected { next_offset, .. }) => {
+            FollowEvent::Connected { next_offset }
+        }
+        Detailed::Other(SubscriptionEvent::Disconnected { reason }) => {
+            FollowEvent::Disconnected { detail: reason }
+        }
+        Detailed::Other(_) | Detailed::Live => return None,
     })
 }
 
@@ -295,6 +313,9 @@ pub(crate) fn outcome_unknown(reason: &str, id: &str) -> String {
 }
 
 fn publish_error(error: PublishError, id: String) -> PublishFailure {
+    if let Some(full @ Refusal::TopicFull) = error.refusal() {
+        return ServiceError::TopicFull(format!("Not published: {full}.")).into();
+    }
     PublishFailure::Rejected(match error {
         PublishError::IdConflict { id } => {
             ServiceError::IdConflict(format!("The id {id} was used for another message."))
@@ -302,6 +323,7 @@ fn publish_error(error: PublishError, id: String) -> PublishFailure {
         PublishError::Rejected(reason) => invalid(&reason),
         PublishError::TooLarge { .. } | PublishError::OffsetMismatch { .. } => invalid(&error.to_string()),
         PublishError::IdExpired { .. } => ServiceError::IdConflict(format!("{error}.")),
+        // Existing scripts expect 503 at the limit of topics.
         PublishError::TooManyTopics { .. } | PublishError::Unavailable(_) => {
             ServiceError::Unavailable(format!("Not published: {error}."))
         }
@@ -337,88 +359,4 @@ fn message_view(kind: &str, record: RecordLine) -> MessageView {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn page(high_watermark: u64, consistency: Consistency) -> ReadPage {
-        ReadPage {
-            records: Vec::new(),
-            high_watermark,
-            log_start_offset: 1,
-            consistency,
-            next_offset: high_watermark + 1,
-        }
-    }
-
-    #[test]
-    fn a_follower_starts_at_its_offset_but_not_beyond_a_proven_end() {
-        let (strong, local) = (Consistency::Strong, Consistency::Local);
-        assert_eq!(first_offset(&page(0, strong), None), 1);
-        assert_eq!(first_offset(&page(70, strong), None), 21);
-        assert_eq!(first_offset(&page(70, strong), Some(0)), 1);
-        assert_eq!(first_offset(&page(70, strong), Some(71)), 71);
-        assert_eq!(
-            first_offset(&page(3, strong), Some(71)),
-            4,
-            "the end of a recreated cluster"
-        );
-        assert_eq!(
-            first_offset(&page(3, local), Some(71)),
-            71,
-            "the node may only be behind"
-        );
-    }
-
-    #[test]
-    fn a_follower_without_an_offset_starts_at_the_log_start_at_the_earliest() {
-        let truncated = ReadPage {
-            log_start_offset: 60,
-            ..page(70, Consistency::Strong)
-        };
-        assert_eq!(first_offset(&truncated, None), 60);
-        assert_eq!(
-            first_offset(&truncated, Some(5)),
-            5,
-            "an explicit offset is kept, so that the node reports what retention deleted"
-        );
-    }
-
-    #[test]
-    fn the_sender_precedes_the_text() {
-        let text = |message: &str, sender: Option<&str>| {
-            let request = PublishRequest {
-                message: message.into(),
-                sender: sender.map(Into::into),
-                message_id: None,
-            };
-            stored_text(&request).map_err(|error| error.http_status())
-        };
-        assert_eq!(text(" hi  there ", Some("ann")), Ok("ann: hi  there".into()));
-        assert_eq!(text("hi", None), Ok("hi".into()));
-        assert_eq!(text("hi", Some(" ")), Ok("hi".into()));
-        assert_eq!(text(" \n", Some("ann")), Err(422));
-        assert_eq!(text("a\nPUB x y", None), Err(422));
-    }
-
-    #[test]
-    fn a_record_has_the_documented_json_form() {
-        let record = RecordLine {
-            topic: "dm:a:b".into(),
-            id: "m1".into(),
-            offset: 3,
-            ts_us: 1_729_459_200_123_456,
-            corrected_us: 1_729_459_200_123_460,
-            logical_time: 17,
-            clock_type: "logical".into(),
-            node: "n1".into(),
-            log_index: 9,
-            text: "a: hi".into(),
-            ..RecordLine::default()
-        };
-        let json = serde_json::to_string(&message_view("HISTORY", record)).unwrap();
-        assert_eq!(
-            json,
-            r#"{"kind":"HISTORY","topic":"dm:a:b","message_id":"m1","offset":3,"timestamp":1729459200.123456,"corrected_ts":1729459200.12346,"logical_time":17,"clock_type":"logical","text":"a: hi","display":"[1729459200.123] a: hi"}"#
-        );
-    }
-}
+mod tests;

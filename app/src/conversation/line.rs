@@ -156,7 +156,7 @@ pub fn view_of(
             } else {
                 format!("{} to {}", grouped(from), grouped(to))
             };
-            view! { <li class="hole">{format!("Offset {range}: deleted by retention.")}</li> }.into_any()
+            view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
         Line::Stored(stored) => stored_view(&stored, convo),
         Line::Outgoing(outgoing) => outgoing_view(outgoing, transcript, draft),

@@ -1,7 +1,7 @@
 //! The messages of one conversation, and whether the cluster has stored them.
 //!
 //! The same message may arrive several times, from the history and from the WebSocket. The page recognises it by its
-//! offset. A gap in the offsets shows that a message is missing.
+//! offset. A gap in the offsets shows that a message is missing, unless the gateway has announced the gap.
 //!
 //! The page sends a message again with the same id until the cluster confirms or refuses it.
 
@@ -36,7 +36,7 @@ pub enum Arrival {
 pub enum Connected {
     /// The WebSocket continues with the expected message.
     Contiguous,
-    /// Retention has deleted the expected message, so the WebSocket continues with a later one.
+    /// The expected message was deleted, so the WebSocket continues with a later one.
     AfterDeletion,
     /// The topic has fewer messages than the page shows, because the cluster's data was replaced.
     HistoryReplaced,
@@ -45,7 +45,7 @@ pub enum Connected {
 /// One line of the conversation on the page.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Line {
-    /// Retention has deleted the messages from offset `from` to offset `to`, both included.
+    /// The messages from offset `from` to offset `to`, both included, were deleted.
     Deleted {
         from: u64,
         to: u64,
@@ -68,7 +68,7 @@ pub enum QueueError {
 /// The stored messages and the outbox of one conversation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transcript {
-    /// The stored messages, ordered by offset. Where offsets are missing, retention has deleted the messages.
+    /// The stored messages, ordered by offset. Where offsets are missing, the messages were deleted.
     stored: VecDeque<Stored>,
     /// The offset of the next message that the page expects; `None` until the history was read.
     next_offset: Option<u64>,

@@ -4,7 +4,7 @@
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{GroupLine, TopicLine};
+use wiber_client::{GroupLine, TopicDetails};
 use wiber_protocol::line::{MAX_LISTED, check_pattern, check_topic};
 
 use super::body::JsonBody;
@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new()
         .add(
             topics,
-            Route::get("/api/topics", "list_topics").summary(Section::Messages, "List topics"),
+            Route::get("/api/topics", "list_topics").summary(Section::Topics, "List topics"),
         )
         .add(
             groups,
@@ -75,7 +75,7 @@ impl FromParams for TopicsQuery {
 
 #[derive(Serialize, JsonSchema)]
 struct Topics {
-    topics: Vec<TopicLine>,
+    topics: Vec<TopicDetails>,
     /// The value of `after` in the request for the next page. `null` on the last page.
     next_after: Option<String>,
 }
@@ -86,7 +86,7 @@ async fn topics(
 ) -> Result<Json<Topics>, ApiError> {
     let limit = query.limit.min(MAX_LISTED);
     let client = gateway.messages.running_client()?;
-    let topics = client.topics_page(query.pattern.as_deref(), query.after.as_deref(), limit);
+    let topics = client.topics_page_detailed(query.pattern.as_deref(), query.after.as_deref(), limit);
     let topics = topics.await?;
     let is_full = topics.len() as u64 >= limit;
     let next_after = topics.last().filter(|_| is_full).map(|last| last.topic.clone());

@@ -5,9 +5,11 @@
 //! [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
 
 mod access;
+mod batch;
 mod body;
 mod error_codes;
 mod headers;
+mod keys;
 mod listing;
 mod message_headers;
 mod monitoring;
@@ -17,6 +19,9 @@ mod records;
 mod rest;
 mod serve;
 mod site;
+mod topic_params;
+mod topics;
+mod topics_page;
 mod unread_body;
 
 use std::sync::Arc;
@@ -39,7 +44,11 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
     let prefix = access.reach.prefix().to_owned();
     let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone());
     let api = records::routes()
+        .merge(batch::routes())
+        .merge(keys::routes())
         .merge(listing::routes())
+        .merge(topics::routes())
+        .merge(topics_page::routes())
         .merge(rest::routes())
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));

@@ -87,7 +87,7 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
         .get()
         .map_or(OTHER, MatchedPath::as_str)
         .to_owned();
-    let method = ["GET", "HEAD", "POST", "DELETE"]
+    let method = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"]
         .into_iter()
         .find(|known| request.method() == *known);
     let started = Instant::now();

@@ -6,9 +6,11 @@ use std::time::Duration;
 use axum::{Json, extract::State, http::HeaderMap};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{Consistency, Publish, Read, ReadFrom, ReadPage, RecordLine};
+use wiber_client::{
+    Consistency, Delay, DetailedPage, Publish, PublishOptions, Read, ReadFrom, RecordDetails, RecordLine,
+};
 use wiber_protocol::{
-    line::{DEFAULT_READ_RECORDS, check_id},
+    line::{DEFAULT_READ_RECORDS, check_id, check_key},
     pattern::Pattern,
 };
 
@@ -60,30 +62,91 @@ struct PublishQuery {
     id: Option<String>,
     /// If set, the message is published only if the newest record of the topic has this offset.
     expect: Option<u64>,
+    /// The key of the record: any text of 1 to 256 bytes.
+    key: Option<String>,
+    /// Makes the record a tombstone: its key has no value afterwards.
+    end_key: bool,
+    /// If set, the message is published only if the key's value has this offset. 0 stands for no value.
+    expect_key: Option<u64>,
+    /// The record is deleted after this many milliseconds.
+    #[schemars(range(min = 1))]
+    ttl_ms: Option<u64>,
+    /// The record is delivered after this many milliseconds. Excludes `at`, `expect` and `expect_key`.
+    delay_ms: Option<u64>,
+    /// The time of delivery, in microseconds since the Unix epoch.
+    #[schemars(with = "Option<f64>", description = "The time of delivery, in Unix seconds.")]
+    at: Option<i64>,
 }
 
 impl FromParams for PublishQuery {
-    const NAMES: &'static [&'static str] = &["id", "expect"];
+    const NAMES: &'static [&'static str] = &[
+        "id",
+        "expect",
+        "key",
+        "end_key",
+        "expect_key",
+        "ttl_ms",
+        "delay_ms",
+        "at",
+    ];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         Ok(Self {
             id: params.checked("id", check_id)?,
             expect: params.number("expect")?,
+            key: params.checked("key", check_key)?,
+            end_key: params.flag("end_key")?,
+            expect_key: params.number("expect_key")?,
+            ttl_ms: params.number_in("ttl_ms", 1..=u64::MAX)?,
+            delay_ms: params.number("delay_ms")?,
+            at: params.seconds("at")?,
+        })
+    }
+}
+
+impl PublishQuery {
+    fn options(&self) -> Result<PublishOptions, ApiError> {
+        if self.delay_ms.is_some() && self.at.is_some() {
+            return Err(ApiError::invalid("`delay_ms` and `at` exclude each other."));
+        }
+        Ok(PublishOptions {
+            key: self.key.clone(),
+            ends_key: self.end_key,
+            expect_key: self.expect_key,
+            ttl_ms: self.ttl_ms,
+            delay: self.delay_ms.map(Delay::ForMs).or(self.at.map(Delay::UntilUs)),
         })
     }
 }
 
 /// The answer to a successful publish.
 #[derive(Serialize, JsonSchema)]
-struct Published {
+pub(super) struct Published {
     /// The id of the message.
     id: String,
-    /// The position of the record in its topic, from 1.
+    /// The position of the record in its topic, from 1. `null` for a delayed message.
     offset: Option<u64>,
     /// The Lamport time of the record. `null` for a duplicate.
     logical_time: Option<u64>,
     /// Whether the message was already stored under this id.
     duplicate: bool,
+    /// True if the message is stored for later delivery. Missing otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    delayed: bool,
+}
+
+impl Published {
+    /// `is_new_id` says that the gateway made the id. A duplicate then comes from a retry of the client library, and is
+    /// not reported.
+    pub(super) fn new(published: wiber_client::Published, is_new_id: bool) -> Self {
+        Self {
+            delayed: published.is_delayed(),
+            id: published.id,
+            offset: published.offset,
+            logical_time: published.logical_time,
+            duplicate: published.duplicate && !is_new_id,
+        }
+    }
 }
 
 async fn publish(
@@ -93,11 +156,15 @@ async fn publish(
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Json<Published>, ApiError> {
+    let options = query.options()?;
     let client = gateway.messages.running_client()?;
     let is_new_id = query.id.is_none();
     // The id is created here, because an error answer may need it too.
     let id = query.id.unwrap_or_else(|| client.make_id());
-    let mut publish = Publish::new(topic, body).id(&id).deadline(CHANGE_TIMEOUT);
+    let mut publish = Publish::new(topic, body)
+        .id(&id)
+        .options(options)
+        .deadline(CHANGE_TIMEOUT);
     for (key, value) in message_headers::from_request(&headers)? {
         publish = publish.header(key, value);
     }
@@ -106,13 +173,7 @@ async fn publish(
     }
     let published = client.send(&publish).await;
     let published = published.map_err(|error| request::publish_error(error, &id))?;
-    Ok(Json(Published {
-        id,
-        offset: published.offset,
-        logical_time: published.logical_time,
-        // If the caller sent no id, a duplicate comes from a retry of the client library, so it is not reported.
-        duplicate: published.duplicate && !is_new_id,
-    }))
+    Ok(Json(Published::new(published, is_new_id)))
 }
 
 #[derive(JsonSchema)]
@@ -128,32 +189,42 @@ struct ReadQuery {
         description = "The time of the first record, in Unix seconds."
     )]
     since: Option<i64>,
+    /// Reads only the records of this key, including tombstones. Excludes `since`.
+    key: Option<String>,
     /// Maximum number of records in the answer.
     limit: Option<u64>,
     /// Maximum size of all records in the answer, in bytes. The first record is returned even if it is larger.
     bytes: Option<u64>,
     /// `strong`, the default, needs a majority. `local` reads what one node has.
-    consistency: Option<Consistency>,
+    consistency: Consistency,
 }
 
 impl FromParams for ReadQuery {
-    const NAMES: &'static [&'static str] = &["last", "from", "since", "limit", "bytes", "consistency"];
+    const NAMES: &'static [&'static str] = &["last", "from", "since", "key", "limit", "bytes", "consistency"];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let levels = [Consistency::Strong, Consistency::Local];
         Ok(Self {
             last: params.number("last")?,
             from: params.number("from")?,
             since: params.seconds("since")?,
+            key: params.checked("key", check_key)?,
             limit: params.number("limit")?,
             bytes: params.number("bytes")?,
-            consistency: params.one_of("consistency", &levels.map(|level| (level.as_str(), level)))?,
+            consistency: consistency(params)?,
         })
     }
 }
 
+/// Reads the parameter `consistency`.
+pub(super) fn consistency(params: &Params) -> Result<Consistency, ApiError> {
+    let levels = [Consistency::Strong, Consistency::Local].map(|level| (level.as_str(), level));
+    Ok(params
+        .one_of("consistency", &levels)?
+        .unwrap_or(Consistency::Strong))
+}
+
 impl ReadQuery {
-    fn read(self, topic: String) -> Result<Read, ApiError> {
+    fn read(self, topic: &str) -> Result<Read, ApiError> {
         let limit = self.limit.unwrap_or(u64::MAX);
         let (from, limit) = match (self.last, self.from, self.since) {
             (None, Some(offset), None) => (ReadFrom::Offset(offset), limit),
@@ -165,9 +236,10 @@ impl ReadQuery {
                 ));
             }
         };
-        let mut read = Read::new(topic, from)
-            .limit(limit)
-            .consistency(self.consistency.unwrap_or(Consistency::Strong));
+        let mut read = Read::new(topic, from).limit(limit).consistency(self.consistency);
+        if let Some(key) = self.key {
+            read = read.key(key);
+        }
         if let Some(bytes) = self.bytes {
             read = read.max_bytes(usize::try_from(bytes).unwrap_or(usize::MAX));
         }
@@ -177,12 +249,12 @@ impl ReadQuery {
 
 /// A page of the records of one topic.
 #[derive(Serialize, JsonSchema)]
-struct Page {
+pub(super) struct Page {
     /// The records, oldest first.
-    records: Vec<RecordLine>,
+    records: Vec<RecordDetails>,
     /// The offset of the newest record of the topic.
     high_watermark: u64,
-    /// The offset of the oldest stored record.
+    /// All records below this offset are deleted.
     log_start_offset: u64,
     /// The value of `from` in the request for the next page.
     next_offset: u64,
@@ -194,15 +266,28 @@ async fn read(
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<ReadQuery>,
 ) -> Result<Json<Page>, ApiError> {
-    let is_pattern = Pattern::new(&topic).is_ok_and(|pattern| !pattern.is_literal());
-    let read = query.read(topic)?;
-    let ReadPage {
+    read_page(&gateway, &topic, &query.read(&topic)?).await
+}
+
+/// Returns one page of `read`, which reads `topic`.
+pub(super) async fn read_page(
+    gateway: &GatewayState,
+    topic: &str,
+    read: &Read,
+) -> Result<Json<Page>, ApiError> {
+    let is_pattern = Pattern::new(topic).is_ok_and(|pattern| !pattern.is_literal());
+    let DetailedPage {
         records,
         high_watermark,
         log_start_offset,
         consistency,
         next_offset,
-    } = gateway.messages.running_client()?.read_page(&read).await?;
+        ..
+    } = gateway
+        .messages
+        .running_client()?
+        .read_page_detailed(read)
+        .await?;
     // A name that looks like a pattern can still be a topic. It is one if it has messages.
     if is_pattern && high_watermark == 0 {
         return Err(ApiError::invalid(

@@ -50,7 +50,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
             publish,
             Route::post("/dm/{convo}", "publish_line")
                 .summary(Section::Older, "Publish a line")
-                .errors(&[409]),
+                .errors(&[409, 507]),
         )
         .add(
             history,

@@ -81,7 +81,7 @@ pub(super) fn functions() -> [Route; 8] {
             message_id: "A message is stored once per id.",
         })
         .summary(Section::Dashboard, "Publish a line")
-        .errors(&[409]),
+        .errors(&[409, 507]),
         function!(ReadHistory {
             convo: "The topic of the conversation.",
             count: "How many of the newest messages to return.",

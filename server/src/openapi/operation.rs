@@ -99,7 +99,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Describes an answer whose body is not meant for programs.
-    pub(super) fn status(&mut self, status: u16, description: &str) {
+    pub(crate) fn status(&mut self, status: u16, description: &str) {
         self.json["responses"][status.to_string()] = json!({"description": description});
     }
 

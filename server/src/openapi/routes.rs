@@ -14,6 +14,7 @@ use super::{Describe, Operation};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
     Messages,
+    Topics,
     Groups,
     Sockets,
     Cluster,
@@ -24,8 +25,9 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Messages,
+        Self::Topics,
         Self::Groups,
         Self::Sockets,
         Self::Cluster,
@@ -38,6 +40,7 @@ impl Section {
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Messages => "Messages",
+            Self::Topics => "Topics",
             Self::Groups => "Consumer groups",
             Self::Sockets => "WebSockets",
             Self::Cluster => "Cluster",
@@ -80,6 +83,20 @@ impl Route {
     pub(crate) fn post(path: &str, id: &str) -> Self {
         Self {
             method: Method::POST,
+            ..Self::get(path, id)
+        }
+    }
+
+    pub(crate) fn put(path: &str, id: &str) -> Self {
+        Self {
+            method: Method::PUT,
+            ..Self::get(path, id)
+        }
+    }
+
+    pub(crate) fn patch(path: &str, id: &str) -> Self {
+        Self {
+            method: Method::PATCH,
             ..Self::get(path, id)
         }
     }

@@ -50,6 +50,12 @@ pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Valu
             "billing",
             "The name of the consumer group.",
         ),
+        "key" => (
+            String::json_schema(generator),
+            "tea",
+            "The key: any text of 1 to 256 bytes.",
+        ),
+        "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
         "id" => (
             String::json_schema(generator),
             "n1",
@@ -77,12 +83,15 @@ pub(super) fn error() -> Value {
             "code": text("The kind of the error, for programs. Later versions may add codes."),
             "detail": text("What went wrong, for people."),
             "unknown": {"type": "boolean", "description": "With `outcome_unknown`: true."},
-            "id": text("With `outcome_unknown`: the id with which to send the message again."),
+            "id": text("With `outcome_unknown`: the id with which to repeat the request."),
+            "ids": {"type": "array", "items": {"type": "string"}, "description": "With `outcome_unknown`: the ids of a batch."},
+            "index": number("The position of the message that caused a batch to fail, from 0."),
             "start": number("With `offset_out_of_range`: the oldest offset of the topic."),
             "end": number("With `offset_out_of_range` and `offset_mismatch`: the newest offset of the topic."),
-            "offset": number("With `not_delivered`: the offset that the group never delivered."),
+            "offset": number("With `not_delivered`: the offset that the group never delivered. \
+                With `key_mismatch`: the offset of the key's value, or 0."),
             "max_bytes": number("With `too_large`: the maximum size of a message."),
-            "max": number("With `too_many_topics`: the maximum number of topics."),
+            "max": number("With `too_many_topics`, `too_many_tracked` and `too_many_delayed`: the limit."),
             "status": number("Under `/api/fn/`: the HTTP status."),
         },
     })

@@ -10,7 +10,9 @@ use axum::{
 use serde::Serialize;
 use serde_json::Value;
 use wiber_app::service::ServiceError;
-use wiber_client::{AckError, LineError, PublishError, ReadError, RequestError};
+use wiber_client::{
+    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, TopicError,
+};
 
 use super::ErrorCode;
 use crate::messages::{PublishFailure, outcome_unknown};
@@ -37,7 +39,7 @@ impl ApiError {
     }
 
     /// Sets a more specific `code` than that of the status. Only answers under `/api/` show it.
-    fn code(mut self, code: &'static str) -> Self {
+    pub(crate) fn code(mut self, code: &'static str) -> Self {
         self.code = Some(ErrorCode(code));
         self
     }
@@ -46,6 +48,10 @@ impl ApiError {
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.fields.insert(key, value.into());
         self
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
     }
 
     pub(crate) fn into_detail(self) -> String {
@@ -95,13 +101,71 @@ pub(crate) fn publish_error(error: PublishError, id: &str) -> ApiError {
         PublishError::TooLarge { max_bytes } => {
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, detail).with("max_bytes", max_bytes)
         }
-        // The status is not 429, because a retry cannot succeed: topics are never deleted.
-        PublishError::TooManyTopics { max } => {
-            ApiError::new(StatusCode::INSUFFICIENT_STORAGE, detail).with("max", max)
-        }
+        PublishError::TooManyTopics { max } => at_limit("too_many_topics", max, detail),
         PublishError::Rejected(reason) => rejected(&reason),
         PublishError::Unavailable(_) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         PublishError::Unknown(reason) => unknown(outcome_unknown(&reason, id)).with("id", id),
+    }
+}
+
+/// Returns the error answer for a failed batch. `ids` are the ids of its messages.
+pub(crate) fn batch_error(failure: BatchError, ids: &[String]) -> ApiError {
+    let error = match failure.error {
+        PublishError::Unknown(reason) => unknown(format!(
+            "It is unknown whether the batch was published: {reason}. Send it again with the ids of this answer."
+        )).with("ids", ids),
+        // Nothing was stored, so the answer needs no id.
+        error => publish_error(error, ""),
+    };
+    match failure.index {
+        Some(index) => error.with("index", index),
+        None => error,
+    }
+}
+
+/// Returns the error answer for a failed change of a topic. `id` is the id of the change.
+pub(crate) fn topic_error(error: TopicError, id: &str) -> ApiError {
+    let detail = format!("Not done: {error}.");
+    let (status, code) = match error {
+        TopicError::NoSuchTopic => (StatusCode::NOT_FOUND, "no_topic"),
+        TopicError::NotDelayed => (StatusCode::NOT_FOUND, "not_delayed"),
+        TopicError::Exists => (StatusCode::CONFLICT, "topic_exists"),
+        TopicError::DeleteDenied => (StatusCode::CONFLICT, "delete_denied"),
+        TopicError::IdConflict => (StatusCode::CONFLICT, "id_conflict"),
+        TopicError::IdExpired => (StatusCode::CONFLICT, "id_expired"),
+        TopicError::TooManyTopics { max } => return at_limit("too_many_topics", max, detail),
+        TopicError::Rejected(reason) => return rejected(&reason),
+        TopicError::Unknown(reason) => {
+            let detail = format!(
+                "It is unknown whether the topic was changed: {reason}. Repeat the request with the id {id}."
+            );
+            return unknown(detail).with("id", id);
+        }
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+    };
+    ApiError::new(status, detail).code(code)
+}
+
+/// Returns the error answer for a limit of the cluster. The status is not 429, because waiting alone may not help.
+fn at_limit(code: &'static str, max: u64, detail: String) -> ApiError {
+    ApiError::new(StatusCode::INSUFFICIENT_STORAGE, detail)
+        .code(code)
+        .with("max", max)
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        let detail = format!("Refused: {refusal}.");
+        match refusal {
+            Refusal::KeyMismatch { offset } => Self::new(StatusCode::CONFLICT, detail)
+                .code("key_mismatch")
+                .with("offset", offset),
+            Refusal::AlreadyStored => Self::new(StatusCode::CONFLICT, detail).code("already_stored"),
+            Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
+            Refusal::TooManyTracked { max } => at_limit("too_many_tracked", max, detail),
+            Refusal::TooManyDelayed { max } => at_limit("too_many_delayed", max, detail),
+            _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
+        }
     }
 }
 
@@ -127,6 +191,9 @@ fn unknown(detail: String) -> ApiError {
 
 /// Returns the error answer for a command that a node rejected.
 fn rejected(reason: &str) -> ApiError {
+    if let Some(refusal) = Refusal::of(reason) {
+        return refusal.into();
+    }
     crate::node_login::denied(reason)
         .map_or_else(|| ApiError::invalid(with_parameter_names(reason)), ApiError::from)
 }
@@ -139,6 +206,7 @@ pub(super) fn with_parameter_names(reason: &str) -> String {
         let option = word.strip_prefix("--").unwrap_or_default();
         match option.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()) {
             "" => word.to_owned(),
+            name @ ("ttl" | "delay") => format!("`{name}_ms`{}", &option[name.len()..]),
             name => format!("`{}`{}", name.replace('-', "_"), &option[name.len()..]),
         }
     });
@@ -157,7 +225,11 @@ impl From<ReadError> for ApiError {
         match error {
             ReadError::Rejected(reason) => rejected(&reason),
             ReadError::OffsetOutOfRange { start, end } => {
-                let detail = format!("Retention deleted this offset; offsets {start} to {end} can be read.");
+                let detail = if start > end {
+                    format!("This offset was deleted; the topic is empty and continues at offset {start}.")
+                } else {
+                    format!("This offset was deleted; offsets {start} to {end} can be read.")
+                };
                 Self::new(StatusCode::GONE, detail)
                     .with("start", start)
                     .with("end", end)

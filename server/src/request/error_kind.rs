@@ -33,16 +33,16 @@ impl ErrorKind {
         kind(
             404,
             "not_found",
-            "Unknown path or node. For an unknown group the code is `no_such_group`.",
+            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_value` and `not_delayed`.",
         ),
         kind(405, "method_not_allowed", "The path does not accept this method."),
         kind(
             409,
             "conflict",
             "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, \
-             `offset_mismatch` and `not_delivered`.",
+             `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied` and `not_delivered`.",
         ),
-        kind(410, "offset_out_of_range", "Retention deleted this offset."),
+        kind(410, "offset_out_of_range", "This offset was deleted."),
         kind(413, "too_large", "The message or the request is too large."),
         kind(422, "invalid", "A parameter or the body is invalid."),
         kind(
@@ -55,7 +55,12 @@ impl ErrorKind {
             "outcome_unknown",
             "The change may or may not have been made. If a request got no reply, the code is `no_reply`.",
         ),
-        kind(507, "too_many_topics", "The maximum number of topics is reached."),
+        kind(
+            507,
+            "topic_full",
+            "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_tracked` or \
+             `too_many_delayed`.",
+        ),
     ];
 
     pub(crate) fn of(status: u16) -> Self {

@@ -13,7 +13,7 @@ use leptos::config::LeptosOptions;
 use wiber_app::{PageFiles, service::ClusterService};
 
 pub(crate) use self::{
-    error::{ApiError, publish_error},
+    error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
     params::{FromParams, NoParams, Params},

@@ -22,6 +22,8 @@ pub(crate) trait FromParams: Sized {
     const NAMES: &'static [&'static str];
     /// Whether unknown parameters are ignored. The older routes ignore them, all others reject them.
     const IGNORES_UNKNOWN: bool = false;
+    /// Whether an empty body counts as `{}`.
+    const IS_OPTIONAL: bool = false;
 
     fn from_params(params: &Params) -> Result<Self, ApiError>;
 }
@@ -57,6 +59,11 @@ impl Params {
 
     /// Reads a `T` from a JSON object.
     pub(crate) fn read_json<T: FromParams>(json: &[u8]) -> Result<T, ApiError> {
+        let json = if T::IS_OPTIONAL && json.is_empty() {
+            b"{}"
+        } else {
+            json
+        };
         let Pairs(values) = serde_json::from_slice(json).map_err(|error| {
             let reason = match error.classify() {
                 // The text is valid JSON, but not an object.
@@ -67,6 +74,37 @@ impl Params {
             ApiError::invalid(format!("Expected a JSON object with {known}{reason}."))
         })?;
         Self { values, noun: "key" }.read()
+    }
+
+    /// Reads a `T` from the body of an HTML form.
+    pub(crate) fn read_form<T: FromParams>(body: &[u8]) -> Result<T, ApiError> {
+        Self::of_query(url::form_urlencoded::parse(body).into_owned().collect()).read()
+    }
+
+    /// Reads a `T` from each object in the required array `name`. An error has the `index` of its object.
+    pub(crate) fn objects<T: FromParams>(&self, name: &str) -> Result<Vec<T>, ApiError> {
+        let accepted = "an array of objects";
+        let objects: Option<Vec<_>> = self.parsed(name, accepted, |value| {
+            value
+                .as_array()?
+                .iter()
+                .map(|item| item.as_object().cloned())
+                .collect()
+        })?;
+        let objects = Self::required(name, accepted, objects)?.into_iter().enumerate();
+        objects
+            .map(|(index, object)| {
+                let values = object.into_iter().collect();
+                Self { values, noun: "key" }
+                    .read()
+                    .map_err(|error| error.with("index", index))
+            })
+            .collect()
+    }
+
+    /// Returns whether the request names this parameter, even with the value `null`.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.values.iter().any(|(known, _)| known == name)
     }
 
     /// Rejects unknown and repeated names, then reads a `T`.
@@ -98,7 +136,7 @@ impl Params {
 
     /// Returns the value of a parameter, converted by `read`. If `read` returns `None`, the error says which values are
     /// `accepted`.
-    fn parsed<T>(
+    pub(crate) fn parsed<T>(
         &self,
         name: &str,
         accepted: &str,
@@ -170,7 +208,10 @@ impl Params {
 
     /// Returns a parameter that must be `true` or `false`. If it is absent, returns `false`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        let flag = self.one_of(name, &[("true", true), ("false", false)])?;
+        let flag = self.parsed(name, "`true` or `false`", |value| match value {
+            Value::String(text) if self.noun == "parameter" => text.parse().ok(),
+            other => other.as_bool(),
+        })?;
         Ok(flag.unwrap_or(false))
     }
 

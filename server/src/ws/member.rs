@@ -11,7 +11,7 @@ use async_stream::stream;
 use axum::extract::ws::Utf8Bytes;
 use futures_util::Stream;
 use tokio::{sync::mpsc, task::JoinSet};
-use wiber_client::{Client, GroupOptions, LineError, MemberEvent, MemberHandle};
+use wiber_client::{Client, Detailed, GroupOptions, LineError, MemberEvent, MemberHandle};
 
 use super::{json, records::Frame};
 use crate::{
@@ -130,7 +130,7 @@ pub(super) fn frames(
         loop {
             let frame = tokio::select! {
                 () = &mut recreated => return,
-                event = member.next() => match event {
+                event = member.next_detailed() => match event {
                     Some(event) => socket.on_event(event),
                     None => return,
                 },
@@ -167,7 +167,15 @@ struct Completed {
 }
 
 impl Socket {
-    fn on_event(&mut self, event: MemberEvent) -> Frame {
+    fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
+        let event = match event {
+            Detailed::Record(payload) => {
+                self.in_flight.delivered(payload.offset);
+                return Frame::Record { payload };
+            }
+            Detailed::Live => return Frame::Live,
+            Detailed::Other(event) => event,
+        };
         match event {
             MemberEvent::Joined { node } => Frame::Connected {
                 node,
@@ -175,10 +183,7 @@ impl Socket {
                 logical_time: None,
                 group: Some(self.group.clone()),
             },
-            MemberEvent::Record(payload) => {
-                self.in_flight.delivered(payload.offset);
-                Frame::Record { payload }
-            }
+            MemberEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
             MemberEvent::Skipped { first, last } => Frame::Skipped {
                 from: Some(first),
                 to: last.saturating_add(1),

@@ -7,7 +7,7 @@ use axum::{extract::State, response::Response};
 use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{GroupOptions, RecordLine, Subscribe, SubscribeStart, SubscriptionEvent};
+use wiber_client::{Detailed, GroupOptions, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent};
 use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 
 use super::{LiveState, Upgrade, json, member};
@@ -32,6 +32,8 @@ pub(super) struct RecordsQuery {
     /// earlier ones can still arrive.
     #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
     order: Option<u64>,
+    /// Begins with the current value of each key of one topic. Can only be combined with `from`, which resumes.
+    table: bool,
     /// Subscribes as a member of this consumer group.
     group: Option<String>,
     /// Timeout for a member to acknowledge a record, in milliseconds. After the timeout, the group redelivers the
@@ -52,6 +54,7 @@ impl FromParams for RecordsQuery {
         "since",
         "after",
         "order",
+        "table",
         "group",
         "ack_timeout",
         "max_deliveries",
@@ -72,6 +75,7 @@ impl FromParams for RecordsQuery {
             since: params.seconds("since")?,
             after: params.number("after")?,
             order: params.number_in("order", 1..=max_order_ms)?,
+            table: params.flag("table")?,
             group: params.checked("group", check_group)?,
             ack_timeout: params.number("ack_timeout")?,
             max_deliveries: count("max_deliveries")?,
@@ -109,6 +113,9 @@ impl RecordsQuery {
         if self.order.is_some() {
             return Err(ApiError::invalid("`group` and `order` exclude each other."));
         }
+        if self.table {
+            return Err(ApiError::invalid("`group` and `table` exclude each other."));
+        }
         let mut options = GroupOptions::new().start(self.start()?);
         if let Some(timeout_ms) = self.ack_timeout {
             options = options.ack_timeout(Duration::from_millis(timeout_ms));
@@ -143,13 +150,15 @@ pub(super) enum Frame {
         group: Option<String>,
     },
     Record {
-        payload: Box<RecordLine>,
+        payload: Box<RecordDetails>,
     },
+    /// With `table`: the table is complete, and all further records are changes.
+    Live,
     /// The browser reads too slowly and is this many records behind. It will still receive all of them.
     Lagging {
         records: u64,
     },
-    /// Retention has deleted the records from `from` to just before `to`. For a single topic, both are offsets. For a
+    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a
     /// pattern, both are Lamport times.
     Skipped {
         from: Option<u64>,
@@ -194,11 +203,19 @@ pub(super) async fn open(
     if let Some(hold_ms) = query.order {
         subscribe = subscribe.order(Duration::from_millis(hold_ms));
     }
+    if query.table {
+        subscribe = subscribe.table();
+    }
     let events = gateway.messages.subscribe(&subscribe)?;
     sockets.accept(upgrade, events.map(|event| json(&frame(event))))
 }
 
-fn frame(event: SubscriptionEvent) -> Frame {
+fn frame(event: Detailed<SubscriptionEvent>) -> Frame {
+    let event = match event {
+        Detailed::Record(payload) => return Frame::Record { payload },
+        Detailed::Live => return Frame::Live,
+        Detailed::Other(event) => event,
+    };
     match event {
         SubscriptionEvent::Connected { node, next_offset } => Frame::Connected {
             node,
@@ -212,7 +229,7 @@ fn frame(event: SubscriptionEvent) -> Frame {
             logical_time: Some(logical_time),
             group: None,
         },
-        SubscriptionEvent::Record(payload) => Frame::Record { payload },
+        SubscriptionEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
         SubscriptionEvent::Lagging { records } => Frame::Lagging { records },
         SubscriptionEvent::Skipped { from, to } => Frame::Skipped { from, to },
         SubscriptionEvent::Disconnected { reason } => Frame::Disconnected { detail: reason },

@@ -30,7 +30,7 @@ fn topics_are_listed_by_name_in_pages() {
     );
     assert_eq!(
         all["topics"][0],
-        json!({"topic": "lobby", "high_watermark": 1, "log_start_offset": 1, "bytes": 4, "records_per_s": 0.0, "bytes_per_s": 0.0})
+        json!({"topic": "lobby", "high_watermark": 1, "log_start_offset": 1, "bytes": 4, "records_per_s": 0.0, "bytes_per_s": 0.0, "records": 1})
     );
     let first = home.get("/api/topics?pattern=orders.%3E&limit=2").json();
     assert_eq!(names(&first["topics"], "topic"), ["orders.eu", "orders.eu.new"]);

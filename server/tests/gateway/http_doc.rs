@@ -70,14 +70,20 @@ fn fits(pattern: &str, text: &str) -> bool {
 
 #[test]
 fn the_documented_examples_are_correct() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let (real, fake) = (crate::topics::real_node(""), Home::new(1));
+    fake.post("/cluster/start", "");
     let mut examples = 0;
     let mut lines = DOCUMENT.lines();
     while let Some(line) = lines.next() {
         if let Some(command) = line.strip_prefix("$ ") {
             let expected = lines.next().unwrap();
-            let answer = run(&home, command);
+            // On a busy machine, a real node may not store a request within the example's short timeout.
+            let home = if command.contains("timeout_ms") {
+                &fake
+            } else {
+                &real
+            };
+            let answer = run(home, command);
             assert!(
                 fits(expected, &answer),
                 "{command}\nexpected {expected}\ngot      {answer}"

@@ -32,3 +32,5 @@ mod socket;
 mod sockets;
 mod start;
 mod tools;
+mod topics;
+mod topics_page;

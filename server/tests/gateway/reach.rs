@@ -32,7 +32,7 @@ fn bearer(home: &Home, role: &str) -> String {
     format!("Bearer {}", token(home, role))
 }
 
-fn ask_as(home: &Home, role: &str, method: &str, path: &str, body: &str) -> Answer {
+pub(crate) fn ask_as(home: &Home, role: &str, method: &str, path: &str, body: &str) -> Answer {
     ask(
         home.port,
         method,

@@ -10,10 +10,12 @@ const LOOK: &[(&str, &str)] = &[
     ("GET", "/timeline"),
     ("GET", "/time"),
     ("GET", "/terminals"),
+    ("GET", "/topics"),
     ("GET", "/dm/{convo}"),
     ("GET", "/cluster/nodes"),
     ("GET", "/api/cluster"),
     ("GET", "/api/topics"),
+    ("GET", "/api/topics/{topic}"),
     ("GET", "/api/groups"),
     ("GET", "/api/metrics"),
     ("GET", "/api/healthz"),
@@ -26,6 +28,8 @@ const LOOK: &[(&str, &str)] = &[
 /// The routes that publish, read and acknowledge messages.
 const PUBLISH: &[(&str, &str)] = &[
     ("GET", "/api/topics/{topic}/records"),
+    ("GET", "/api/topics/{topic}/keys/{key}"),
+    ("GET", "/api/topics/{topic}/table"),
     ("GET", "/api/history/{convo}"),
     ("GET", "/dm/{convo}/history"),
     ("GET", "/live/records/{pattern}"),
@@ -37,6 +41,8 @@ const PUBLISH: &[(&str, &str)] = &[
     ("POST", "/api/fn/history"),
     ("POST", "/api/fn/publish"),
     ("POST", "/dm/{convo}"),
+    ("POST", "/api/batch"),
+    ("DELETE", "/api/topics/{topic}/delayed/{message_id}"),
 ];
 
 /// Returns the lowest role that may send a request. `route` is the pattern that the router has matched. Without one,

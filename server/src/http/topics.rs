@@ -1,0 +1,168 @@
+//! The routes that show, create, configure, purge and delete a topic, and cancel a delayed message.
+
+use axum::{Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_client::{TopicChange, TopicDetails, TopicOp};
+use wiber_protocol::line::check_topic;
+
+use super::{
+    body::JsonBody,
+    topic_params::{ChangeQuery, CreateQuery, Purge, Settings},
+};
+use crate::{
+    messages::CHANGE_TIMEOUT,
+    openapi::{Route, Routes, Section},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, topic_error},
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            show,
+            Route::get("/api/topics/{topic}", "get_topic").summary(Section::Topics, "Get a topic"),
+        )
+        .add(
+            create,
+            Route::put("/api/topics/{topic}", "create_topic")
+                .summary(Section::Topics, "Create a topic")
+                .details("Also succeeds if the topic exists with the same settings.")
+                .errors(&[409, 504, 507]),
+        )
+        .add(
+            set,
+            Route::patch("/api/topics/{topic}", "set_topic")
+                .summary(Section::Topics, "Change settings")
+                .details("Changes only the named settings. `null` restores the default.")
+                .errors(&[409, 504]),
+        )
+        .add(
+            delete,
+            Route::delete("/api/topics/{topic}", "delete_topic")
+                .summary(Section::Topics, "Delete a topic")
+                .details("Deletes its records, settings and groups. Also succeeds if there is no such topic.")
+                .errors(&[409, 504]),
+        )
+        .add(
+            purge,
+            Route::post("/api/topics/{topic}/purge", "purge_topic")
+                .summary(Section::Topics, "Delete records")
+                .details("Without a body, deletes all records. Settings, groups and delayed messages stay.")
+                .errors(&[409, 504]),
+        )
+        .add(
+            cancel,
+            Route::delete("/api/topics/{topic}/delayed/{message_id}", "cancel_delayed")
+                .summary(Section::Messages, "Cancel a delayed message")
+                .errors(&[409, 504]),
+        )
+}
+
+/// The answer to a successful change of a topic.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct TopicChanged {
+    topic: String,
+    /// `created`, `set`, `purged`, `deleted` or `cancelled`.
+    action: &'static str,
+    /// The number of records that the change deleted at once.
+    removed: u64,
+}
+
+/// Returns the topic with this name, or the error 404.
+pub(super) async fn find(gateway: &GatewayState, name: &str) -> Result<TopicDetails, ApiError> {
+    check_topic(name)?;
+    let topic = gateway.messages.running_client()?.topic(name).await?;
+    topic.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "There is no such topic.").code("no_topic"))
+}
+
+/// Makes a change once per `id`.
+pub(super) async fn change(
+    gateway: &GatewayState,
+    topic: String,
+    op: TopicOp,
+    id: Option<String>,
+) -> Result<TopicChanged, ApiError> {
+    let action = match op {
+        TopicOp::Create { .. } => "created",
+        TopicOp::Set(_) => "set",
+        TopicOp::Purge { .. } => "purged",
+        TopicOp::Delete => "deleted",
+        TopicOp::Cancel { .. } => "cancelled",
+    };
+    let client = gateway.messages.running_client()?;
+    let id = id.unwrap_or_else(|| client.make_id());
+    let change = TopicChange::new(&topic, op).id(&id).deadline(CHANGE_TIMEOUT);
+    let removed = client
+        .change_topic(&change)
+        .await
+        .map_err(|error| topic_error(error, &id))?;
+    Ok(TopicChanged {
+        topic,
+        action,
+        removed,
+    })
+}
+
+async fn show(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<TopicDetails>, ApiError> {
+    find(&gateway, &topic).await.map(Json)
+}
+
+async fn create(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(query): QueryOf<CreateQuery>,
+    JsonBody(Settings { named }): JsonBody<Settings>,
+) -> Result<Json<TopicChanged>, ApiError> {
+    let op = TopicOp::Create {
+        settings: named.into_iter().collect(),
+        from_one: query.from_one,
+    };
+    change(&gateway, topic, op, query.change.id).await.map(Json)
+}
+
+async fn set(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
+    JsonBody(Settings { named }): JsonBody<Settings>,
+) -> Result<Json<TopicChanged>, ApiError> {
+    if named.is_empty() {
+        return Err(ApiError::invalid(
+            r#"The body needs at least one setting, such as {"max_records":1000}."#,
+        ));
+    }
+    change(&gateway, topic, TopicOp::Set(named), id).await.map(Json)
+}
+
+async fn delete(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
+) -> Result<Json<TopicChanged>, ApiError> {
+    change(&gateway, topic, TopicOp::Delete, id).await.map(Json)
+}
+
+async fn purge(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
+    JsonBody(Purge { before, key }): JsonBody<Purge>,
+) -> Result<Json<TopicChanged>, ApiError> {
+    change(&gateway, topic, TopicOp::Purge { before, key }, id)
+        .await
+        .map(Json)
+}
+
+async fn cancel(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, message_id)): PathOf<(String, String)>,
+    QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
+) -> Result<Json<TopicChanged>, ApiError> {
+    change(&gateway, topic, TopicOp::Cancel { id: message_id }, id)
+        .await
+        .map(Json)
+}
