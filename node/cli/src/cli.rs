@@ -2,7 +2,7 @@
 
 mod words;
 
-use std::{path::Path, process::ExitCode};
+use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
@@ -15,10 +15,21 @@ pub(crate) use wiber_bench::{
 };
 
 use crate::{
-    backup::BackupOptions, certs::CertsOptions, clock::ClockOptions, completions::CompletionsOptions,
-    groups::GroupsOptions, history::HistoryOptions, members::MembersOptions, publish::PubOptions,
-    reply::ReplyOptions, request::RequestOptions, restore::RestoreOptions, status::StatusOptions,
-    sub::SubOptions, topics::TopicsOptions, up::UpOptions,
+    backup::BackupOptions,
+    certs::CertsOptions,
+    clock::ClockOptions,
+    completions::CompletionsOptions,
+    groups::GroupsOptions,
+    history::HistoryOptions,
+    members::MembersOptions,
+    publish::{PubOptions, batch::BatchOptions},
+    reply::ReplyOptions,
+    request::RequestOptions,
+    restore::RestoreOptions,
+    status::StatusOptions,
+    sub::SubOptions,
+    topics::{TopicsOptions, cancel::CancelOptions},
+    up::UpOptions,
 };
 
 /// The default value of `--data-root`, also that of `wiber-node`.
@@ -69,13 +80,17 @@ pub(crate) enum Command {
     Up(UpOptions),
     /// Publish a message, or each line of a file or of stdin
     Pub(PubOptions),
+    /// Publish several messages to any topics, all or none
+    Batch(BatchOptions),
+    /// Take back a delayed message
+    Cancel(CancelOptions),
     /// Subscribe to a topic or to a pattern of topics, and print the records
     Sub(SubOptions),
     /// Print the newest records of a topic, or the records from an offset or a time on
     History(HistoryOptions),
     /// Show the status of every node
     Status(StatusOptions),
-    /// List the topics
+    /// List the topics, or create, show, configure, purge or delete one
     Topics(TopicsOptions),
     /// List consumer groups, delete one, or change its position
     Groups(GroupsOptions),
@@ -111,13 +126,36 @@ pub(crate) fn parse() -> Result<Args, ExitCode> {
         return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
     }
     let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
-    Args::try_parse_from(words).map_err(|error| match error.kind() {
+    let parsed = Args::try_parse_from(&words).or_else(|error| as_listing(words, &error).ok_or(error));
+    parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         },
         _ => refuse(usage_error(&error)),
     })
+}
+
+/// Reads `wiber topics show` without a topic as the listing of the topic `show`, and likewise for the other actions.
+fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
+    if error.kind() != ErrorKind::MissingRequiredArgument || words.get(1)? != "topics" {
+        return None;
+    }
+    let root = Args::command();
+    let topics = root.find_subcommand("topics")?;
+    let name = words.remove(
+        words
+            .iter()
+            .position(|word| topics.find_subcommand(word).is_some())?,
+    );
+    let hint = format!(
+        "listing the topic `{0}`; to {0} a topic, add its name",
+        name.display()
+    );
+    words.extend(["--".into(), name]);
+    Args::try_parse_from(words)
+        .ok()
+        .inspect(|_| crate::output::warn(&hint))
 }
 
 /// Runs a command's future on this thread. Returns as soon as the future completes, even if a DNS lookup or a terminal

@@ -10,7 +10,7 @@ use std::{
 
 use chrono::{DateTime, Local};
 use clap::Args;
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 use wiber_protocol::text::controls_terminal;
 
 use crate::{
@@ -29,14 +29,15 @@ pub(crate) struct FormatOptions {
         long_help = "Print each record with this template: %t topic, %o offset, %k id, %s message (in a pipe, its exact \
                      bytes), %T time and %C cluster time when it was published (Unix seconds), %B error bound of the cluster \
                      time (seconds), %L Lamport time, %n node that received it, %h headers, %d delivery attempt in its \
-                     consumer group, %% a percent sign; \\n, \\r, \\t, \\\\. Unknown values are printed as `-`. No line end \
+                     consumer group, %K key, %E 1 if the record ends its key and else 0, \
+                     %% a percent sign; \\n, \\r, \\t, \\\\. Unknown values are printed as `-`. No line end \
                      is added."
     )]
     pub(crate) format: Option<String>,
     /// Print each record as JSON, one object per line
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print each record as a CSV row for a spreadsheet: topic, offset, time, id, headers, message
+    /// Print each record as a CSV row for a spreadsheet: topic, offset, time, id, headers, message, and the key if there is one
     #[arg(long, conflicts_with_all = ["format", "json", "headers"])]
     pub(crate) csv: bool,
     /// Print the headers, too
@@ -119,6 +120,8 @@ enum Field {
     Node,
     Headers,
     Delivery,
+    Key,
+    EndsKey,
 }
 
 impl Field {
@@ -135,6 +138,8 @@ impl Field {
             'B' => Self::Bound,
             'h' => Self::Headers,
             'd' => Self::Delivery,
+            'K' => Self::Key,
+            'E' => Self::EndsKey,
             _ => return None,
         })
     }
@@ -188,7 +193,7 @@ impl Format {
     }
 
     /// Appends the formatted record to `out`.
-    pub(crate) fn write(&self, record: &RecordLine, out: &mut Vec<u8>) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, record: &RecordDetails, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match &self.form {
             Form::Template(pieces) => {
                 for piece in pieces {
@@ -211,7 +216,7 @@ impl Format {
     fn write_readable(
         &self,
         readable: Readable,
-        record: &RecordLine,
+        record: &RecordDetails,
         out: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
         let mut head = format!("{:>6}  {}", record.offset, local_time(record.corrected_us));
@@ -231,6 +236,16 @@ impl Format {
             head.push_str(&self.words(&headers(record)));
         }
         write!(out, "{}  ", readable.style.paint(&head, FAINT))?;
+        if let Some(key) = &record.key {
+            write!(out, "[{}] ", escaped(key))?;
+        }
+        if record.ends_key {
+            out.extend_from_slice(if record.text.is_empty() {
+                b"(ended)"
+            } else {
+                b"(ended) "
+            });
+        }
         if record.data.is_some() {
             // Binary data is not readable, so print only its size.
             write!(out, "({} bytes)", record.body()?.len())?;
@@ -242,7 +257,7 @@ impl Format {
     }
 
     /// Writes a record's body. A pipe gets the exact bytes. A terminal gets text without control characters.
-    fn write_body(&self, record: &RecordLine, out: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn write_body(&self, record: &RecordDetails, out: &mut Vec<u8>) -> anyhow::Result<()> {
         if record.data.is_some() && !self.for_terminal {
             out.extend_from_slice(&record.body()?);
         } else {
@@ -251,11 +266,13 @@ impl Format {
         Ok(())
     }
 
-    fn write_field(&self, field: Field, record: &RecordLine, out: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn write_field(&self, field: Field, record: &RecordDetails, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match field {
             Field::Topic => write!(out, "{}", self.words(&record.topic))?,
             Field::Offset => write!(out, "{}", record.offset)?,
             Field::Id => write!(out, "{}", self.words(&record.id))?,
+            Field::Key => write!(out, "{}", self.words(record.key.as_deref().unwrap_or("-")))?,
+            Field::EndsKey => write!(out, "{}", u8::from(record.ends_key))?,
             Field::Text => self.write_body(record, out)?,
             Field::Time => write!(out, "{:.6}", record.ts_secs())?,
             Field::ClusterTime => write!(out, "{:.6}", record.corrected_secs())?,
@@ -295,7 +312,7 @@ fn without_controls(text: &str, line_feed: char) -> String {
 }
 
 /// Formats a record's headers as `key=value,key=value`, like kcat.
-fn headers(record: &RecordLine) -> String {
+fn headers(record: &RecordDetails) -> String {
     let header = |(key, value): (&String, &String)| format!("{key}={value}");
     record.headers.iter().map(header).collect::<Vec<_>>().join(",")
 }

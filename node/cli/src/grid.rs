@@ -107,11 +107,23 @@ impl Cell {
 /// Each column is as wide as its widest cell. Cells of more than [`MAX_COUNTED_CHARS`] characters and the last cell of
 /// each row do not count.
 pub(crate) fn grid(columns: &[Column], rows: &[Vec<Cell>], style: Style) -> String {
+    grid_page(columns, &mut Vec::new(), rows, style)
+}
+
+/// Formats the next rows of a [`grid`]. `widths` is empty for the first page, which gets the header line. Later pages can
+/// only widen a column.
+pub(crate) fn grid_page(
+    columns: &[Column],
+    widths: &mut Vec<usize>,
+    rows: &[Vec<Cell>],
+    style: Style,
+) -> String {
     let heads: Vec<Cell> = columns
         .iter()
         .map(|column| Cell::new(column.head).look(HEAD))
         .collect();
-    let mut widths = vec![0; columns.len()];
+    let head_line = widths.is_empty().then_some(&heads);
+    widths.resize(columns.len(), 0);
     for row in std::iter::once(&heads).chain(rows) {
         let counted = row.len().saturating_sub(1);
         for (width, cell) in widths.iter_mut().zip(&row[..counted]) {
@@ -121,9 +133,10 @@ pub(crate) fn grid(columns: &[Column], rows: &[Vec<Cell>], style: Style) -> Stri
             }
         }
     }
-    std::iter::once(&heads)
+    head_line
+        .into_iter()
         .chain(rows)
-        .map(|row| line(columns, &widths, row, style) + "\n")
+        .map(|row| line(columns, widths, row, style) + "\n")
         .collect()
 }
 

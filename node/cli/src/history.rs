@@ -21,7 +21,8 @@ const DEFAULT_RECORDS: u64 = 10;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = concat!(
-        "Examples:\n  wiber history lobby -n 100\n  wiber history orders --since 10m --json\n  wiber history orders --offset 5000 -n 20\n\n",
+        "Examples:\n  wiber history lobby -n 100\n  wiber history orders --since 10m --json\n  wiber history orders --offset 5000 -n 20\n  \
+         wiber history prices --key tea\n  wiber history prices --table\n\n",
         cli::exit_codes!("if the topic was read, even if it has no records", "if it could not be read")
     )
 )]
@@ -39,6 +40,12 @@ pub(crate) struct HistoryOptions {
     /// Start at this offset (the first offset is 1)
     #[arg(long, value_name = "N", group = "from")]
     offset: Option<u64>,
+    /// Print the current value of this key; with -n or --offset, the key's stored records
+    #[arg(long, value_parser = topic::key, conflicts_with = "since", allow_negative_numbers = true)]
+    key: Option<String>,
+    /// Print the current value of every key
+    #[arg(long, conflicts_with_all = ["from", "count", "key"])]
+    table: bool,
     /// Read from any single node. Needs no majority, but the newest records may be missing
     #[arg(long)]
     local: bool,
@@ -93,7 +100,7 @@ fn deleted(options: &HistoryOptions, first: u64, kept: &RangeInclusive<u64>) -> 
         (None, Some(offset), _) => offset.max(1),
         (None, None, Some(count)) => end.saturating_add(1).saturating_sub(count).max(1),
     };
-    (wanted < first).then(|| format!("retention already deleted offsets {wanted} to {}", first - 1))
+    (wanted < start).then(|| format!("retention already deleted offsets {wanted} to {}", start - 1))
 }
 
 /// Reads and prints the records one page at a time, so that memory stays bounded.
@@ -109,12 +116,16 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
         (None, Some(offset)) => (ReadFrom::Offset(offset), u64::MAX),
         (None, None) => (ReadFrom::Last, DEFAULT_RECORDS),
     };
-    let read = Read::new(&options.topic, from)
-        .limit(options.count.unwrap_or(all))
-        .consistency(consistency);
-    let mut pages = client.read_all(read);
+    let range = Read::new(&options.topic, from).limit(options.count.unwrap_or(all));
+    let read = match &options.key {
+        Some(key) if options.count.or(options.offset).is_some() => range.key(key),
+        Some(key) => Read::value(&options.topic, key),
+        None if options.table => Read::table(&options.topic),
+        None => range,
+    };
+    let mut pages = client.read_all(read.consistency(consistency));
     let mut is_first = true;
-    while let Some(records) = pages.next_page().await? {
+    while let Some(records) = pages.next_page_detailed().await? {
         if let (true, Some(first), Some(kept)) = (is_first, records.first(), pages.kept())
             && let Some(deleted) = deleted(options, first.offset, &kept)
         {

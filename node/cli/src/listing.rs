@@ -4,7 +4,7 @@ use serde::{Serialize, Serializer, ser::SerializeMap as _};
 
 use crate::{
     format::escaped,
-    grid::{Cell, Column, Style, grid},
+    grid::{Cell, Column, Style, grid_page},
     output::{self, print},
 };
 
@@ -42,6 +42,43 @@ impl<T: Serialize> Listing<T> {
         print(&text).map(|_| ())
     }
 
+    /// Prints the pages that `next` returns as one list, in bounded memory. A JSON document of several pages has the count
+    /// at its end.
+    pub(crate) async fn print_pages(
+        &self,
+        mut next: impl AsyncFnMut() -> anyhow::Result<Option<Vec<T>>>,
+        json: bool,
+    ) -> anyhow::Result<()> {
+        let mut items = next().await?.unwrap_or_default();
+        let Some(second) = next().await? else {
+            return self.print(&items, json);
+        };
+        items.extend(second);
+        let (noun, mut count, mut widths) = (self.noun, 0, Vec::new());
+        while !items.is_empty() {
+            let text = if json {
+                let array = escaped(&serde_json::to_string(&items)?);
+                let start = if count == 0 {
+                    format!("{{\"{noun}s\":[")
+                } else {
+                    ",".to_owned()
+                };
+                start + &array[1..array.len() - 1]
+            } else {
+                self.table_page(&mut widths, &items, output::style())
+            };
+            if !print(&text)? {
+                return Ok(());
+            }
+            count += items.len();
+            items = next().await?.unwrap_or_default();
+        }
+        if json {
+            print(&format!("],\"{noun}_count\":{count}}}\n"))?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn document(&self, items: &[T]) -> anyhow::Result<String> {
         let noun = self.noun;
         Ok(escaped(&serde_json::to_string(&Document { noun, items })?) + "\n")
@@ -51,6 +88,10 @@ impl<T: Serialize> Listing<T> {
         if items.is_empty() {
             return format!("no {}s\n", self.noun);
         }
+        self.table_page(&mut Vec::new(), items, style)
+    }
+
+    fn table_page(&self, widths: &mut Vec<usize>, items: &[T], style: Style) -> String {
         // The `grid` module does not align the last column, so add an empty column after it.
         let columns = [self.columns, &[Column::text("")]].concat();
         let row = |item| {
@@ -59,7 +100,7 @@ impl<T: Serialize> Listing<T> {
             cells
         };
         let rows: Vec<Vec<Cell>> = items.iter().map(row).collect();
-        grid(&columns, &rows, style)
+        grid_page(&columns, widths, &rows, style)
     }
 }
 

@@ -44,6 +44,8 @@ fn main() -> ExitCode {
     match args.command {
         cli::Command::Up(options) => up::run(&options),
         cli::Command::Pub(options) => publish::run(&options),
+        cli::Command::Batch(options) => publish::batch::run(&options),
+        cli::Command::Cancel(options) => topics::cancel::run(&options),
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),
         cli::Command::Status(options) => status::run(&options),

@@ -6,10 +6,12 @@
 //! Publishing stops at Ctrl-C, or when no message was acknowledged for the time `--timeout`. Lines that may be
 //! stored although no answer arrived are reported as unknown.
 
+pub(crate) mod batch;
 mod lines;
 mod options;
 mod plain_text;
 mod progress;
+mod record_options;
 mod report;
 
 use std::process::ExitCode;
@@ -72,7 +74,7 @@ async fn publish_one(
         .clone()
         .unwrap_or_else(|| format!("{:016x}-1", rand::random::<u64>()));
     let client = topic::client(topic::leader_first(nodes).await);
-    let is_plain = options.headers.is_empty() && options.expect.is_none();
+    let is_plain = options.headers.is_empty() && options.expect.is_none() && !options.record.is_given();
     let result = match source {
         // Text with a backslash or a CR is sent with `PUB`, because the old `HISTORY` command would change it after
         // `PUBLISH`. But `PUB` cannot send headers or an expected offset. All other messages use `PUBLISH`, whose reply
@@ -86,16 +88,7 @@ async fn publish_one(
                 Source::Text(text) => text.trim().to_owned().into_bytes(),
                 Source::Whole | Source::Lines => options.read_whole().await?,
             };
-            let mut message = Publish::new(&options.topic, body)
-                .id(&id)
-                .deadline(options.timeout);
-            for (key, value) in &options.headers {
-                message = message.header(key, value);
-            }
-            if let Some(offset) = options.expect {
-                message = message.expect(offset);
-            }
-            client.send(&message).await
+            client.send(&options.message(&id, body)).await
         }
     };
     let number = 1;
@@ -188,6 +181,22 @@ impl LineResult {
     }
 }
 
+async fn publish_messages(
+    messages: &[Message],
+    options: &PubOptions,
+    publisher: &mut OrderedPublisher,
+) -> Vec<Result<Published, PublishError>> {
+    if !options.record.is_given() {
+        return publisher.publish(messages, options.timeout).await;
+    }
+    let with_options = |Message { id, text, .. }: &Message| {
+        let text = if options.file.is_some() { text } else { text.trim() };
+        options.message(id, text.into())
+    };
+    let messages: Vec<Publish> = messages.iter().map(with_options).collect();
+    publisher.send(&messages, options.timeout).await
+}
+
 async fn publish_batch(
     batch: Vec<NumberedLine>,
     id: impl Fn(u64) -> String,
@@ -208,7 +217,7 @@ async fn publish_batch(
         }));
     }
     let results = interrupt
-        .unless(publisher.publish(&messages, options.timeout))
+        .unless(publish_messages(&messages, options, publisher))
         .await;
     let unknown = || vec![Err(PublishError::Unknown("interrupted".to_owned())); messages.len()];
     let mut results = results.unwrap_or_else(unknown).into_iter();

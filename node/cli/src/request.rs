@@ -45,7 +45,7 @@ pub(crate) fn run(options: &RequestOptions) -> ExitCode {
     let asked = cli::block_on(async {
         let reply = ask(options, nodes).await?;
         let mut text = Vec::new();
-        format.write(&reply, &mut text)?;
+        format.write(&reply.into(), &mut text)?;
         print_bytes(&text)
     });
     match asked {

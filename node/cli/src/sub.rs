@@ -1,7 +1,7 @@
 //! `wiber sub`: prints the records of a topic or a pattern of topics as they are committed, until Ctrl-C.
 //!
 //! When a connection is lost, the client library reconnects and continues at the next record, so the output has neither
-//! gaps nor repeats. If the program that reads the output is slow, this command waits for it, and the nodes stop
+//! losses nor repeats. If the program that reads the output is slow, this command waits for it, and the nodes stop
 //! sending meanwhile.
 
 mod group;
@@ -10,7 +10,9 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-use wiber_client::{Consistency, RecordLine, Subscribe, SubscribeStart, Subscription, SubscriptionEvent};
+use wiber_client::{
+    Detailed, Read, ReadFrom, RecordDetails, Subscribe, SubscribeStart, Subscription, SubscriptionEvent,
+};
 use wiber_protocol::config::NodeSpec;
 
 use self::group::GroupArgs;
@@ -55,6 +57,9 @@ pub(crate) struct SubOptions {
     /// milliseconds, or a time span before now, such as `10m`
     #[arg(long, value_name = "TIME", group = "from", value_parser = when::since, allow_hyphen_values = true)]
     since: Option<i64>,
+    /// Start with the current value of every key. A line on stderr says when the table is complete
+    #[arg(long, group = "from", conflicts_with_all = ["order", "group"])]
+    table: bool,
     /// Sort the records by the cluster time of their publication. Each record is held back for up to this time, such as `500ms`.
     /// A record that arrives later than that is printed at once and marked as late
     #[arg(long, value_name = "TIME", value_parser = order)]
@@ -85,6 +90,7 @@ impl SubOptions {
         match (topic::is_pattern(&self.topic), self.group.is_given()) {
             (true, true) => Err(topic::NO_GROUP_OF_PATTERN.to_owned()),
             (_, true) if self.order.is_some() => Err("--order cannot be used with --group".to_owned()),
+            (true, _) if self.table => Err("--table needs a single topic, not a pattern".to_owned()),
             (true, false) if of_one_topic => {
                 Err("--offset and --last need a single topic, not a pattern".to_owned())
             }
@@ -114,9 +120,9 @@ async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> a
         (true, ..) => SubscribeStart::Beginning,
         (_, Some(offset), ..) => SubscribeStart::From(offset),
         (_, _, Some(count), _) => {
-            let tail = topic::tail(&client, &options.topic, Consistency::Strong);
-            match end.unless(tail).await {
-                Some(page) => SubscribeStart::From(page?.first_of_last(count)),
+            let mut newest = client.read_all(Read::new(&options.topic, ReadFrom::Last).limit(count));
+            match end.unless(newest.first_offset()).await {
+                Some(offset) => SubscribeStart::From(offset?),
                 None => return Ok(()),
             }
         }
@@ -130,6 +136,9 @@ async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> a
     let mut subscribe = Subscribe::new(&options.topic).start(start);
     if let Some(hold) = options.order {
         subscribe = subscribe.order(hold);
+    }
+    if options.table {
+        subscribe = subscribe.table();
     }
     let subscription = client
         .subscribe_to(&subscribe)
@@ -150,7 +159,7 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
         let ready = async {
             tokio::select! {
                 biased;
-                event = subscription.next() => Some(event),
+                event = subscription.next_detailed() => Some(event),
                 () = std::future::ready(()) => None,
             }
         };
@@ -160,12 +169,12 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
         let event = match ready {
             Some(event) => event,
             None if !output.records.write()? => return Ok(()),
-            None => match end.unless(subscription.next()).await {
+            None => match end.unless(subscription.next_detailed()).await {
                 Some(event) => event,
                 None => break,
             },
         };
-        if matches!(event, SubscriptionEvent::Disconnected { .. })
+        if matches!(event, Detailed::Other(SubscriptionEvent::Disconnected { .. }))
             && let Some(denial) = subscription.denial()
         {
             output.records.write()?;
@@ -191,9 +200,18 @@ struct Output {
 
 impl Output {
     /// Handles an event. Returns false if the command is done, because `--count` is reached or stdout is closed.
-    fn take(&mut self, event: SubscriptionEvent) -> anyhow::Result<bool> {
+    fn take(&mut self, event: Detailed<SubscriptionEvent>) -> anyhow::Result<bool> {
+        let event = match event {
+            Detailed::Record(record) => return self.records.take(&record),
+            Detailed::Live => {
+                let is_read = self.records.write()?;
+                warn("the table is complete; changes follow");
+                return Ok(is_read);
+            }
+            Detailed::Other(event) => event,
+        };
         match event {
-            SubscriptionEvent::Record(record) => return self.records.take(&record),
+            SubscriptionEvent::Record(record) => return self.records.take(&(*record).into()),
             SubscriptionEvent::Connected { node, next_offset } => {
                 self.connection.connected(&format!(
                     "connected to {node}, continuing at offset {next_offset}"
@@ -267,7 +285,7 @@ impl Records {
     }
 
     /// Adds a record to the buffer. Returns false if `--count` is reached or stdout is closed.
-    fn take(&mut self, record: &RecordLine) -> anyhow::Result<bool> {
+    fn take(&mut self, record: &RecordDetails) -> anyhow::Result<bool> {
         self.format.write(record, &mut self.buffered)?;
         self.left = self.left.map(|left| left - 1);
         if self.left == Some(0) {

@@ -1,14 +1,13 @@
-//! Functions that several commands use to parse names, create the client and read records.
+//! Functions that several commands use to parse names and to create the client.
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use tokio::{task::spawn_blocking, time::sleep};
 use wiber_bench::nodes::NodesOptions;
-use wiber_client::{Client, ClientOptions, Consistency, ReadError, ReadFrom, ReadPage};
+use wiber_client::{Client, ClientOptions};
 use wiber_protocol::{
     config::{ClusterConfig, Limits, NodeSpec, Retention},
-    line::{LineError, check_group, check_pattern, check_topic},
+    line::{LineError, check_group, check_id, check_key, check_pattern, check_topic},
     pattern::Pattern,
     status::{NodeStatus, Role},
 };
@@ -28,6 +27,16 @@ pub(crate) fn pattern(text: &str) -> Result<String, String> {
 
 pub(crate) fn group(text: &str) -> Result<String, String> {
     check_group(text).map_err(in_words)?;
+    Ok(text.to_owned())
+}
+
+pub(crate) fn key(text: &str) -> Result<String, String> {
+    check_key(text).map_err(in_words)?;
+    Ok(text.to_owned())
+}
+
+pub(crate) fn id(text: &str) -> Result<String, String> {
+    check_id(text).map_err(in_words)?;
     Ok(text.to_owned())
 }
 
@@ -99,31 +108,6 @@ pub(crate) async fn leader_first(mut nodes: Vec<NodeSpec>) -> Vec<NodeSpec> {
         nodes[..=at].rotate_right(1);
     }
     nodes
-}
-
-/// Reads the topic's newest record, and the range of the topic's offsets.
-pub(crate) async fn tail(client: &Client, topic: &str, consistency: Consistency) -> anyhow::Result<ReadPage> {
-    page(client, topic, ReadFrom::Last, 1, consistency).await
-}
-
-pub(crate) async fn page(
-    client: &Client,
-    topic: &str,
-    from: ReadFrom,
-    limit: u64,
-    consistency: Consistency,
-) -> anyhow::Result<ReadPage> {
-    let mut from = from;
-    loop {
-        match client.read(topic, from, limit, consistency).await {
-            // Retention has deleted the record at the requested offset. Continue at the topic's oldest record.
-            Err(ReadError::OffsetOutOfRange { start, .. }) if matches!(from, ReadFrom::Offset(offset) if offset < start) =>
-            {
-                from = ReadFrom::Offset(start);
-            }
-            read => return read.map_err(|error| anyhow!(error)),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,15 @@
-//! `wiber topics`: lists the topics with their offsets, sizes and rates.
+//! `wiber topics`: lists the topics with their offsets, sizes and rates, or acts on one topic.
+
+mod action;
+pub(crate) mod cancel;
+mod change;
+mod settings;
+mod show;
 
 use std::process::ExitCode;
 
 use clap::Args;
-use wiber_client::TopicLine;
+use wiber_client::TopicDetails;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
@@ -16,24 +22,27 @@ use wiber_bench::nodes::NodesOptions;
 
 #[derive(Clone, Debug, Args)]
 #[command(
+    disable_help_subcommand = true,
     after_help = concat!(
-        "Examples:\n  wiber topics\n  wiber topics 'orders.>' --json\n\n\
+        "Examples:\n  wiber topics\n  wiber topics 'orders.>' --json\n  wiber topics create metrics --max-age 7d\n\n\
          Rates are measured by one node, the leader if possible, over the last ten to twenty seconds.\n\n",
         cli::exit_codes!("if a node answered", "if no node answered")
     )
 )]
 pub(crate) struct TopicsOptions {
+    #[command(subcommand)]
+    action: Option<action::Action>,
     /// List only the topics that match this name or pattern, such as `orders.*`
     #[arg(value_parser = topic::pattern)]
     pattern: Option<String>,
     /// Print JSON
-    #[arg(long)]
+    #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
     nodes: NodesOptions,
 }
 
-const TOPICS: Listing<TopicLine> = Listing {
+const TOPICS: Listing<TopicDetails> = Listing {
     noun: "topic",
     columns: &[
         Column::text("topic"),
@@ -46,7 +55,7 @@ const TOPICS: Listing<TopicLine> = Listing {
     row,
 };
 
-fn row(topic: &TopicLine) -> Vec<Cell> {
+fn row(topic: &TopicDetails) -> Vec<Cell> {
     vec![
         Cell::words(&topic.topic),
         Cell::new(topic.high_watermark.to_string()),
@@ -58,24 +67,35 @@ fn row(topic: &TopicLine) -> Vec<Cell> {
 }
 
 pub(crate) fn run(options: &TopicsOptions) -> ExitCode {
+    match (&options.action, &options.pattern) {
+        (Some(_), Some(word)) => {
+            return cli::refuse(format!("unexpected `{word}` before the action (see --help)"));
+        }
+        (Some(action), None) => return action.run(options),
+        (None, _) => {}
+    }
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
         Err(error) => return cli::refuse(format!("{error:#}")),
     };
-    match cli::block_on(show(options, nodes)) {
+    match cli::block_on(list(options, nodes)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => cli::fail(format!("{error:#}")),
     }
 }
 
-async fn show(options: &TopicsOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
+async fn list(options: &TopicsOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let client = topic::client(topic::leader_first(nodes).await);
-    let topics = client.topics(options.pattern.as_deref()).await?;
-    TOPICS.print(&topics, options.json)
+    let mut pages = client.topic_pages(options.pattern.as_deref());
+    TOPICS
+        .print_pages(async || Ok(pages.next().await?), options.json)
+        .await
 }
 
 #[cfg(test)]
 mod tests {
+    use wiber_client::TopicLine;
+
     use super::*;
     use crate::grid::Style;
 
@@ -103,7 +123,7 @@ topic      high watermark  log start  bytes  records/s  bytes/s
 lobby               10000          1  98894       12.3      121
 dm:ada:bo           10000          1      5          0        0
 ";
-        let topics = [topic("lobby"), small];
+        let topics = [topic("lobby"), small].map(TopicDetails::from);
         assert_eq!(TOPICS.table(&topics, Style::default()), expected);
         assert_eq!(TOPICS.table(&[], Style::default()), "no topics\n");
     }

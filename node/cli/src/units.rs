@@ -39,6 +39,36 @@ pub(crate) fn whole_span(ms: u64) -> String {
     span(Duration::from_millis(ms).as_secs_f64() * 1e3)
 }
 
+/// Formats a time span exactly, in a form that the options accept.
+pub(crate) fn exact_span(ms: u64) -> String {
+    in_largest_unit(
+        ms,
+        "ms",
+        &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")],
+    )
+}
+
+/// Formats a size exactly, in a form that the options accept.
+pub(crate) fn exact_size(bytes: u64) -> String {
+    in_largest_unit(
+        bytes,
+        "B",
+        &[
+            (1 << 30, "GiB"),
+            (1_000_000_000, "GB"),
+            (1 << 20, "MiB"),
+            (1_000_000, "MB"),
+            (1 << 10, "KiB"),
+        ],
+    )
+}
+
+fn in_largest_unit(value: u64, base: &str, units: &[(u64, &str)]) -> String {
+    let fitting = units.iter().find(|(size, _)| value.is_multiple_of(*size));
+    let (size, name) = fitting.copied().unwrap_or((1, base));
+    format!("{}{name}", value / size)
+}
+
 /// Formats an error bound like [`span`], but rounds up: a bound that is rounded down would be wrong.
 pub(crate) fn bound(ms: f64) -> String {
     rounded(ms, up)

@@ -8,6 +8,11 @@ use wiber_protocol::{line::parse_seconds, quantity};
 const NO_TIME: &str = "expected a time such as '2026-11-27 14:38:30' (year first; local, or with Z or +01:00), 14:38, \
                        yesterday, Unix seconds or milliseconds, or a time span before now such as 10m";
 
+const NO_DUE_TIME: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
+                           'tomorrow 9:00' or Unix seconds; for a time span, use --delay";
+/// September 2001. A smaller number, as in `--at 9`, was not meant as a Unix time.
+const MIN_DUE_US: i64 = 1_000_000_000_000_000;
+
 /// `01/02/2026` is missing, because it can be in January or in February.
 const DATES: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"];
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
@@ -24,6 +29,49 @@ pub(crate) fn time_span(text: &str) -> Result<Duration, &'static str> {
     quantity::time_span_or_seconds(text).ok_or("expected a time span such as 500ms, 1.5s, 5m, 1h30m or 1d")
 }
 
+/// Parses a time to live, an age or a delay. Returns milliseconds. The unit is required, because `--ttl 10 minutes` must
+/// not mean ten seconds.
+pub(crate) fn span_ms(text: &str) -> Result<u64, &'static str> {
+    let ms = quantity::time_span(text).and_then(|span| span.as_nanos().div_ceil(1_000_000).try_into().ok());
+    ms.ok_or("expected a time span with its unit, such as 500ms, 30s, 1h30m or 7d")
+}
+
+/// Parses the time of a delivery. Returns microseconds since the Unix epoch.
+pub(crate) fn due(text: &str) -> Result<i64, &'static str> {
+    due_after(text, &Local::now())
+}
+
+/// Like [`at`], but a time of day means its next occurrence, and a time span is refused.
+fn due_after<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
+    let text = text.trim();
+    if span_before_now(text).is_some() {
+        return Err(NO_DUE_TIME);
+    }
+    let day = match time_of_day(text) {
+        Some(time) if time > now.time() => "today",
+        Some(_) => "tomorrow",
+        None => "",
+    };
+    match at(&format!("{day} {text}"), now) {
+        Ok(..MIN_DUE_US) | Err(NO_TIME) => Err(NO_DUE_TIME),
+        time => time,
+    }
+}
+
+fn span_before_now(text: &str) -> Option<Duration> {
+    quantity::time_span(
+        text.trim_start_matches("now")
+            .trim_start_matches('-')
+            .trim_end_matches(" ago"),
+    )
+}
+
+fn time_of_day(text: &str) -> Option<NaiveTime> {
+    TIMES
+        .iter()
+        .find_map(|form| NaiveTime::parse_from_str(text, form).ok())
+}
+
 fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Ok(time) = DateTime::parse_from_rfc3339(&text).or_else(|_| DateTime::parse_from_rfc2822(&text)) {
@@ -32,11 +80,7 @@ fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static 
     if let Some(us) = unix_time(&text) {
         return Ok(us);
     }
-    let span = text
-        .trim_start_matches("now")
-        .trim_start_matches('-')
-        .trim_end_matches(" ago");
-    if let Some(back) = quantity::time_span(span).or((text == "now").then_some(Duration::ZERO)) {
+    if let Some(back) = span_before_now(&text).or((text == "now").then_some(Duration::ZERO)) {
         let back_us = i64::try_from(back.as_micros()).unwrap_or(i64::MAX);
         return Ok(now.timestamp_micros().saturating_sub(back_us));
     }
@@ -93,13 +137,11 @@ fn with_zone(text: &str) -> Option<DateTime<Utc>> {
 /// Parses a time without a zone. A day means its start, and a time of day means its latest occurrence.
 fn local_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
     let (today, yesterday) = (now.date(), now.date().pred_opt()?);
-    if let Some(time) = TIMES
-        .iter()
-        .find_map(|form| NaiveTime::parse_from_str(text, form).ok())
-    {
+    if let Some(time) = time_of_day(text) {
         return Some(if time <= now.time() { today } else { yesterday }.and_time(time));
     }
     let text = text
+        .replace("TOMORROW", &today.succ_opt()?.to_string())
         .replace("TODAY", &today.to_string())
         .replace("YESTERDAY", &yesterday.to_string());
     let mut dates = DATES.iter().chain(&["%Y%m%d"]);
@@ -163,6 +205,20 @@ mod tests {
             "@1795790310.123|1795790310123|1795790310123000|1795790310123000000",
         );
         check("1970-01-01T00:00:17Z", "17");
+    }
+
+    #[test]
+    fn a_delivery_is_at_the_next_occurrence_of_a_time_of_day() {
+        let now = DateTime::parse_from_rfc3339("2026-11-27T16:00:00+01:00").unwrap();
+        for (text, hours) in [("5:00 pm", 1), ("15:00", 23), ("tomorrow 17:00", 25)] {
+            assert_eq!(
+                due_after(text, &now),
+                Ok(now.timestamp_micros() + hours * 3_600_000_000)
+            );
+        }
+        for text in ["9", "10m", "soon"] {
+            assert_eq!(due_after(text, &now), Err(NO_DUE_TIME));
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 mod cluster;
 #[path = "live/connect.rs"]
 mod connect;
+#[path = "live/keys.rs"]
+mod keys;
 mod library;
 
 use std::{

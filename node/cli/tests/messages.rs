@@ -1,6 +1,8 @@
 //! `wiber pub` and `wiber history` with real nodes.
 
 mod cluster;
+#[path = "messages/topics.rs"]
+mod topics;
 #[path = "messages/typed.rs"]
 mod typed;
 

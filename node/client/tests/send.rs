@@ -1,6 +1,8 @@
 //! Publishing binary messages with headers and expected offsets, with scripted nodes.
 
 mod support;
+#[path = "send/topics.rs"]
+mod topics;
 
 use support::{DEADLINE, FakeNode, client, options, soon};
 use wiber_client::{Publish, PublishError};

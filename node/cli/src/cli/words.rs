@@ -57,11 +57,17 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
                     return Err("--addr ends with a comma; write the addresses without spaces".to_owned());
                 }
                 // A date and a time, copied from the output of `wiber history` without quotes.
-                if option.get_id() == "since"
-                    && is_number_with(&value, '-')
+                let is_at = option.get_id() == "at";
+                if ((option.get_id() == "since" && is_number_with(&value, '-')) || (is_at && is_day(&value)))
                     && let Some(time) = words.next_if(|next| is_number_with(next, ':'))
                 {
                     value.extend([" ".into(), time]);
+                }
+                if is_at && let Some(rest) = words.next_if(may_end_a_time) {
+                    return Err(format!(
+                        "if `{}` belongs to --at, put the whole time in quotes ({hint})",
+                        rest.display()
+                    ));
                 }
                 options.extend([word, value]);
             }
@@ -154,6 +160,20 @@ fn with_typographic_dash<'a>(command: &'a Command, word: &str) -> Option<&'a str
     longs.find(|long| name.split('=').next() == Some(long))
 }
 
+fn is_day(word: &OsString) -> bool {
+    let text = word.to_string_lossy().to_lowercase();
+    matches!(text.as_str(), "today" | "tomorrow")
+        || (text.matches(['-', '/', '.']).count() == 2 && !text.contains(':'))
+}
+
+/// Recognises `pm` and zones. As a part of the message, such a word would silently shift the time by hours.
+fn may_end_a_time(word: &OsString) -> bool {
+    let text = word.to_string_lossy().to_lowercase();
+    let offset = text.strip_prefix(['+', '-']);
+    matches!(text.as_str(), "am" | "pm" | "utc" | "gmt")
+        || offset.is_some_and(|time| is_number_with(&time.into(), ':'))
+}
+
 fn is_number_with(word: &OsString, separator: char) -> bool {
     let word = word.to_string_lossy();
     word.contains(separator)
@@ -220,6 +240,8 @@ mod tests {
                 "sub|--since|2026-11-27|14:38:30.123|t",
                 "sub|--since|2026-11-27 14:38:30.123|--|t",
             ),
+            ("pub|t|--at|tomorrow|9:00|hi", "pub|--at|tomorrow 9:00|--|t|hi"),
+            ("pub|t|--at|8:55|9:00", "pub|--at|8:55|--|t|9:00"),
             ("sub|--since|10m|14:38", "sub|--since|10m|--|14:38"),
         ] {
             assert_eq!(prepared(line).unwrap(), expected);
@@ -235,6 +257,7 @@ mod tests {
             "hi|--jsno",
             "—file|f",
             "-vh",
+            "--at|2:30|pm|tea",
             "hi|--addr a:1",
             "hi|--json --expect 5",
         ] {

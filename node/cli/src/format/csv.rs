@@ -1,11 +1,12 @@
 //! Writes records as CSV (RFC 4180) that a spreadsheet can open without running anybody's text as a formula.
 
-use wiber_client::RecordLine;
+use wiber_client::RecordDetails;
 
 use super::{headers, local_time, without_controls};
 
-/// Returns the row of a record: topic, offset, time, id, headers and message.
-pub(super) fn row(record: &RecordLine) -> String {
+/// Returns the row of a record: topic, offset, time, id, headers and message. A record with a key also has the key, and
+/// `ended` or an empty cell.
+pub(super) fn row(record: &RecordDetails) -> String {
     let (offset, time) = (record.offset.to_string(), local_time(record.corrected_us));
     let cells = [
         &record.topic,
@@ -15,7 +16,11 @@ pub(super) fn row(record: &RecordLine) -> String {
         &headers(record),
         &record.text,
     ];
-    cells.map(|text| cell(text)).join(",") + "\n"
+    let mut cells = cells.map(|text| cell(text)).to_vec();
+    if let Some(key) = &record.key {
+        cells.extend([key.as_str(), if record.ends_key { "ended" } else { "" }].map(cell));
+    }
+    cells.join(",") + "\n"
 }
 
 /// Quotes a cell, and puts an apostrophe before each possible start of a formula. A spreadsheet that expects another

@@ -1,3 +1,5 @@
+use wiber_client::RecordLine;
+
 use super::*;
 
 fn record(text: &str) -> RecordLine {
@@ -19,7 +21,7 @@ fn record(text: &str) -> RecordLine {
 fn written(form: Form, for_terminal: bool, text: &str) -> String {
     let mut out = Vec::new();
     let format = Format { form, for_terminal };
-    format.write(&record(text), &mut out).unwrap();
+    format.write(&record(text).into(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -84,7 +86,9 @@ fn optional_fields_are_printed_for_records_that_have_them() {
     let written = |form| {
         let mut out = Vec::new();
         let for_terminal = false;
-        Format { form, for_terminal }.write(&record, &mut out).unwrap();
+        Format { form, for_terminal }
+            .write(&record.clone().into(), &mut out)
+            .unwrap();
         String::from_utf8(out).unwrap()
     };
     let template = parse("%B %h %d").unwrap();
@@ -108,7 +112,9 @@ fn binary_data_is_its_bytes_in_a_pipe_and_a_byte_count_for_people() {
     };
     let written = |form, for_terminal| {
         let mut out = Vec::new();
-        Format { form, for_terminal }.write(&record, &mut out).unwrap();
+        Format { form, for_terminal }
+            .write(&record.clone().into(), &mut out)
+            .unwrap();
         out
     };
     let template = || Form::Template(parse("%s").unwrap());
@@ -116,4 +122,21 @@ fn binary_data_is_its_bytes_in_a_pipe_and_a_byte_count_for_people() {
     assert_eq!(written(template(), true), "\u{fffd}".as_bytes());
     let readable = written(Form::Readable(Readable::default()), false);
     assert!(readable.ends_with(b"  (2 bytes)\n"), "{readable:?}");
+}
+
+#[test]
+fn a_key_is_safe_text_in_every_format() {
+    let mut record = RecordDetails::from(record(""));
+    (record.key, record.ends_key) = (Some("=a\n\u{9b}".to_owned()), true);
+    for (form, expected) in [
+        (Form::Readable(Readable::default()), r"  [=a\u000a\u009b] (ended)"),
+        (Form::Template(parse("%K|%E").unwrap()), "=a |1"),
+        (Form::Json, r#""key":"=a\n\u009b","ends_key":true}"#),
+        (Form::Csv, ",\"'=a\n\",\"ended\""),
+    ] {
+        let (mut out, for_terminal) = (Vec::new(), true);
+        Format { form, for_terminal }.write(&record, &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        assert!(text.trim_end().ends_with(expected), "{text:?}");
+    }
 }

@@ -9,11 +9,13 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
+use wiber_client::Publish;
 use wiber_protocol::{
-    line::{check_headers, check_id, check_message},
+    line::{check_headers, check_message},
     record::MAX_BODY_BYTES,
 };
 
+use super::record_options::RecordOptions;
 use crate::{cli, topic, when};
 use wiber_bench::nodes::NodesOptions;
 
@@ -22,7 +24,7 @@ use wiber_bench::nodes::NodesOptions;
     after_help = concat!(
         "Examples:\n  wiber pub lobby hello there\n  seq 1000 | wiber pub numbers\n  \
          wiber pub pictures --whole --file cat.jpg --header content-type=image/jpeg\n  \
-         wiber pub balance 'add 5' --expect 41\n\n",
+         wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n\n",
         cli::exit_codes!("if every message was stored", "if a message failed or its result is unknown")
     )
 )]
@@ -40,7 +42,7 @@ pub(crate) struct PubOptions {
     #[arg(short, long)]
     whole: bool,
     /// The message's id. The cluster stores a message once, however often it is sent with the same id [default: random]
-    #[arg(long, value_parser = message_id)]
+    #[arg(long, value_parser = topic::id)]
     pub(super) id: Option<String>,
     /// Add a header to every message; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
@@ -48,6 +50,8 @@ pub(crate) struct PubOptions {
     /// Store the message only if the topic's newest offset is N (0: only if the topic is empty)
     #[arg(long, value_name = "N")]
     pub(super) expect: Option<u64>,
+    #[command(flatten)]
+    pub(super) record: RecordOptions,
     /// Give up if no message is acknowledged for this long, such as `10s` or `500ms`
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = timeout)]
     pub(super) timeout: Duration,
@@ -83,10 +87,31 @@ impl PubOptions {
         (!self.message.is_empty() && self.message != ["-"]).then(|| self.message.join(" "))
     }
 
+    /// Returns a message with the headers and the other options of the command line.
+    pub(super) fn message(&self, id: &str, body: Vec<u8>) -> Publish {
+        let mut message = Publish::new(&self.topic, body)
+            .id(id)
+            .options(self.record.resolve())
+            .deadline(self.timeout);
+        for (key, value) in &self.headers {
+            message = message.header(key, value);
+        }
+        if let Some(offset) = self.expect {
+            message = message.expect(offset);
+        }
+        message
+    }
+
     pub(super) fn source(&self) -> Result<Source, String> {
         check_headers(&self.headers).map_err(topic::in_words)?;
+        let record = self.record.resolve();
+        record.check(self.expect).map_err(topic::in_words)?;
         let source = match self.text() {
             _ if self.whole => Source::Whole,
+            None if record.ends_key && self.message.is_empty() && self.file.is_none() => {
+                Source::Text(String::new())
+            }
+            Some(text) if record.key.is_some() && text.is_empty() => Source::Text(text),
             None => Source::Lines,
             Some(text) => {
                 check_text(&text)?;
@@ -97,6 +122,9 @@ impl PubOptions {
             return Err(
                 "--id and --expect need a single message: words on the command line, or --whole".to_owned(),
             );
+        }
+        if source == Source::Lines && (record.ends_key || record.expect_key.is_some()) {
+            return Err("--end-key and --expect-key need a single message: words, or --whole".to_owned());
         }
         Ok(source)
     }
@@ -135,13 +163,6 @@ pub(super) fn check_text(text: &str) -> Result<(), &'static str> {
             Err("the message has more than one line; add --whole to publish it as one message")
         }
         Err(_) => Err("the message has more than 1048576 bytes"),
-    }
-}
-
-fn message_id(text: &str) -> Result<String, &'static str> {
-    match check_id(text) {
-        Ok(()) => Ok(text.to_owned()),
-        Err(_) => Err("an id has 1 to 256 bytes and no white space or control characters"),
     }
 }
 
@@ -211,6 +232,12 @@ mod tests {
             &["t", "--id", "m-1"][..],
             &["t", "--id", "m-1", "-"],
             &["t", "--expect", "5"],
+            &["t", "--key", "k", "--expect-key", "5"],
+            &["t", "--end-key"],
+            &["t", "hi", "--key", ""],
+            &["t", "hi", "--ttl", "0s"],
+            &["t", "--ttl", "10", "minutes"],
+            &["t", "hi", "--delay", "1s", "--expect", "0"],
             &["t", "--id", "two words", "hi"],
             &["t", "--file", "f", "hi"],
             &["t", "hi", "--header", "a=1", "--header", "a=2"],

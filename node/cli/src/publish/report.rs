@@ -102,6 +102,8 @@ struct JsonResult<'a> {
 #[serde(rename_all = "lowercase")]
 enum State {
     Published,
+    /// The message is stored, and gets its offset when it is due.
+    Delayed,
     /// The cluster already had a message with this id, perhaps from an attempt whose answer was lost.
     Duplicate,
     /// The message was certainly not stored.
@@ -148,7 +150,9 @@ impl Report {
             Form::Lines => self.print(&line(published)),
             Form::Json => self.print_json(&JsonResult {
                 line: self.line(result),
-                state: if published.duplicate {
+                state: if published.is_delayed() {
+                    State::Delayed
+                } else if published.duplicate {
                     State::Duplicate
                 } else {
                     State::Published
@@ -246,10 +250,12 @@ impl Report {
     }
 }
 
-/// Formats a stored message as `published <id> offset <n> lamport <t>`. A duplicate begins with `duplicate` instead.
+/// Formats a stored message as `published <id> offset <n> lamport <t>`. It can also begin with `duplicate` or `delayed`.
 /// Leaves out the offset or the Lamport time if the node did not report it.
 fn line(published: &Published) -> String {
-    let verb = if published.duplicate {
+    let verb = if published.is_delayed() {
+        "delayed"
+    } else if published.duplicate {
         "duplicate"
     } else {
         "published"

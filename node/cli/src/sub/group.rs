@@ -5,8 +5,9 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use anyhow::anyhow;
 use clap::Args;
+use tokio::task::JoinSet;
 use wiber_client::{
-    AckError, Client, DEFAULT_ACK_DEADLINE, GroupOptions, Member, MemberEvent, SubscribeStart,
+    AckError, Client, DEFAULT_ACK_DEADLINE, Detailed, GroupOptions, Member, MemberEvent, SubscribeStart,
 };
 
 use super::{ConnectionReport, Records};
@@ -82,16 +83,21 @@ pub(super) async fn follow(
         let mut goes_on = true;
         for event in events {
             match event {
-                MemberEvent::Record(record) => {
+                Detailed::Live | Detailed::Other(MemberEvent::Record(_)) => {
+                    unreachable!("a member has no table, and its records come with their keys")
+                }
+                Detailed::Record(record) => {
                     written.push(record.offset);
                     goes_on = records.take(&record)?;
                 }
-                MemberEvent::Joined { node } => connection.connected(&format!("connected to {node}")),
-                MemberEvent::Disconnected { reason } => connection.disconnected(&reason),
-                MemberEvent::Skipped { first, last } => {
+                Detailed::Other(MemberEvent::Joined { node }) => {
+                    connection.connected(&format!("connected to {node}"))
+                }
+                Detailed::Other(MemberEvent::Disconnected { reason }) => connection.disconnected(&reason),
+                Detailed::Other(MemberEvent::Skipped { first, last }) => {
                     warn(&format!("retention already deleted offsets {first} to {last}"));
                 }
-                MemberEvent::Ended { reason } => {
+                Detailed::Other(MemberEvent::Ended { reason }) => {
                     records.write()?;
                     return Err(anyhow!(reason));
                 }
@@ -102,9 +108,10 @@ pub(super) async fn follow(
         }
         goes_on &= records.write()?;
         if !args.no_ack {
-            for offsets in ranges(written) {
-                acknowledge(client, topic, group, offsets).await;
-            }
+            // Gaps split the offsets into many ranges, which must not wait for each other's commit.
+            let ack = |offsets| acknowledge(client.clone(), topic.to_owned(), group.to_owned(), offsets);
+            let acks: JoinSet<()> = ranges(written).into_iter().map(ack).collect();
+            acks.join_all().await;
         }
         if !goes_on {
             return Ok(());
@@ -113,15 +120,20 @@ pub(super) async fn follow(
 }
 
 /// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total.
-async fn ready(member: &mut Member) -> Vec<MemberEvent> {
+async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
     let ended = || MemberEvent::Ended {
         reason: "the group was deleted".to_owned(),
     };
-    let mut events = vec![member.next().await.unwrap_or_else(ended)];
+    let mut events = vec![
+        member
+            .next_detailed()
+            .await
+            .unwrap_or_else(|| Detailed::Other(ended())),
+    ];
     while events.len() < MAX_TOGETHER {
         tokio::select! {
             biased;
-            Some(event) = member.next() => events.push(event),
+            Some(event) = member.next_detailed() => events.push(event),
             () = std::future::ready(()) => break,
         }
     }
@@ -143,9 +155,9 @@ fn ranges(mut offsets: Vec<u64>) -> Vec<RangeInclusive<u64>> {
 
 /// Acknowledges the records with these offsets. A failure is only printed as a warning, because the group delivers the
 /// records again.
-async fn acknowledge(client: &Client, topic: &str, group: &str, offsets: RangeInclusive<u64>) {
+async fn acknowledge(client: Client, topic: String, group: String, offsets: RangeInclusive<u64>) {
     let (first, last) = (*offsets.start(), *offsets.end());
-    match client.ack(topic, group, offsets, DEFAULT_ACK_DEADLINE).await {
+    match client.ack(&topic, &group, offsets, DEFAULT_ACK_DEADLINE).await {
         // `NotDelivered`: the group's position was moved, so there is nothing to acknowledge.
         Ok(()) | Err(AckError::NotDelivered { .. }) => {}
         Err(error) => warn(&format!("cannot acknowledge offsets {first} to {last}: {error}")),

@@ -1,0 +1,174 @@
+//! Reads the messages of `wiber batch`: JSON objects one after the other or in an array, in any encoding that `wiber pub`
+//! takes. An unknown field is an error, because a mistyped expectation must not be ignored.
+
+use std::{collections::BTreeMap, io::Read};
+
+use anyhow::{Context as _, bail, ensure};
+use serde::Deserialize;
+use serde_json::{Deserializer, Value};
+use wiber_client::{Publish, PublishOptions, RecordLine};
+
+use crate::{
+    publish::plain_text::{self, PlainText},
+    when,
+};
+
+/// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
+const MAX_INPUT_BYTES: u64 = 32 << 20;
+/// The fields that the cluster assigns. They are ignored, so that the output of `wiber history --json` is a batch.
+const ASSIGNED: [&str; 11] = [
+    "offset",
+    "ts",
+    "corrected_ts",
+    "bound",
+    "logical_time",
+    "clock_type",
+    "node",
+    "log_index",
+    "group",
+    "delivery",
+    "late",
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) messages: Vec<Publish>,
+    pub(super) ids: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    topic: String,
+    #[serde(alias = "message")]
+    text: Option<String>,
+    data: Option<String>,
+    id: Option<String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    expect: Option<u64>,
+    key: Option<String>,
+    #[serde(default, alias = "ends_key")]
+    end_key: bool,
+    expect_key: Option<u64>,
+    ttl: Option<String>,
+    ttl_ms: Option<u64>,
+}
+
+/// Reads a whole batch. A message without an id gets `batch_id` and its number.
+pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
+    let mut bytes = Vec::new();
+    source
+        .take(MAX_INPUT_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .context("cannot read the messages")?;
+    ensure!(
+        bytes.len() as u64 <= MAX_INPUT_BYTES,
+        "a batch has at most 2 MiB of messages; split the input"
+    );
+    let text = String::from_utf8(PlainText::new(true).convert(&bytes, true))
+        .context("save the messages as UTF-8")?;
+    let lines: Vec<&str> = text
+        .lines()
+        .map(|line| plain_text::message(line).unwrap_or_default())
+        .collect();
+    let mut batch = Batch::default();
+    for value in Deserializer::from_str(&lines.join("\n")).into_iter() {
+        let values = match value.context("expected one JSON object for each message")? {
+            Value::Array(values) => values,
+            value => vec![value],
+        };
+        for value in values {
+            let number = batch.ids.len() + 1;
+            batch
+                .add(value, format!("{batch_id}-{number}"))
+                .with_context(|| format!("message {number}"))?;
+        }
+    }
+    ensure!(!batch.ids.is_empty(), "the input has no message (see --help)");
+    Ok(batch)
+}
+
+impl Batch {
+    fn add(&mut self, mut value: Value, default_id: String) -> anyhow::Result<()> {
+        let object = value
+            .as_object_mut()
+            .context("expected an object with `topic` and `text`")?;
+        object.retain(|name, _| !ASSIGNED.contains(&name.as_str()));
+        let fields: Fields = serde_json::from_value(value)?;
+        ensure!(
+            fields.text.is_some() || fields.data.is_some() || fields.end_key,
+            "missing field `text`"
+        );
+        let ttl_ms = match (fields.ttl, fields.ttl_ms) {
+            (Some(_), Some(_)) => bail!("give only one of `ttl` and `ttl_ms`"),
+            (Some(span), None) => Some(when::span_ms(&span).map_err(anyhow::Error::msg)?),
+            (None, ms) => ms,
+        };
+        let content = RecordLine {
+            text: fields.text.unwrap_or_default(),
+            data: fields.data,
+            ..RecordLine::default()
+        };
+        let body = content.body().ok().context("`data` is not base64")?;
+        let id = fields.id.unwrap_or(default_id);
+        let mut message = Publish::new(fields.topic, body).id(&id).options(PublishOptions {
+            key: fields.key,
+            ends_key: fields.end_key,
+            expect_key: fields.expect_key,
+            ttl_ms,
+            delay: None,
+        });
+        for (name, value) in fields.headers {
+            message = message.header(name, value);
+        }
+        if let Some(offset) = fields.expect {
+            message = message.expect(offset);
+        }
+        self.messages.push(message);
+        self.ids.push(id);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_the_same_however_it_was_saved() {
+        let (a, b) = (
+            r#"{"topic":"a","text":"ü"}"#,
+            r#"{"topic":"b","data":"/w==","offset":7}"#,
+        );
+        let windows = format!("\u{feff}{a}\r\n\r\n\u{feff}{b}\r\n\x1a");
+        let expected = [
+            Publish::new("a", "ü").id("x-1"),
+            Publish::new("b", vec![0xff]).id("x-2"),
+        ];
+        for bytes in [
+            format!("{a}\r{b}").into_bytes(),
+            format!("[\n  {a},\n  {b}\n]").into_bytes(),
+            windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            windows.into_bytes(),
+        ] {
+            assert_eq!(read(&bytes[..], "x").unwrap().messages, expected);
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_reported_with_its_place() {
+        for (text, expected) in [
+            ("", "no message"),
+            ("\n\n{\"topic\":", "line 3"),
+            (r#"{"topic":"a"}"#, "message 1: missing field `text`"),
+            (
+                r#"{"topic":"a","text":"","expectKey":1}"#,
+                "unknown field `expectKey`",
+            ),
+        ] {
+            let error = format!("{:#}", read(text.as_bytes(), "x").unwrap_err());
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The command lines of `wiber topics create`, `set`, `show`, `purge` and `delete`.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use wiber_client::TopicOp;
+
+use super::{TopicsOptions, change::Target, settings::SettingsOptions, show};
+use crate::{cli, topic};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Action {
+    /// Create a topic with settings, to which the cluster's retention does not apply
+    #[command(after_help = cli::exit_codes!("if the topic exists with these settings", "if not"))]
+    Create {
+        #[command(flatten)]
+        settings: SettingsOptions,
+        /// Begin at offset 1, even if a topic of this name was deleted recently
+        #[arg(long)]
+        from_one: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Change the given settings of a topic. Lower bounds delete records at once
+    #[command(after_help = cli::exit_codes!("if the topic has these settings", "if not"))]
+    Set {
+        #[command(flatten)]
+        settings: SettingsOptions,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Show the counts and the settings of a topic
+    #[command(after_help = cli::exit_codes!("if the topic was shown", "if it does not exist or no node answered"))]
+    Show {
+        /// The topic
+        #[arg(value_parser = topic::topic_name)]
+        topic: String,
+    },
+    /// Delete records of a topic, by default all
+    #[command(after_help = cli::exit_codes!("if the records are gone", "if not"))]
+    Purge {
+        /// Delete only the records below this offset
+        #[arg(long, value_name = "OFFSET")]
+        before: Option<u64>,
+        /// Delete only the records of this key
+        #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
+        key: Option<String>,
+        /// Confirm the deletion, which cannot be undone
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Delete a topic with its records, settings and consumer groups
+    #[command(after_help = cli::exit_codes!("if the topic is gone or never existed", "if not"))]
+    Delete {
+        /// Confirm the deletion, which cannot be undone
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+impl Action {
+    pub(super) fn run(&self, options: &TopicsOptions) -> ExitCode {
+        let (target, op) = match self.clone() {
+            Self::Show { topic } => return show::run(&topic, options),
+            Self::Purge {
+                yes: false, target, ..
+            }
+            | Self::Delete { yes: false, target } => {
+                return cli::refuse(format!(
+                    "this deletes records of {} for ever; add --yes to confirm",
+                    target.topic
+                ));
+            }
+            Self::Create {
+                settings,
+                from_one,
+                target,
+            } => {
+                let settings = settings.chosen().into_iter().collect();
+                (target, TopicOp::Create { settings, from_one })
+            }
+            Self::Set { settings, target } => (target, TopicOp::Set(settings.chosen())),
+            Self::Purge {
+                before, key, target, ..
+            } => (target, TopicOp::Purge { before, key }),
+            Self::Delete { target, .. } => (target, TopicOp::Delete),
+        };
+        if op == TopicOp::Set(Vec::new()) {
+            return cli::refuse("name at least one setting, such as --max-age 7d (see --help)");
+        }
+        target.change(&op, options.json, &options.nodes)
+    }
+}

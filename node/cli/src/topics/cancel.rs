@@ -1,0 +1,32 @@
+//! `wiber cancel`: deletes a delayed message before it is delivered.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use wiber_bench::nodes::NodesOptions;
+use wiber_client::TopicOp;
+
+use super::change::Target;
+use crate::{cli, topic};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = cli::exit_codes!("if the message was cancelled", "if it no longer waits or the result is unknown"))]
+pub(crate) struct CancelOptions {
+    #[command(flatten)]
+    target: Target,
+    /// The id that `wiber pub` printed for the delayed message
+    #[arg(value_parser = topic::id)]
+    message_id: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+pub(crate) fn run(options: &CancelOptions) -> ExitCode {
+    let id = options.message_id.clone();
+    options
+        .target
+        .change(&TopicOp::Cancel { id }, options.json, &options.nodes)
+}

@@ -1,0 +1,84 @@
+//! Sends a change of a topic, and prints its result.
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use serde_json::json;
+use wiber_bench::nodes::NodesOptions;
+use wiber_client::{Client, TopicChange, TopicError, TopicOp};
+use wiber_protocol::line::{Command, TopicCommand};
+
+use crate::{cli, end::Interrupt, format::escaped, output::print, publish::timeout, topic};
+
+// The arguments of every change. clap would print a doc comment as the help of the command.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Target {
+    /// The topic
+    #[arg(value_parser = topic::topic_name)]
+    pub(super) topic: String,
+    /// The id of this change. A repeat with the same id changes nothing [default: random]
+    #[arg(long, value_parser = topic::id)]
+    id: Option<String>,
+    /// Give up after this time, such as `10s` or `500ms`
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = timeout)]
+    timeout: Duration,
+}
+
+impl Target {
+    pub(super) fn change(&self, op: &TopicOp, json: bool, nodes: &NodesOptions) -> ExitCode {
+        let command = Command::Topic(TopicCommand {
+            topic: &self.topic,
+            op: op.clone(),
+            id: None,
+        });
+        let nodes = match (command.write(&mut Vec::new()), nodes.resolve()) {
+            (Ok(()), Ok(nodes)) => nodes,
+            (Err(error), _) => return cli::refuse(topic::in_words(error)),
+            (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+        };
+        let work = async {
+            self.send(op, json, &topic::client(topic::leader_first(nodes).await))
+                .await
+        };
+        cli::block_on(work).unwrap_or_else(|error| cli::fail(format!("{}: {error:#}", self.topic)))
+    }
+
+    async fn send(&self, op: &TopicOp, json: bool, client: &Client) -> anyhow::Result<ExitCode> {
+        let name = &self.topic;
+        // Deleting an unknown topic succeeds, which would look as if the matching topics were gone.
+        if *op == TopicOp::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
+            return Ok(cli::refuse(format!(
+                "`{name}` is a pattern; delete each topic by its name"
+            )));
+        }
+        let id = self.id.clone().unwrap_or_else(|| client.make_id());
+        let change = TopicChange::new(name, op.clone()).id(&id).deadline(self.timeout);
+        let again = format!("repeat the command with --id {id}");
+        let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
+        let removed = match interrupt.unless(client.change_topic(&change)).await {
+            None => return Ok(cli::interrupted(format!("the result is unknown; {again}"))),
+            Some(Err(error @ TopicError::Unknown(_))) => bail!("{error}; {again}"),
+            Some(result) => result?,
+        };
+        print(&(escaped(&result_line(name, op, removed, json)) + "\n"))?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn result_line(topic: &str, op: &TopicOp, removed: u64, json: bool) -> String {
+    let state = match op {
+        TopicOp::Create { .. } => "created",
+        TopicOp::Set(_) => "set",
+        TopicOp::Purge { .. } => "purged",
+        TopicOp::Delete => "deleted",
+        TopicOp::Cancel { .. } => "cancelled",
+    };
+    match (op, removed) {
+        _ if json => json!({ "state": state, "topic": topic, "removed": removed }).to_string(),
+        (TopicOp::Cancel { id }, _) => format!("{state} {id} of {topic}"),
+        (TopicOp::Create { .. } | TopicOp::Set(_), 0) => format!("{state} {topic}"),
+        (_, 1) => format!("{state} {topic}: 1 record removed"),
+        _ => format!("{state} {topic}: {removed} records removed"),
+    }
+}
