@@ -91,7 +91,7 @@ pub(super) async fn follow(
                     goes_on = records.take(&record)?;
                 }
                 Detailed::Other(MemberEvent::Joined { node }) => {
-                    connection.connected(&format!("connected to {node}"))
+                    connection.connected(&format!("connected to {node}"));
                 }
                 Detailed::Other(MemberEvent::Disconnected { reason }) => connection.disconnected(&reason),
                 Detailed::Other(MemberEvent::Skipped { first, last }) => {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use wiber_client::{Client, Detailed, Publish, Read, ReadFrom, Refusal, Setting, Subscribe};
+use wiber_client::{
+    Client, Detailed, Publish, Read, ReadFrom, Refusal, Setting, Subscribe, TopicChange, TopicOp,
+    TopicSettings,
+};
 
 use crate::{
     cluster::{Cluster, TIMEOUT},
@@ -96,4 +99,26 @@ async fn batches_and_a_copy_of_the_table_survive_the_loss_of_the_leader() {
     let last = client.send(&Publish::new("t", "").key("z")).await.unwrap();
     while !matches!(apply().await, Detailed::Record(record) if record.id == last.id) {}
     assert_eq!(copy, client.table("t").await.unwrap());
+}
+
+#[tokio::test]
+async fn a_subscription_follows_a_topic_that_begins_at_one_again() {
+    let cluster = Cluster::start(1);
+    let client = client(&cluster);
+    fill(&client, "aaa").await;
+    let mut subscription = client.subscribe("t", Some(1)).unwrap();
+    let mut next_offset = async || loop {
+        if let Detailed::Record(record) = subscription.next_detailed().await {
+            return record.offset;
+        }
+    };
+    assert_eq!(in_time(next_offset()).await, 3);
+    client.delete_topic("t").await.unwrap();
+    let op = TopicOp::Create {
+        settings: TopicSettings::default(),
+        from_one: true,
+    };
+    client.change_topic(&TopicChange::new("t", op)).await.unwrap();
+    client.send(&Publish::new("t", "new")).await.unwrap();
+    assert_eq!(in_time(next_offset()).await, 1);
 }
