@@ -135,7 +135,7 @@ pub enum SubscriptionEvent {
     /// Lamport times for a pattern.
     Skipped {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
-        /// subscription had no position yet, or if the topic was deleted and has begun at offset 1 again.
+        /// subscription had no position yet, or if the topic was created again from offset 1.
         from: Option<u64>,
         /// The position after the gap, where the subscription continues.
         to: u64,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use wiber_protocol::line::{RecordLine, SubscribeStart};
 
-/// The position of a subscription. It only moves forward, unless the topic begins at offset 1 again.
+/// The position of a subscription. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// No node has answered yet. The caller has requested this start.
@@ -58,11 +58,6 @@ impl Position {
         }
         *self = next;
         Ok(here)
-    }
-
-    /// Returns whether a topic with the offsets `start..=end` has begun at 1 again since this position was reached.
-    pub(super) fn is_before_restart(self, start: u64, end: u64) -> bool {
-        matches!(self, Self::Offset(next) if start == 1 || end.saturating_add(1) < next)
     }
 
     /// Moves the position past the end of a table, whose last records a node may have left out.

@@ -220,19 +220,6 @@ impl SubscriptionTask {
                     }
                 }
                 Some(Reply::Lag { records, .. }) => SubscriptionEvent::Lagging { records },
-                Some(Reply::Ended {
-                    reason: Ended::OffsetOutOfRange { start, end },
-                    ..
-                }) if self.position.is_before_restart(start, end) => {
-                    self.position = Position::Offset(start);
-                    self.table_end = self.table_end.and(Some(0));
-                    connected = false;
-                    wire.say(&self.command())?;
-                    SubscriptionEvent::Skipped {
-                        from: None,
-                        to: start,
-                    }
-                }
                 Some(
                     Reply::OffsetOutOfRange { start, .. }
                     | Reply::Ended {
@@ -240,7 +227,15 @@ impl SubscriptionTask {
                         ..
                     },
                 ) => {
-                    let from = self.position.skip_to(start)?;
+                    let from = match self.position {
+                        // The topic was deleted, and created again from offset 1.
+                        Position::Offset(next) if connected && start <= next => {
+                            self.position = Position::Offset(start);
+                            self.table_end = self.table_end.and(Some(0));
+                            None
+                        }
+                        _ => self.position.skip_to(start)?,
+                    };
                     connected = false;
                     wire.say(&self.command())?;
                     SubscriptionEvent::Skipped { from, to: start }
