@@ -11,6 +11,7 @@ mod pattern;
 mod publisher;
 mod reader;
 mod subscriber;
+mod topics;
 
 use std::{
     sync::{
@@ -24,7 +25,9 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf},
     time::timeout,
 };
+use wiber_node::replica::Replica;
 
+pub use self::topics::{NEVER_MS, TOPICS_WITH_GAPS};
 use crate::{
     cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream, process::SimProcess,
 };
@@ -60,6 +63,10 @@ impl Clients {
             busy: Arc::new(AtomicU64::new(publishers)),
             probes: Arc::default(),
         };
+        let format_2_after = cluster.world.settings().format_2_after;
+        if let Some(delay) = format_2_after {
+            clients.start_format_2(delay);
+        }
         clients.start_library();
         for number in 0..publishers {
             tokio::spawn(clients.publisher(number).run());
@@ -81,7 +88,10 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            tokio::spawn(clients.ordered_subscriber(number, pattern).run());
+            // The check of `--order` does not allow for gaps.
+            if format_2_after.is_none() || pattern != ">" {
+                tokio::spawn(clients.ordered_subscriber(number, pattern).run());
+            }
         }
         clients
     }
@@ -157,6 +167,9 @@ pub struct Wire {
     host: usize,
     /// The node's process at the time when the client connected.
     process: Option<Arc<SimProcess>>,
+    replica: Option<Arc<Replica>>,
+    /// The last log entry that the node had applied when the client connected.
+    applied_at_start: u64,
     read: BufReader<ReadHalf<ClientStream>>,
     write: WriteHalf<ClientStream>,
 }
@@ -165,13 +178,22 @@ impl Wire {
     pub fn connect(cluster: &Cluster, host: usize) -> Option<Self> {
         let stream = cluster.network.connect_client(host)?;
         let (read, write) = tokio::io::split(stream);
+        let replica = cluster.hosts[host].replica();
         Some(Self {
+            applied_at_start: replica.as_ref().map_or(0, |replica| replica.applied_index()),
+            replica,
             node: cluster.hosts[host].name.clone(),
             host,
             process: cluster.hosts[host].process(),
             read: BufReader::new(read),
             write,
         })
+    }
+
+    /// Returns the last log entry that the node's process has applied. Returns `None` if the client connected while the
+    /// node was starting.
+    fn applied(&self) -> Option<u64> {
+        Some(self.replica.as_ref()?.applied_index())
     }
 
     pub async fn send(&mut self, line: &str) -> Option<()> {

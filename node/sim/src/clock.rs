@@ -10,6 +10,11 @@ use crate::world::World;
 /// The wall-clock time at which every simulation starts: 2025-01-01, in nanoseconds since 1970.
 const EPOCH_NS: i64 = 1_735_689_600_000_000_000;
 
+/// Returns the true time, in microseconds since 1970.
+pub fn true_time_us(world: &World) -> i64 {
+    (EPOCH_NS + world.now_ns()) / 1_000
+}
+
 pub struct SimClock {
     world: World,
     rate_ppb: i64,

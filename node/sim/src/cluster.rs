@@ -12,9 +12,9 @@ use wiber_node::{clock::Clock, state::WindowLimits, timings::Timings};
 use wiber_protocol::config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention};
 
 use crate::{
-    dice::Dice,
     host::Host,
     network::{FIRST_PORT, Network, Noise},
+    settings::Settings,
     world::World,
 };
 
@@ -40,11 +40,14 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(world: World, size: u16) -> Self {
-        let retention = retention(&world);
-        let is_late = Dice::new(world.seed(), "latecomer", 0).permille(100);
-        let window = window(&world);
+        let Settings {
+            retention,
+            window,
+            has_latecomer,
+            ..
+        } = *world.settings();
         let mut cluster = Self::calm(world, size, retention, window);
-        if is_late {
+        if has_latecomer {
             cluster.forms_without_the_last();
         }
         cluster
@@ -242,29 +245,4 @@ fn is_cluster(hosts: &[Arc<Host>]) -> bool {
             sets.len() == 1 && sets[0].len() == hosts.len() && hosts.iter().all(is_voter)
         })
     })
-}
-
-/// Returns how many message ids the nodes remember to detect duplicates, and for how long. Some simulations use low
-/// limits, so that ids soon expire.
-fn window(world: &World) -> WindowLimits {
-    let dice = Dice::new(world.seed(), "window", 0);
-    if !dice.permille(300) {
-        return WindowLimits::DEFAULT;
-    }
-    WindowLimits {
-        ids: dice.pick(&[20, 60, 300]),
-        age_ms: dice.pick(&[500, 2_000, 60_000]),
-    }
-}
-
-/// Returns random limits for the age and the size of the log. With a size limit of 1 byte, records are deleted as soon
-/// as possible.
-fn retention(world: &World) -> Retention {
-    let dice = Dice::new(world.seed(), "retention", 0);
-    let by_bytes = dice.permille(550);
-    let by_age = dice.permille(if by_bytes { 200 } else { 600 });
-    Retention {
-        max_age_ms: by_age.then(|| dice.pick(&[1_000, 3_000, 6_000])),
-        max_bytes: by_bytes.then(|| dice.pick(&[1, 20_000, 60_000])),
-    }
 }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+pub(crate) enum Fault {
     Crash,
     CrashAtAwait,
     CrashAtDiskStep,
@@ -47,7 +47,7 @@ enum Fault {
     Bridge,
 }
 
-const ALL: [Fault; 24] = [
+pub(crate) const ALL: [Fault; 24] = [
     Fault::Crash,
     Fault::CrashAtAwait,
     Fault::CrashAtDiskStep,
@@ -75,40 +75,27 @@ const ALL: [Fault; 24] = [
 ];
 
 /// The fault injector of one simulation.
-pub struct Faults {
+pub(crate) struct Faults {
     cluster: Cluster,
     dice: Dice,
-    /// The faults from which the injector picks at random. Frequent faults are listed several times.
-    mixture: Vec<Fault>,
-    longest_pause_ms: u64,
 }
 
 impl Faults {
-    pub fn new(cluster: &Cluster) -> Self {
-        let dice = Dice::new(cluster.world.seed(), "faults", 0);
-        let mut mixture = Vec::new();
-        for fault in ALL {
-            let shares = dice.pick(&[0, 1, 1, 2, 4]);
-            mixture.extend(std::iter::repeat_n(fault, shares));
-        }
-        if mixture.is_empty() {
-            mixture.push(Fault::Crash);
-        }
+    pub(crate) fn new(cluster: &Cluster) -> Self {
         Self {
             cluster: cluster.clone(),
-            longest_pause_ms: dice.pick(&[200, 600, 1_500]),
-            dice,
-            mixture,
+            dice: Dice::new(cluster.world.seed(), "faults", 0),
         }
     }
 
     /// Injects faults until this task is aborted. It does not wait for the end of a fault before it injects the next
     /// one, so faults may overlap.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let faults = Arc::new(self);
+        let settings = faults.cluster.world.settings();
         loop {
-            sleep(faults.dice.pause(5, faults.longest_pause_ms)).await;
-            let fault = faults.dice.pick(&faults.mixture);
+            sleep(faults.dice.pause(5, settings.fault_pause_ms)).await;
+            let fault = faults.dice.pick(&settings.faults);
             let striking = faults.clone();
             tokio::spawn(async move { striking.strike(fault).await });
         }

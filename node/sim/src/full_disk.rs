@@ -58,7 +58,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         }
         Whose::All => (0..size).collect(),
     };
-    let is_copy_on_write = dice.permille(300);
+    let is_copy_on_write = dice.permille(500);
     say!(
         world,
         "RUN",

@@ -30,7 +30,8 @@ const ENTRIES: u64 = 4;
 const SESSION_BYTES: usize = 8 << 10;
 
 /// Lines that begin like this do not count as answers. They are a part of a longer answer or belong to a subscription.
-const NO_ANSWERS: [&str; 9] = [
+const NO_ANSWERS: [&str; 10] = [
+    "LIVE ",
     "RECORD ",
     "MSG ",
     "HISTORY ",
@@ -43,7 +44,7 @@ const NO_ANSWERS: [&str; 9] = [
 ];
 
 /// Pieces of text that mutations insert into a session, chosen to test the limits and special cases of the parser.
-const TOKENS: [&str; 24] = [
+const TOKENS: [&str; 32] = [
     "\n",
     "\r\n",
     "\r",
@@ -51,6 +52,14 @@ const TOKENS: [&str; 24] = [
     "--id ",
     "--header k=v ",
     "--expect 1 ",
+    "--key k ",
+    "--end-key ",
+    "--ttl 1 ",
+    "--delay 1 ",
+    "--table ",
+    "--from-one ",
+    "none",
+    "BATCH 2\n",
     "--json ",
     "--group g ",
     "--start ",
@@ -191,6 +200,8 @@ fn pieces(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
 /// Returns the number of answers that a node must send if it receives `bytes` on a new connection.
 fn commands(bytes: &[u8]) -> usize {
     let (mut rest, mut owed, mut is_first) = (bytes, 0, true);
+    // How many commands still belong to a batch.
+    let mut parts = 0;
     loop {
         let Some(end) = rest.iter().position(|byte| *byte == b'\n') else {
             // An incomplete last line gets an answer only if it is too long.
@@ -201,7 +212,7 @@ fn commands(bytes: &[u8]) -> usize {
         let first = std::mem::take(&mut is_first);
         if line.len() > MAX_LINE_BYTES {
             owed += 1;
-            if first {
+            if first || parts > 0 {
                 return owed;
             }
             continue;
@@ -210,7 +221,7 @@ fn commands(bytes: &[u8]) -> usize {
         if first && looks_like_http(line) {
             return owed;
         }
-        match after_command(line, rest) {
+        match after_command(line, rest, &mut parts) {
             After::Goes(on) => (owed, rest) = (owed + 1, on),
             After::Ends => return owed + 1,
             After::Waits => return owed,
@@ -227,9 +238,11 @@ enum After<'a> {
     Waits,
 }
 
-fn after_command<'a>(line: &[u8], rest: &'a [u8]) -> After<'a> {
+fn after_command<'a>(line: &[u8], rest: &'a [u8], parts: &mut usize) -> After<'a> {
     let text = String::from_utf8_lossy(line);
     let words: Vec<&str> = text.split_whitespace().collect();
+    let is_part = *parts > 0;
+    *parts = parts.saturating_sub(1);
     match words[..] {
         ["PUBLISH", ..] if std::str::from_utf8(line).is_err() => After::Ends,
         ["PUBLISH", _, bytes, ..] => {
@@ -255,7 +268,15 @@ fn after_command<'a>(line: &[u8], rest: &'a [u8]) -> After<'a> {
                 None => After::Waits,
             }
         }
-        ["QUIT"] | ["PUBLISH", ..] => After::Ends,
+        _ if is_part => After::Ends,
+        ["BATCH", count] => match count.parse() {
+            Ok(count @ 1..=1_000) => {
+                *parts = count;
+                After::Goes(rest)
+            }
+            _ => After::Ends,
+        },
+        ["QUIT"] | ["PUBLISH" | "BATCH", ..] => After::Ends,
         _ => After::Goes(rest),
     }
 }
@@ -278,6 +299,9 @@ mod tests {
             (b"PUBLISH t 5\nPI", 0),
             (b"PUBLISH t 5 --id\nPI", 1),
             (b"PUBLISH t 9999999\nPING\n", 1),
+            (b"BATCH 1\nPUBLISH t 1\nx\nPING\nPING\n", 4),
+            (b"BATCH 2\nPUBLISH t 1\nx\nPING\nPING\n", 3),
+            (b"BATCH 0\nPING\n", 1),
             (b"PUBLISH t\nPING\n", 1),
             (b"PUBLISH t 1\nx\rPING\n", 2),
         ] {

@@ -351,17 +351,15 @@ impl Host {
     }
 
     fn end_of(&self, death: Death) -> End {
-        let count = match death {
-            Death::AtAwait => Count::CrashAtAwait,
-            Death::AtDiskStep if self.step_takes_power.load(Relaxed) => Count::PowerLossAtDiskStep,
-            Death::AtDiskStep => Count::CrashAtDiskStep,
+        let (count, takes_power) = match death {
+            Death::AtAwait => (Count::CrashAtAwait, false),
+            Death::AtDiskStep if self.step_takes_power.load(Relaxed) => (Count::PowerLossAtDiskStep, true),
+            Death::AtDiskStep => (Count::CrashAtDiskStep, false),
+            Death::InCleaning { count, takes_power } => (count, takes_power),
         };
+        say!(self.world, self.name, "{}", count.text());
         self.world.count(count);
-        if count == Count::PowerLossAtDiskStep {
-            End::PowerLoss
-        } else {
-            End::Kill
-        }
+        if takes_power { End::PowerLoss } else { End::Kill }
     }
 
     /// Fails the simulation if the node ended by itself without a disk fault, or if its error does not name the file.

@@ -6,13 +6,14 @@
 //! In this crate, a simulation is everything that happens for one seed. A process is one lifetime of a node, from its
 //! start to its end. A simulation contains many processes of the same node.
 
+mod cleaning;
 pub mod clients;
 pub mod clock;
 pub mod cluster;
 pub mod count;
 pub mod dice;
 pub mod disk;
-pub mod faults;
+mod faults;
 mod firewall;
 mod full_disk;
 mod fuzz;
@@ -25,4 +26,6 @@ mod printed;
 pub mod process;
 mod restored;
 pub mod run;
+mod settings;
+mod settle;
 pub mod world;

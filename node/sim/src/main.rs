@@ -16,7 +16,7 @@ use wiber_sim::{
 
 /// A run with at least this many seeds must show every kind of fault and check. Fewer seeds may miss a rare kind by
 /// chance.
-const RUNS_THAT_MUST_SHOW_ALL: u64 = 200;
+const RUNS_THAT_MUST_SHOW_ALL: u64 = 150;
 
 /// Simulate clusters with faults and check their guarantees. Without options, run until stopped or until a check fails
 #[derive(Parser)]
@@ -91,6 +91,8 @@ struct Shared {
     done: AtomicU64,
     stop: AtomicBool,
     counters: Counters,
+    /// For each counter, the number of seeds in which it was not zero.
+    seeds: Counters,
     failed: Mutex<Option<(u64, String)>>,
 }
 
@@ -100,6 +102,7 @@ fn many(args: &Args) -> ExitCode {
         done: AtomicU64::new(0),
         stop: AtomicBool::new(false),
         counters: Counters::default(),
+        seeds: Counters::default(),
         failed: Mutex::new(None),
     };
     let end = args
@@ -116,7 +119,15 @@ fn many(args: &Args) -> ExitCode {
         }
     });
     let done = shared.done.load(Relaxed);
-    summary(&shared.counters);
+    println!("{:>12} {:>8}", "times", "seeds");
+    for count in Count::ALL {
+        println!(
+            "{:>12} {:>8}  {}",
+            shared.counters.get(*count),
+            shared.seeds.get(*count),
+            count.text()
+        );
+    }
     println!(
         "{done} seeds from {} in {:.1} s",
         args.from,
@@ -162,6 +173,9 @@ fn work(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
         };
         let outcome = simulate(plan, args);
         shared.counters.merge(&outcome.counters);
+        for count in Count::ALL {
+            shared.seeds.add_many(*count, outcome.counters.get(*count).min(1));
+        }
         if let Some(failure) = verdict(&outcome, args) {
             shared.stop.store(true, Relaxed);
             let mut failed = shared.failed.lock();

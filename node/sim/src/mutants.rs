@@ -1,6 +1,14 @@
 //! Breaks a guarantee on purpose, to test that the simulator's checks detect this.
 
-use wiber_node::platform::mutant::{self, Mutant};
+use std::time::Duration;
+
+use wiber_node::{
+    platform::mutant::{self, Mutant},
+    state::WindowLimits,
+};
+use wiber_protocol::config::Retention;
+
+use crate::{faults::Fault, settings::Settings};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -30,23 +38,57 @@ pub enum Broken {
     /// Nodes work together without comparing their committed logs. Only the scenario with restored folders
     /// (`--restored`) detects this.
     HistoriesNotCompared,
+    /// A checkpoint omits the records that were deleted from the middle of a topic.
+    GapsNotInCheckpoint,
+    /// Cleaning does not copy the last live record of each chunk.
+    CleaningSkipsRecord,
+    /// The records of an atomic batch are stored or refused one by one.
+    BatchNotAtomic,
 }
 
 impl Broken {
-    pub const ALL: [Self; 12] = [
-        Self::NoFsyncBeforeAck,
-        Self::VoteNotSynced,
-        Self::AckBeforeQuorum,
-        Self::DedupOff,
-        Self::TruncateOffByOne,
-        Self::SnapshotAtLastApplied,
-        Self::AgeByWallClock,
-        Self::BoundTooSmall,
-        Self::HandOutUnchecked,
-        Self::AcksNotInCheckpoint,
-        Self::ForgottenNotInCheckpoint,
-        Self::HistoriesNotCompared,
-    ];
+    /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
+    pub(crate) fn expose(self, settings: &mut Settings) {
+        let (faults, fault_pause_ms): (&[Fault], _) = match self {
+            Self::NoFsyncBeforeAck | Self::VoteNotSynced => {
+                (&[Fault::PowerLoss, Fault::PowerLossOfAll], 1_500)
+            }
+            Self::AckBeforeQuorum | Self::TruncateOffByOne => {
+                (&[Fault::Split, Fault::OneWay, Fault::Pause], 1_500)
+            }
+            Self::SnapshotAtLastApplied => (&[Fault::Wipe], 1_500),
+            Self::AgeByWallClock => (&[Fault::ClockJump], 200),
+            Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
+            Self::AcksNotInCheckpoint | Self::ForgottenNotInCheckpoint | Self::GapsNotInCheckpoint => {
+                (&[Fault::Crash], 1_500)
+            }
+            Self::DedupOff | Self::BoundTooSmall | Self::CleaningSkipsRecord | Self::BatchNotAtomic => {
+                (&[Fault::Noise], 1_500)
+            }
+            Self::HistoriesNotCompared => return,
+        };
+        let needs_format_2 = matches!(
+            self,
+            Self::GapsNotInCheckpoint | Self::CleaningSkipsRecord | Self::BatchNotAtomic
+        );
+        *settings = Settings {
+            nodes: 3,
+            has_latecomer: false,
+            clocks_are_ahead: false,
+            retention: Retention::default(),
+            window: WindowLimits::DEFAULT,
+            faults: faults.to_vec(),
+            fault_pause_ms,
+            format_2_after: needs_format_2.then_some(Duration::ZERO),
+            interrupts_cleaning: false,
+        };
+        match self {
+            Self::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
+            Self::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
+            Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
+            _ => {}
+        }
+    }
 }
 
 /// Breaks one guarantee in all nodes of this thread, or none if `broken` is `None`. Skipped syncs are not handled here:
@@ -63,6 +105,9 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::AcksNotInCheckpoint) => Some(Mutant::AcksNotInCheckpoint),
         Some(Broken::ForgottenNotInCheckpoint) => Some(Mutant::ForgottenNotInCheckpoint),
         Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),
+        Some(Broken::GapsNotInCheckpoint) => Some(Mutant::GapsNotInCheckpoint),
+        Some(Broken::CleaningSkipsRecord) => Some(Mutant::CleaningSkipsRecord),
+        Some(Broken::BatchNotAtomic) => Some(Mutant::BatchNotAtomic),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
     });
 }

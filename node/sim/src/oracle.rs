@@ -10,6 +10,7 @@ mod log;
 mod matching;
 mod short;
 mod shown;
+mod topics;
 mod window;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use self::{
     groups::Book,
     log::{CommittedLog, Stored},
     short::Histories,
+    topics::Requests,
     window::Window,
 };
 pub use self::{
@@ -33,6 +35,7 @@ pub use self::{
     log::{Cursor, read_all},
     short::Operation,
     shown::Shown,
+    topics::{Page, Query},
 };
 use crate::{count::Count, world::World};
 
@@ -115,6 +118,7 @@ struct Inner {
     unlocated: Vec<(String, String)>,
     histories: Histories,
     book: Book,
+    requests: Requests,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,
@@ -301,7 +305,7 @@ impl Oracle {
     /// later.
     pub fn shown(&self, world: &World, record: Shown, who: &str) {
         let mut inner = self.0.lock();
-        match inner.log.stored(&record.topic, record.offset) {
+        match inner.log.find(&record) {
             Some(known) => compare(world, known, &record, who),
             None => inner.unproven.push((who.to_owned(), record)),
         }
@@ -311,18 +315,21 @@ impl Oracle {
     pub fn look_again(&self, world: &World) {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
-        inner.judge_open_steps(world);
+        if inner.log.is_current() {
+            inner.judge_open_steps(world);
+            inner.requests.judge(world);
+        }
         inner.look_at_expired(world);
         inner.look_at_hand_outs(world);
-        inner.unproven.retain(
-            |(who, record)| match inner.log.stored(&record.topic, record.offset) {
+        inner
+            .unproven
+            .retain(|(who, record)| match inner.log.find(record) {
                 Some(known) => {
                     compare(world, known, record, who);
                     false
                 }
                 None => true,
-            },
-        );
+            });
         inner.open_drops.retain(|(_, topic, offset)| {
             let is_open = !inner.log.is_dropped(topic, *offset);
             if !is_open {
@@ -391,7 +398,7 @@ impl Oracle {
         self.0.lock().log.len()
     }
 
-    /// Returns all topics that have records.
+    /// Returns all topics that have records and never have gaps.
     pub fn topics(&self) -> Vec<String> {
         self.0.lock().log.topics()
     }

@@ -13,7 +13,7 @@ use tokio::{sync::Notify, task::AbortHandle};
 use wiber_node::platform::runtime::Process;
 use wiber_storage::DiskOp;
 
-use crate::dice::Dice;
+use crate::{count::Count, dice::Dice};
 
 /// Handles of finished tasks are dropped only when the process has at least this many handles.
 const HANDLES: usize = 256;
@@ -36,12 +36,18 @@ pub enum Death {
     AtAwait,
     /// The process crashed during a disk operation, after the planned number of changes to the disk.
     AtDiskStep,
+    /// The process crashed after the step of cleaning that `count` stands for.
+    InCleaning { count: Count, takes_power: bool },
 }
+
+/// A crash, and a function that tells whether its moment has come.
+type PlannedDeath = (Death, Box<dyn FnMut() -> bool + Send>);
 
 pub struct SimProcess {
     name: Arc<str>,
     dice: Dice,
     state: Mutex<State>,
+    planned: Mutex<Option<PlannedDeath>>,
     died: Notify,
     disk_failed: Notify,
 }
@@ -69,6 +75,7 @@ impl SimProcess {
                 prune_at: HANDLES,
                 ..State::default()
             }),
+            planned: Mutex::default(),
             died: Notify::new(),
             disk_failed: Notify::new(),
         })
@@ -76,6 +83,7 @@ impl SimProcess {
 
     /// Aborts all tasks of the process.
     pub fn kill(&self) {
+        self.die_when(None);
         let tasks = {
             let mut state = self.state.lock();
             state.killed = true;
@@ -97,8 +105,14 @@ impl SimProcess {
         self.state.lock().polls_left = Some(polls);
     }
 
-    /// Cancels a crash that was planned with [`Self::die_after_polls`].
+    /// Plans a crash whose condition is tested before each poll. `None` cancels the plan.
+    pub fn die_when(&self, planned: Option<PlannedDeath>) {
+        *self.planned.lock() = planned;
+    }
+
+    /// Cancels all planned crashes.
     pub fn live_on(&self) {
+        self.die_when(None);
         self.state.lock().polls_left = None;
     }
 
@@ -175,6 +189,9 @@ impl Process for SimProcess {
     }
 
     fn may_run(&self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some((death, _)) = self.planned.lock().take_if(|(_, is_due)| is_due()) {
+            self.die(death);
+        }
         let mut state = self.state.lock();
         if state.killed || state.dead.is_some() {
             return Poll::Pending;

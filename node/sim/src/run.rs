@@ -3,7 +3,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    sync::Arc,
     time::Duration,
 };
 
@@ -12,10 +11,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use wiber_node::{platform::runtime, state::WindowLimits};
+use wiber_node::state::WindowLimits;
 use wiber_protocol::config::{NetworkKind, Retention};
 
 use crate::{
+    cleaning,
     clients::Clients,
     cluster::Cluster,
     count::{Count, Counters},
@@ -24,7 +24,7 @@ use crate::{
     firewall, full_disk, fuzz,
     mutants::{self, Broken},
     network::Noise,
-    process, restored, say,
+    process, restored, say, settle,
     world::World,
 };
 
@@ -36,10 +36,6 @@ const FAULTS: Duration = Duration::from_secs(10);
 const FORMING: Duration = Duration::from_secs(20);
 /// Timeout for a publish while a majority of the nodes is healthy.
 pub(crate) const PROGRESS: Duration = Duration::from_secs(20);
-/// How long healthy nodes may take until all have the same log.
-const CONVERGENCE: Duration = Duration::from_secs(30);
-/// How long the nodes may take to have the right cluster time after all wall clocks were set right.
-const CLOCKS: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The settings of a simulation.
@@ -217,8 +213,13 @@ fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
 
 async fn whole(world: &World) {
     let dice = Dice::new(world.seed(), "run", 0);
-    let size = dice.pick(&[3, 3, 3, 5]);
+    let size = world.settings().nodes;
     let cluster = Cluster::new(world.clone(), size);
+    if world.settings().clocks_are_ahead {
+        for host in cluster.hosts.iter() {
+            host.clock.jump(60_000_000);
+        }
+    }
     cluster.start();
     if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
         return world.fail("the cluster did not form in time".to_owned());
@@ -237,9 +238,17 @@ async fn whole(world: &World) {
             host.release();
         });
     }
-    let clients = Clients::start(&cluster, dice.between(2, 6), 2);
+    // Log format 2 brings clients of its own. The others are then fewer, so that all simulations take about equally long.
+    let clients = match world.settings().format_2_after {
+        Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
+        None => Clients::start(&cluster, dice.between(2, 6), 2),
+    };
     let faults = tokio::spawn(Faults::new(&cluster).run());
-    sleep(FAULTS).await;
+    tokio::select! {
+        biased;
+        () = sleep(FAULTS) => {}
+        () = cleaning::interrupt(cluster.clone()), if world.settings().interrupts_cleaning => {}
+    }
     faults.abort();
     heal(&cluster, &clients, &dice).await;
 }
@@ -312,55 +321,7 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             PROGRESS.as_secs()
         ));
     }
-    if let Err(reason) = settle(cluster).await {
-        return world.fail(reason);
-    }
-    world.count(Count::ClocksAgain);
-    if was_ahead {
-        world.count(Count::SetBack);
-    }
-    cluster.look_at_clocks(true);
-    cluster.look();
-    world.count(Count::Converged);
-    same_start(cluster);
-    records_everywhere(cluster).await;
-    // Check the records that group members have received since the last check.
-    cluster.look();
-    world.oracle().settle(world);
-}
-
-/// Waits until the consumer groups are done with all records, all nodes have the same log, and all nodes have
-/// the right cluster time. Returns an error if one of these takes too long.
-async fn settle(cluster: &Cluster) -> Result<(), String> {
-    let world = &cluster.world;
-    let groups_are_done = || {
-        cluster.look();
-        world.oracle().groups_are_done()
-    };
-    if timeout(PROGRESS, until(groups_are_done)).await.is_err() {
-        return Err(format!(
-            "{} s after the faults ended: {}",
-            PROGRESS.as_secs(),
-            world.oracle().undone()
-        ));
-    }
-    world.count(Count::GroupsDone);
-    if timeout(CONVERGENCE, until(|| has_converged(cluster)))
-        .await
-        .is_err()
-    {
-        return Err(format!(
-            "the nodes' logs differ {} s after the faults ended",
-            CONVERGENCE.as_secs()
-        ));
-    }
-    if timeout(CLOCKS, until(|| cluster.has_right_time())).await.is_err() {
-        return Err(format!(
-            "a node does not have the right cluster time {} s after the faults ended",
-            CLOCKS.as_secs()
-        ));
-    }
-    Ok(())
+    settle::run(cluster, clients, was_ahead).await;
 }
 
 /// Publishes through every node except `absent`, and waits until all messages are acknowledged.
@@ -368,53 +329,6 @@ pub(crate) async fn progress(cluster: &Cluster, clients: &Clients, absent: Optio
     for host in (0..cluster.hosts.len()).filter(|host| Some(*host) != absent) {
         clients.publish_through(host).await;
         cluster.world.count(Count::Progress);
-    }
-}
-
-fn has_converged(cluster: &Cluster) -> bool {
-    cluster.look();
-    let committed = cluster.world.oracle().committed();
-    cluster.is_whole()
-        && cluster.hosts.iter().all(|host| {
-            host.replica()
-                .is_some_and(|replica| replica.applied_index() + 1 == committed)
-        })
-}
-
-/// Checks that every topic starts at the same offset on every node, because all nodes must delete the same old records.
-fn same_start(cluster: &Cluster) {
-    for topic in &cluster.world.oracle().topics() {
-        let starts: Vec<u64> = cluster
-            .hosts
-            .iter()
-            .filter_map(|host| Some(host.replica()?.state.read().topics.log_start_offset(topic)))
-            .collect();
-        cluster.world.count(Count::SameStart);
-        if starts.windows(2).any(|pair| pair[0] != pair[1]) {
-            cluster.world.fail(format!(
-                "topic {topic} starts at different offsets on the nodes: {starts:?}"
-            ));
-        }
-    }
-}
-
-/// Reads every record from every node, and compares it with the oracle's log. The reads run in the node's simulated
-/// process. Outside it, they would start real threads.
-async fn records_everywhere(cluster: &Cluster) {
-    for host in cluster.hosts.iter() {
-        let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
-            continue;
-        };
-        let (world, name) = (cluster.world.clone(), host.name.clone());
-        let process: Arc<dyn runtime::Process> = process;
-        let read = runtime::spawn_in(&process, async move {
-            for topic in &world.oracle().topics() {
-                crate::oracle::read_all(&world, &name, &replica, topic).await;
-            }
-        });
-        if read.await.is_err() {
-            cluster.world.fail(format!("{} ended during a read", host.name));
-        }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
     count::{Count, Counters},
     mutants::Broken,
     oracle::Oracle,
+    settings::Settings,
 };
 
 /// The shared state of one simulation. All clones refer to the same state.
@@ -22,6 +23,7 @@ struct Inner {
     seed: u64,
     start: Instant,
     broken: Option<Broken>,
+    settings: Settings,
     counters: Counters,
     oracle: Oracle,
     trace: Mutex<Trace>,
@@ -46,7 +48,12 @@ impl World {
             text: is_kept.then(String::new),
             ..Trace::default()
         };
+        let mut settings = Settings::of(seed);
+        if let Some(broken) = broken {
+            broken.expose(&mut settings);
+        }
         Self(Arc::new(Inner {
+            settings,
             seed,
             start: Instant::now(),
             broken,
@@ -60,6 +67,10 @@ impl World {
 
     pub fn seed(&self) -> u64 {
         self.0.seed
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.0.settings
     }
 
     pub fn is_broken(&self, promise: Broken) -> bool {

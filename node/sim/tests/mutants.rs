@@ -1,12 +1,12 @@
-//! Breaks one guarantee at a time on purpose, and tests that the simulator's checks detect this within a thousand
-//! seeds.
+//! Breaks one guarantee at a time on purpose, and tests that the simulator's checks detect this. Each mutant runs
+//! with settings that expose it, so one of the first seeds fails.
 
 use wiber_sim::{
     mutants::Broken,
     run::{Outcome, Plan, catch_panics, restored, run},
 };
 
-const SEEDS: u64 = 1_000;
+const SEEDS: u64 = 100;
 
 fn is_detected(broken: Broken) {
     is_detected_by(run, broken);
@@ -79,6 +79,21 @@ fn acknowledgements_missing_in_a_checkpoint_are_detected() {
 #[test]
 fn expired_ids_missing_in_a_checkpoint_are_detected() {
     is_detected(Broken::ForgottenNotInCheckpoint);
+}
+
+#[test]
+fn deleted_records_that_return_after_a_restart_are_detected() {
+    is_detected(Broken::GapsNotInCheckpoint);
+}
+
+#[test]
+fn a_record_that_cleaning_loses_is_detected() {
+    is_detected(Broken::CleaningSkipsRecord);
+}
+
+#[test]
+fn a_batch_that_is_stored_in_part_is_detected() {
+    is_detected(Broken::BatchNotAtomic);
 }
 
 #[test]

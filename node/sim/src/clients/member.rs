@@ -71,6 +71,21 @@ impl Clients {
         }
         members
     }
+
+    /// Creates the member of a group whose topic has gaps. `is_deleted` tells whether clients delete the topic.
+    pub(super) fn member_with_gaps(&self, topic: &'static str, is_deleted: bool) -> Member {
+        Member {
+            clients: self.clone(),
+            name: "memgaps".to_owned(),
+            topic,
+            group: "gaps".to_owned(),
+            is_moved: is_deleted,
+            join: format!(
+                "SUBSCRIBE {topic} --group gaps --start --ack-timeout 400 --max-deliveries 3 --max-in-flight 4"
+            ),
+            dice: self.dice("member with gaps", 0),
+        }
+    }
 }
 
 impl Member {
@@ -178,6 +193,11 @@ impl Member {
             offset,
             delivery,
         };
+        if let Some(logical_time) = shown.logical_time() {
+            world
+                .oracle()
+                .was_live(world, &wire.node, logical_time, wire.applied_at_start);
+        }
         world.oracle().handed_out(hand_out, &wire.node);
         world.oracle().shown(world, shown, &wire.node);
         let what = if self.clients.is_winding_down() {

@@ -35,7 +35,7 @@ impl Clients {
 impl Operator {
     pub(super) async fn run(self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(200, 4_000)).await;
+            tokio::time::sleep(self.dice.pause(200, 2_500)).await;
             self.operate().await;
         }
     }
@@ -43,7 +43,7 @@ impl Operator {
     async fn operate(&self) -> Option<()> {
         let world = &self.clients.cluster.world;
         let (topic, group) = &self.groups[self.dice.index(self.groups.len())];
-        let what = if self.dice.permille(300) {
+        let what = if self.dice.permille(500) {
             "--delete".to_owned()
         } else {
             let end = world.oracle().high_watermark(topic) + 3;

@@ -8,7 +8,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{Clients, TIMEOUT, Wire};
+use super::{Clients, TIMEOUT, Wire, topics::WITH_SETTINGS};
 use crate::{count::Count, dice::Dice, oracle::Shown, say};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
@@ -157,7 +157,10 @@ impl PatternSubscriber {
         }
         world
             .oracle()
-            .follows(&world, node, &self.pattern, self.after, logical_time);
+            .follows(node, &self.pattern, self.after, logical_time);
+        world
+            .oracle()
+            .was_live(&world, node, logical_time, wire.applied_at_start);
         self.after = logical_time;
         world.oracle().shown(&world, record, node);
         world.count(Count::Matched);
@@ -166,7 +169,11 @@ impl PatternSubscriber {
 
     /// Continues after the Lamport time `start`, because retention deleted the records up to it.
     fn go_on_after(&mut self, start: u64) {
-        self.clients.cluster.world.count(Count::PatternOutOfRange);
+        let world = &self.clients.cluster.world;
+        if self.pattern.as_str() == WITH_SETTINGS {
+            world.fail("retention ended a subscription to topics with settings".to_owned());
+        }
+        world.count(Count::PatternOutOfRange);
         self.after = start;
     }
 }

@@ -19,6 +19,9 @@ impl Network {
     pub(super) fn tap(&self, from: usize, frame: &Frame) {
         if let Body::Response(Response::Snapshot(_)) = &frame.body {
             self.0.world.count(Count::Snapshot);
+            if self.0.world.counters().get(Count::Cleaned) > 0 {
+                self.0.world.count(Count::CleanedSnapshot);
+            }
         }
         if let Body::Request(Request::Append(append) | Request::Heartbeat(append)) = &frame.body {
             self.0

@@ -13,7 +13,7 @@ use wiber_protocol::{
     record::Record,
 };
 
-use super::{Inner, Oracle};
+use super::{Inner, Oracle, topics::Topic};
 use crate::{count::Count, world::World};
 
 /// The size of a group's delivery window, in offsets. The window starts at the oldest record that is not done. Records
@@ -84,6 +84,17 @@ impl Model {
         next
     }
 
+    /// Returns whether the group passes an offset without a log entry: its record was deleted before any delivery.
+    fn ignores(&self, offset: u64, stored: &Topic) -> bool {
+        self.count(offset) == 0 && stored.is_gap(offset)
+    }
+
+    fn advance(&mut self, stored: &Topic) {
+        while self.is_done(self.start) || self.ignores(self.start, stored) {
+            self.start += 1;
+        }
+    }
+
     fn finish(&mut self, offset: u64) {
         if offset >= self.start {
             self.records.insert(offset, Status::Done);
@@ -96,8 +107,23 @@ impl Book {
         (topic.to_owned(), group.to_owned())
     }
 
-    /// Applies an operation from the log to its consumer group. `high_watermark` is the last offset of the topic.
-    fn apply(&mut self, topic: &str, op: &GroupOp, high_watermark: u64) {
+    pub(super) fn delete_topic(&mut self, topic: &str) {
+        self.restart_topic(topic);
+        self.groups.retain(|name, _| name.0 != topic);
+    }
+
+    /// Moves the groups of a topic to offset 1.
+    pub(super) fn restart_topic(&mut self, topic: &str) {
+        for (name, model) in self.groups.iter_mut().filter(|(name, _)| name.0 == topic) {
+            model.start = 1;
+            model.records.clear();
+            self.moved.push(name.clone());
+        }
+    }
+
+    /// Applies an operation from the log to its consumer group.
+    fn apply(&mut self, topic: &str, op: &GroupOp, stored: &Topic) {
+        let high_watermark = stored.high_watermark;
         let name = Self::name(topic, &op.group);
         if let GroupAction::Create {
             next_offset,
@@ -122,7 +148,7 @@ impl Book {
                     return;
                 }
                 for offset in offsets.iter().flat_map(Clone::clone) {
-                    if model.is_done(offset) {
+                    if model.is_done(offset) || stored.is_gap(offset) {
                         continue;
                     }
                     let delivery = model.count(offset) + 1;
@@ -135,18 +161,27 @@ impl Book {
                     };
                     *self.counted.entry(hand_out).or_default() += 1;
                 }
+                model.advance(stored);
             }
             GroupAction::Ack { offsets } => {
                 let last = model.records.keys().next_back().copied();
                 let last = last.unwrap_or(0).max(model.start - 1);
                 if offsets.iter().all(|range| *range.end() <= last) {
-                    let all = offsets.iter().flat_map(Clone::clone);
-                    all.for_each(|offset| model.finish(offset));
+                    for range in offsets {
+                        let has_oldest = range.contains(&model.start);
+                        for offset in range.clone() {
+                            if has_oldest || !model.ignores(offset, stored) {
+                                model.finish(offset);
+                            }
+                        }
+                    }
+                    model.advance(stored);
                 }
             }
             GroupAction::Skip { next_offset } => {
                 let end = (*next_offset).min(high_watermark + 1);
-                (model.start..end).for_each(|offset| model.finish(offset));
+                model.start = model.start.max(end);
+                model.advance(stored);
             }
             GroupAction::Seek { next_offset } => {
                 model.start = (*next_offset).clamp(1, high_watermark + 1);
@@ -195,8 +230,11 @@ impl Oracle {
     /// Returns whether all consumer groups are done with all records of their topics.
     pub fn groups_are_done(&self) -> bool {
         let inner = self.0.lock();
-        let is_done =
-            |((topic, _), model): (&Name, &Model)| model.next_offset() > inner.log.high_watermark(topic);
+        let is_done = |((topic, _), model): (&Name, &Model)| {
+            let stored = inner.log.model.now(topic);
+            (model.start..=stored.high_watermark)
+                .all(|offset| model.is_done(offset) || model.ignores(offset, stored))
+        };
         inner.book.groups.iter().all(is_done)
     }
 
@@ -218,8 +256,19 @@ impl Inner {
     /// also store as a message.
     pub(super) fn group_op(&mut self, world: &World, record: &Record, op: &GroupOp) -> bool {
         let GroupAction::DeadLetter { topic, offset } = &op.action else {
-            let high_watermark = self.log.high_watermark(&record.topic);
-            self.book.apply(&record.topic, op, high_watermark);
+            let stored = self.log.model.now(&record.topic);
+            if let GroupAction::Skip { next_offset } = op.action
+                && let Some(model) = self.book.groups.get(&Book::name(&record.topic, &op.group))
+                && let Some(lost) = stored
+                    .offsets()
+                    .find(|offset| *offset < next_offset && !model.is_done(*offset))
+            {
+                world.fail(format!(
+                    "group {} skips offset {lost} of {}, which is not deleted",
+                    op.group, record.topic
+                ));
+            }
+            self.book.apply(&record.topic, op, stored);
             return false;
         };
         let name = Book::name(topic, &op.group);
@@ -231,6 +280,7 @@ impl Inner {
         }
         let deliveries = model.settings.max_deliveries..=model.count(*offset);
         model.finish(*offset);
+        model.advance(self.log.model.now(topic));
         model.dead_letters += 1;
         world.count(Count::DeadLetter);
         let Some(original) = self.log.record(topic, *offset) else {
@@ -286,16 +336,15 @@ impl Inner {
 
     pub(super) fn look_at_hand_outs(&mut self, world: &World) {
         self.book.look_again(world);
-    }
-
-    /// Runs the final checks of the consumer groups: the log must count every delivery that a member received, and
-    /// every acknowledged record must be done.
-    pub(super) fn settle_groups(&self, world: &World) {
-        if let Some((hand_out, who)) = self.book.unproven.first() {
+        if let Some((hand_out, who)) = self.book.unproven.first().filter(|_| self.log.is_current()) {
             world.fail(format!(
                 "{who} made a delivery that is not counted in the log: {hand_out:?}"
             ));
         }
+    }
+
+    /// Runs the final check of the consumer groups: every acknowledged record must be done.
+    pub(super) fn settle_groups(&self, world: &World) {
         for (name, offset) in &self.book.acked {
             if self.book.moved.contains(name) {
                 continue;

@@ -2,16 +2,22 @@
 
 mod meaning;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
 use wiber_node::{read::fetch::FetchError, replica::Replica};
-use wiber_protocol::{entry::Entry, ids::LogId, line::RecordLine, pattern::Pattern, record::Record};
+use wiber_protocol::{
+    entry::Entry,
+    ids::LogId,
+    line::{RecordDetails, RecordLine},
+    pattern::Pattern,
+    record::Record,
+};
 use wiber_storage::StoredEntry;
 
-use super::{Oracle, Shown};
-use crate::{count::Count, world::World};
+use super::{Oracle, Shown, topics::Topics};
+use crate::{clients::TOPICS_WITH_GAPS, count::Count, world::World};
 
 /// Maximum number of bytes in one read from a node's log.
 const READ_BYTES: usize = 1 << 20;
@@ -23,13 +29,29 @@ pub struct Cursor {
     next: u64,
     /// The index of the log's first entry at the last comparison.
     start: u64,
+    /// The entry after which the node's state was last compared.
+    compared: u64,
+    has_compared_ids: bool,
 }
 
 /// A record in the oracle's log: its `RECORD` line, and properties that are not in this line.
 pub(super) struct Stored {
-    pub(super) line: RecordLine,
+    pub(super) line: RecordDetails,
     pub(super) body: Bytes,
     pub(super) binary_safe: bool,
+    /// The replicated clock when the record got its offset.
+    pub(super) clock_ms: u64,
+}
+
+impl Stored {
+    pub(super) fn key(&self) -> Option<&str> {
+        self.line.key.as_deref()
+    }
+
+    /// Returns whether this is a later record with the key of `old`.
+    pub(super) fn replaces(&self, old: &Self) -> bool {
+        self.line.offset > old.line.offset && self.key().is_some() && self.key() == old.key()
+    }
 }
 
 /// The oracle's log. It contains every entry that any node has committed, also those that retention deleted.
@@ -39,10 +61,17 @@ pub(super) struct CommittedLog {
     entries: Vec<(u64, u32)>,
     /// The checksum of every entry ever seen, committed or not, by index and term.
     seen: BTreeMap<(u64, u64), u32>,
-    topics: BTreeMap<String, Vec<Stored>>,
+    /// The records of each topic since its offsets began at 1, including deleted ones.
+    topics: BTreeMap<String, Vec<Arc<Stored>>>,
+    pub(super) model: Topics,
+    pub(super) is_format_2: bool,
+    /// The last entry that any node was seen to have applied.
+    applied: u64,
+    /// The last entry whose records cleaning has copied.
+    pub(super) copied: Option<u64>,
     lamport: u64,
-    /// The topic and the offset of each record, by Lamport time.
-    places: BTreeMap<u64, (String, u64)>,
+    /// All records, by Lamport time.
+    places: BTreeMap<u64, Arc<Stored>>,
     /// For each entry, by index, the time at which its newest record was first sent, in simulated microseconds.
     asked_us: BTreeMap<u64, u64>,
     /// The index of the last entry that retention deleted.
@@ -60,18 +89,57 @@ impl CommittedLog {
     }
 
     pub(super) fn record(&self, topic: &str, offset: u64) -> Option<&RecordLine> {
-        self.stored(topic, offset).map(|stored| &stored.line)
+        self.stored(topic, offset).map(|stored| &*stored.line)
     }
 
     pub(super) fn stored(&self, topic: &str, offset: u64) -> Option<&Stored> {
         let at = usize::try_from(offset.checked_sub(1)?).ok()?;
-        self.topics.get(topic)?.get(at)
+        self.topics.get(topic)?.get(at).map(Arc::as_ref)
     }
 
-    /// Returns whether retention deleted this record.
+    pub(super) fn at_time(&self, logical_time: u64) -> Option<&Stored> {
+        self.places.get(&logical_time).map(Arc::as_ref)
+    }
+
+    /// Finds a received record, by its Lamport time if possible: a topic that was deleted can use its offsets again.
+    pub(super) fn find(&self, shown: &Shown) -> Option<&Stored> {
+        match shown.logical_time() {
+            Some(logical_time) => self.at_time(logical_time),
+            None => self.stored(&shown.topic, shown.offset),
+        }
+    }
+
+    /// Returns whether the oracle knows every entry that it has seen a node apply.
+    pub(super) fn is_current(&self) -> bool {
+        self.applied < self.len()
+    }
+
+    /// Returns whether the offset lies before the start of its topic.
     pub(super) fn is_dropped(&self, topic: &str, offset: u64) -> bool {
-        let record = self.record(topic, offset);
-        record.is_some_and(|record| self.cut.is_some_and(|cut| record.log_index <= cut))
+        offset <= self.model.now(topic).trimmed
+    }
+
+    /// Returns whether the record was stored after the log entry `index`.
+    pub(super) fn is_live(&self, record: &RecordLine, index: u64) -> bool {
+        let stored = self.model.at(&record.topic, index).get(record.offset);
+        stored.is_some_and(|stored| stored.line.logical_time == record.logical_time)
+    }
+
+    /// Returns whether a pattern subscription may leave the record out without a notice.
+    pub(super) fn may_be_skipped(&self, record: &RecordLine) -> bool {
+        let has_settings = self.model.now(&record.topic).settings.is_some();
+        (has_settings || TOPICS_WITH_GAPS.contains(&record.topic.as_str())) && !self.is_live(record, u64::MAX)
+    }
+
+    /// Returns the size of the entries after `index`.
+    pub(super) fn bytes_after(&self, index: u64) -> u64 {
+        let after = usize::try_from(index).map_or(usize::MAX, |index| index + 1);
+        self.bytes.iter().skip(after).sum()
+    }
+
+    /// Lets the offsets of a deleted topic begin at 1 again.
+    pub(super) fn restart(&mut self, topic: &str) {
+        self.topics.remove(topic);
     }
 
     /// Returns the Lamport time of the last record in the log.
@@ -83,8 +151,7 @@ impl CommittedLog {
     /// `u64::MAX` if there is no such record.
     pub(super) fn index_after(&self, after: u64) -> u64 {
         let first = self.places.range(after + 1..).next();
-        let record = first.and_then(|(_, (topic, offset))| self.record(topic, *offset));
-        record.map_or(u64::MAX, |record| record.log_index)
+        first.map_or(u64::MAX, |(_, record)| record.line.log_index)
     }
 
     /// Returns the records whose topics match `pattern` and whose Lamport times are later than `after` and at most
@@ -99,12 +166,16 @@ impl CommittedLog {
         places
             .into_iter()
             .flatten()
-            .filter(|(_, (topic, _))| pattern.matches(topic))
-            .filter_map(|(_, (topic, offset))| self.record(topic, *offset))
+            .map(|(_, record)| &*record.line)
+            .filter(|record| pattern.matches(&record.topic))
     }
 
     pub(super) fn topics(&self) -> Vec<String> {
-        self.topics.keys().cloned().collect()
+        self.topics
+            .keys()
+            .filter(|name| !TOPICS_WITH_GAPS.contains(&name.as_str()))
+            .cloned()
+            .collect()
     }
 
     pub(super) fn high_watermark(&self, topic: &str) -> u64 {
@@ -125,12 +196,11 @@ impl CommittedLog {
     }
 
     /// Appends a record to its topic in the oracle's log.
-    fn store(&mut self, at: LogId, record: Record) {
+    pub(super) fn store(&mut self, at: LogId, clock_ms: u64, record: Record) {
         let records = self.topics.entry(record.topic.to_string()).or_default();
         let offset = records.len() as u64 + 1;
         self.lamport = record.lamport.max(self.lamport + 1);
-        self.places
-            .insert(self.lamport, (record.topic.to_string(), offset));
+        let extras = record.extras().clone();
         let is_text = std::str::from_utf8(&record.body).is_ok();
         let line = RecordLine {
             topic: record.topic.to_string(),
@@ -150,11 +220,17 @@ impl CommittedLog {
             text: String::from_utf8_lossy(&record.body).into_owned(),
             ..RecordLine::default()
         };
-        records.push(Stored {
+        let mut line = RecordDetails::from(line);
+        (line.key, line.ends_key, line.ttl_ms) = (extras.key, extras.ends_key, extras.ttl_ms);
+        let stored = Arc::new(Stored {
+            clock_ms,
             line,
             body: record.body,
             binary_safe: record.binary_safe,
         });
+        records.push(stored.clone());
+        self.places.insert(self.lamport, stored.clone());
+        self.model.edit(&record.topic, at.index).add(stored);
     }
 
     /// Checks that all nodes have the same entry at this index and term. Returns the entry's checksum.
@@ -192,6 +268,7 @@ impl Oracle {
         let mut inner = self.0.lock();
         let log = replica.log.log();
         let applied = replica.applied_index();
+        inner.log.applied = inner.log.applied.max(applied);
         let purged = log.purged().map_or(0, |(_, index)| index + 1);
         if purged > cursor.start {
             world.count(Count::Purged);
@@ -215,7 +292,17 @@ impl Oracle {
                 inner.committed(world, who, &stored, crc);
             }
         }
-        inner.compare_groups(world, who, replica);
+        if applied < inner.log.len() && std::mem::replace(&mut cursor.compared, applied) != applied {
+            inner.compare_groups(world, who, replica);
+            let state = replica.state.read();
+            // A snapshot of format 1 already shows the effect of a later retention entry.
+            if state.is_format_2() {
+                inner.compare_topics(world, who, &state, applied);
+            } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
+            {
+                inner.window.compare(world, who, &state.dedup);
+            }
+        }
         let end = log.last().map_or(0, |(_, index)| index + 1);
         for stored in log.read(cursor.next, end, READ_BYTES).unwrap_or_default() {
             inner.log.matches(world, who, &stored);

@@ -15,18 +15,15 @@ pub(super) struct Step {
 
 impl Oracle {
     /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
-    /// `until` are their Lamport times.
-    pub fn follows(&self, world: &World, who: &str, pattern: &Pattern, after: u64, until: u64) {
+    /// `until` are their Lamport times. The check waits for the next look at the cluster, which may show a deletion.
+    pub fn follows(&self, who: &str, pattern: &Pattern, after: u64, until: u64) {
         let step = Step {
             who: who.to_owned(),
             pattern: pattern.clone(),
             after,
             until,
         };
-        let mut inner = self.0.lock();
-        if !inner.judge_step(world, &step) {
-            inner.open_steps.push(step);
-        }
+        self.0.lock().open_steps.push(step);
     }
 
     /// Returns the upper limit for the lag that a node reports to a subscriber whose last record has the Lamport time
@@ -37,6 +34,12 @@ impl Oracle {
             .log
             .index_after(after)
             .saturating_sub(u64::from(STATE_LIMITS.segment_entries));
+        // The estimate may include a whole chunk, and a chunk can cover many index segments.
+        let first_index = if Some(first_index) <= inner.log.copied {
+            0
+        } else {
+            first_index
+        };
         let all = inner.log.matching(pattern, 0, u64::MAX);
         all.filter(|record| record.log_index >= first_index).count() as u64
     }
@@ -72,7 +75,7 @@ impl Inner {
             return false;
         }
         let mut between = self.log.matching(&step.pattern, step.after, step.until - 1);
-        if let Some(left_out) = between.next() {
+        if let Some(left_out) = between.find(|record| !self.log.may_be_skipped(record)) {
             world.fail(format!(
                 "{} delivered the record at {} of {} directly after the one at {}, without offset {} of {} at {}",
                 step.who,

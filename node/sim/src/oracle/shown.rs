@@ -74,7 +74,7 @@ impl Shown {
 
     /// Returns whether the received record equals the record `stored` in the oracle's log.
     pub(super) fn is_as(&self, stored: &Stored) -> bool {
-        let known = &stored.line;
+        let known = &*stored.line;
         match &self.form {
             Form::Record(record) => **record == *known,
             Form::Fields(line) => {

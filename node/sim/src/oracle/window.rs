@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use wiber_node::state::WindowLimits;
+use wiber_node::state::{DedupWindow, WindowLimits};
+use wiber_protocol::record::Record;
 
 use super::{Inner, Oracle};
 use crate::{count::Count, world::World};
@@ -14,9 +15,11 @@ type Named = (String, String);
 #[derive(Default)]
 pub(super) struct Window {
     pub(super) limits: WindowLimits,
-    clock_ms: u64,
+    pub(super) clock_ms: u64,
     /// The remembered ids, oldest first. Each has the time at which its record was stored, by the replicated clock.
     ids: VecDeque<(Named, u64)>,
+    /// For each remembered id, the number in the answer to a retry.
+    results: BTreeMap<Named, u64>,
     /// For each producer, the highest number among its expired ids.
     forgotten: BTreeMap<Named, u64>,
 }
@@ -46,13 +49,15 @@ impl Window {
         self.forget(old);
     }
 
-    pub(super) fn remember(&mut self, topic: &str, id: &str) {
+    pub(super) fn remember(&mut self, topic: &str, id: &str, result: u64) {
+        self.results.insert(named(topic, id), result);
         self.ids.push_back((named(topic, id), self.clock_ms));
         self.forget(self.ids.len().saturating_sub(self.limits.ids));
     }
 
     fn forget(&mut self, count: usize) {
         for ((topic, id), _) in self.ids.drain(..count) {
+            self.results.remove(&named(&topic, &id));
             if let Some((producer, number)) = numbered(&id) {
                 let highest = self.forgotten.entry(named(&topic, producer)).or_default();
                 *highest = number.max(*highest);
@@ -60,9 +65,25 @@ impl Window {
         }
     }
 
-    pub(super) fn holds(&self, topic: &str, id: &str) -> bool {
-        let named = named(topic, id);
-        self.ids.iter().any(|(known, _)| *known == named)
+    pub(super) fn result(&self, topic: &str, id: &str) -> Option<u64> {
+        self.results.get(&named(topic, id)).copied()
+    }
+
+    /// Checks that a node refuses the expired ids. It must have applied the same entries as the oracle, in log format 1.
+    pub(super) fn compare(&self, world: &World, who: &str, dedup: &DedupWindow) {
+        for ((topic, producer), number) in &self.forgotten {
+            let record = Record {
+                topic: topic.as_str().into(),
+                id: format!("{producer}-{number}"),
+                ..Record::default()
+            };
+            if dedup.known_outcome(&record, 0).is_none() {
+                return world.fail(format!(
+                    "{who} would store the expired id {} in {topic} again",
+                    record.id
+                ));
+            }
+        }
     }
 
     /// Returns whether the id has expired. Nodes must refuse an expired id, because its record may already be stored.

@@ -80,8 +80,7 @@ impl Program {
                                 "received a wrong record after {after} of {pattern}: {record:?}"
                             ));
                         }
-                        self.oracle()
-                            .follows(self.world(), &self.name, &matcher, after, logical_time);
+                        self.oracle().follows(&self.name, &matcher, after, logical_time);
                         after = logical_time;
                         self.oracle().shown(self.world(), Shown::of(*record), &self.name);
                     }

@@ -1,9 +1,11 @@
 //! Computes which records a committed entry adds to the log, independently of the nodes.
 
 use wiber_protocol::{
+    codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     ids::LogId,
     record::{Batch, Record},
+    upkeep::Upkeep,
 };
 use wiber_storage::StoredEntry;
 
@@ -39,30 +41,72 @@ impl Inner {
         self.log.entries.push((stored.term, crc));
         self.log.sent.remove(&stored.index);
         self.log.bytes.push(stored.bytes.len() as u64);
-        let entry = match Entry::decode(stored.bytes.clone()) {
-            Ok(entry) => entry,
-            Err(error) => {
-                return world.fail(format!(
-                    "{who} has committed an entry that cannot be decoded: {error}"
-                ));
+        if let Err(error) = self.apply(world, who, stored) {
+            world.fail(format!(
+                "{who} has committed entry {}, which cannot be decoded: {error}",
+                stored.index
+            ));
+        }
+    }
+
+    fn apply(&mut self, world: &World, who: &str, stored: &StoredEntry) -> Result<(), DecodeError> {
+        let entry = Entry::decode(stored.bytes.clone())?;
+        match entry.kind {
+            EntryKind::Records => self.batch(world, entry.log_id, &Batch::decode(entry.payload())?),
+            EntryKind::Cut if !self.log.is_format_2 => {
+                let cut = Cut::decode(entry.payload())?;
+                self.window.advance(cut.clock_ms);
+                self.cut(world, who, stored.index, cut.last_index);
             }
-        };
-        if entry.kind == EntryKind::Cut {
-            self.cut(world, who, &entry);
-        }
-        if entry.kind != EntryKind::Records {
-            return;
-        }
-        match Batch::decode(entry.payload()) {
-            Ok(batch) => {
-                self.window.advance(batch.clock_ms);
-                for record in batch.records {
-                    self.record(world, entry.log_id, record);
+            EntryKind::Upkeep => match Upkeep::decode(entry.payload())? {
+                Upkeep::Limits(_) => {
+                    if !std::mem::replace(&mut self.log.is_format_2, true) && self.log.cut.is_some() {
+                        world.count(Count::SwitchedAfterCut);
+                    }
                 }
+                Upkeep::Expire { last_index } => self.cut(world, who, stored.index, last_index),
+                // Cleaning is only counted, because it must change nothing that clients see.
+                Upkeep::Chunk(chunk) => {
+                    let is_new = Some(chunk.first_index) > self.log.copied;
+                    world.count(if is_new {
+                        Count::Chunk
+                    } else {
+                        Count::ChunkCopiedAgain
+                    });
+                    self.log.copied = self.log.copied.max(Some(chunk.last_index));
+                }
+                Upkeep::Cut { .. } => world.count(Count::Cleaned),
+            },
+            EntryKind::Cut | EntryKind::Blank | EntryKind::Membership => {}
+        }
+        Ok(())
+    }
+
+    fn batch(&mut self, world: &World, at: LogId, batch: &Batch) {
+        self.window.advance(batch.clock_ms);
+        let clock_ms = self.window.clock_ms;
+        if self.log.is_format_2
+            && self.log.model.expire(world, at.index, clock_ms)
+            && batch.records.is_empty()
+        {
+            world.count(Count::ExpiredWhileIdle);
+        }
+        for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
+            if records[0].group_op.is_none() && self.requests.contains(&records[0].id) {
+                self.request(world, at, records);
+                continue;
             }
-            Err(error) => world.fail(format!(
-                "{who} has committed a batch that cannot be decoded: {error}"
-            )),
+            for record in records {
+                self.record(world, at, record.clone());
+            }
+        }
+        if batch
+            .records
+            .iter()
+            .any(|record| record.extras().topic_op.is_some())
+        {
+            // A lower `max_age` acts at once.
+            self.log.model.expire(world, at.index, clock_ms);
         }
     }
 
@@ -70,7 +114,7 @@ impl Inner {
     fn record(&mut self, world: &World, at: LogId, record: Record) {
         if let Some(op) = &record.group_op {
             if self.group_op(world, &record, op) {
-                self.log.store(at, record);
+                self.log.store(at, self.window.clock_ms, record);
             }
             return;
         }
@@ -99,7 +143,7 @@ impl Inner {
             }
             // The log contains the record a second time. The nodes can detect this only if they remember the id or know
             // that it has expired.
-            let is_known = self.window.holds(&record.topic, &record.id)
+            let is_known = self.window.result(&record.topic, &record.id).is_some()
                 || self.window.is_too_old(&record.topic, &record.id);
             if record.client_id && !is_known {
                 world.fail(format!(
@@ -144,27 +188,17 @@ impl Inner {
         known.offset = Some(offset);
         known.id.clone_from(&record.id);
         if record.client_id {
-            self.window.remember(&record.topic, &record.id);
+            self.window.remember(&record.topic, &record.id, offset);
         }
-        self.log.store(at, record);
+        self.log.store(at, self.window.clock_ms, record);
     }
 }
 
 impl Inner {
     /// Applies a retention cut and checks it. A cut is allowed if all deleted records have reached the maximum age, or
     /// if the remaining log still has at least the maximum size.
-    fn cut(&mut self, world: &World, who: &str, entry: &Entry) {
-        let last = match Cut::decode(entry.payload()) {
-            Ok(cut) => {
-                self.window.advance(cut.clock_ms);
-                cut.last_index
-            }
-            Err(error) => {
-                return world.fail(format!(
-                    "{who} has committed a retention cut that cannot be decoded: {error}"
-                ));
-            }
-        };
+    fn cut(&mut self, world: &World, who: &str, index: u64, last: u64) {
+        self.log.model.retain_after(world, index, last);
         self.log.cut = self.log.cut.max(Some(last));
         // The time at which the newest deleted record was sent.
         let asked_us = self
@@ -178,8 +212,7 @@ impl Inner {
         // check allows 0.1 %.
         let at_most_ms = age_ms.saturating_add(age_ms / 1_000 + 1);
         let is_old = self.retention.max_age_ms.is_some_and(|max| at_most_ms >= max);
-        let after = usize::try_from(last).map_or(usize::MAX, |last| last + 1);
-        let kept_bytes: u64 = self.log.bytes.get(after..).unwrap_or_default().iter().sum();
+        let kept_bytes = self.log.bytes_after(last);
         let is_much = self.retention.max_bytes.is_some_and(|max| kept_bytes >= max);
         if is_old {
             world.count(Count::CutByAge);

@@ -1,0 +1,122 @@
+//! Crashes leaders at each step of cleaning. The step is tested before every poll of the leader's tasks, so the leader
+//! does nothing more after it.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use wiber_node::{replica::Replica, state::Job};
+use wiber_protocol::{
+    entry::{Entry, EntryKind},
+    upkeep::Upkeep,
+};
+
+use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, run::until};
+
+#[derive(Clone, Copy)]
+enum Step {
+    ChunkAppended,
+    ChunkCommitted,
+    /// The chunk that completes the copy of an index segment is committed.
+    LastChunk,
+    CutAppended,
+    CutCommitted,
+    /// The snapshot at the cut is on disk, and the log before it is not deleted yet.
+    SnapshotWritten,
+}
+
+const STEPS: [(Step, Count); 6] = [
+    (Step::ChunkAppended, Count::CrashAtChunkAppended),
+    (Step::ChunkCommitted, Count::CrashAtChunkCommitted),
+    (Step::LastChunk, Count::CrashAtLastChunk),
+    (Step::CutAppended, Count::CrashAtCutAppended),
+    (Step::CutCommitted, Count::CrashAtCutCommitted),
+    (Step::SnapshotWritten, Count::CrashAtSnapshotWritten),
+];
+
+/// Crashes one leader after the other. Runs forever.
+pub(crate) async fn interrupt(cluster: Cluster) {
+    let dice = Dice::new(cluster.world.seed(), "cleaning", 0);
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        let mut leaders = cluster.hosts.iter().filter(|host| host.leads());
+        let Some((host, process, replica)) =
+            leaders.find_map(|host| Some((host, host.process()?, host.replica()?)))
+        else {
+            continue;
+        };
+        let (step, count) = dice.pick(&STEPS);
+        let death = Death::InCleaning {
+            count,
+            takes_power: dice.permille(500),
+        };
+        process.die_when(Some((death, Box::new(watch(step, replica)))));
+        until(|| !host.leads()).await;
+        process.die_when(None);
+        // The next leader sometimes completes the round.
+        sleep(dice.pause(0, 2_000)).await;
+    }
+}
+
+/// How far a node has come with cleaning.
+#[derive(Clone, Copy)]
+struct Progress {
+    appended: u64,
+    copied_bytes: u64,
+    uncleaned: u64,
+    cut_entry: Option<u64>,
+    writes_snapshot: bool,
+}
+
+impl Progress {
+    fn of(replica: &Replica) -> Self {
+        let state = replica.state.read();
+        Self {
+            appended: replica.log.log().last().map_or(0, |(_, index)| index),
+            copied_bytes: state.copied_bytes,
+            uncleaned: state.chunks.uncleaned,
+            cut_entry: state.cut_entry,
+            writes_snapshot: matches!(
+                state.jobs().1,
+                Some(Job::Cut {
+                    cut_entry: Some(_),
+                    ..
+                })
+            ),
+        }
+    }
+}
+
+/// Returns a function that tells whether the node has done `step` since the previous call.
+fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
+    let mut previous = Progress::of(&replica);
+    move || {
+        let now = Progress::of(&replica);
+        let before = std::mem::replace(&mut previous, now);
+        let mut appended = (before.appended + 1..=now.appended).filter_map(|index| upkeep(&replica, index));
+        let has_copied = now.copied_bytes > before.copied_bytes;
+        let ends_segment = || {
+            now.uncleaned > before.uncleaned
+                && replica
+                    .state
+                    .read()
+                    .segments()
+                    .any(|segment| segment.last.index + 1 == now.uncleaned)
+        };
+        match step {
+            Step::ChunkAppended => appended.any(|entry| matches!(entry, Upkeep::Chunk(_))),
+            Step::ChunkCommitted => has_copied && !ends_segment(),
+            Step::LastChunk => has_copied && ends_segment(),
+            Step::CutAppended => appended.any(|entry| matches!(entry, Upkeep::Cut { .. })),
+            Step::CutCommitted => now.cut_entry > before.cut_entry,
+            Step::SnapshotWritten => before.writes_snapshot && !now.writes_snapshot,
+        }
+    }
+}
+
+fn upkeep(replica: &Replica, index: u64) -> Option<Upkeep> {
+    let stored = replica.log.log().read(index, index + 1, 1).ok()?.pop()?;
+    let entry = Entry::decode(stored.bytes)
+        .ok()
+        .filter(|entry| entry.kind == EntryKind::Upkeep)?;
+    Upkeep::decode(entry.payload()).ok()
+}

@@ -1,0 +1,56 @@
+//! The clients that need log format 2: they use settings, keys, times to live, delays and atomic batches. Most of their
+//! records soon die, so that cleaning has work.
+
+mod commands;
+mod reader;
+mod subscriber;
+mod workload;
+mod writer;
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use super::Clients;
+
+/// Keeps the newest records of each key.
+const TABLE: &str = "own.set.table";
+/// Has `max_bytes` and `max_records`.
+const BOUNDED: &str = "own.set.bounded";
+/// Has `max_age`.
+const AGING: &str = "own.set.aging";
+/// Is deleted and created again, with and without settings.
+const REUSED: &str = "own.any.reused";
+/// Has no settings, so the cluster's retention applies.
+const BARE: &str = "own.any.bare";
+/// Keeps its few records for ever, so cleaning copies them again and again.
+const CHAT: &str = "dm:ada:bob";
+
+/// The topics of these clients. Only these topics have gaps.
+pub const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, BARE, CHAT];
+/// The pattern of the topics that always have settings.
+pub(super) const WITH_SETTINGS: &str = "own.set.*";
+const KEYS: [&str; 6] = ["a", "b", "c", "d", "e.f", "two words"];
+/// A delay that is longer than any simulation.
+pub const NEVER_MS: u64 = 3_600_000;
+const WRITERS: u64 = 2;
+
+impl Clients {
+    /// Starts the clients after `delay`. Their first request switches the log to format 2.
+    pub(super) fn start_format_2(&self, delay: Duration) {
+        self.busy.fetch_add(WRITERS, Relaxed);
+        let clients = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            clients.writer(WRITERS).create_topics().await;
+            for number in 0..WRITERS {
+                tokio::spawn(clients.writer(number).run());
+            }
+            tokio::spawn(clients.key_reader().run());
+            tokio::spawn(clients.table_subscriber().run());
+            tokio::spawn(clients.pattern_subscriber(2, WITH_SETTINGS).run());
+            let topic = clients
+                .dice("group with gaps", 0)
+                .pick(&[TABLE, TABLE, BARE, REUSED]);
+            tokio::spawn(clients.member_with_gaps(topic, topic == REUSED).run());
+        });
+    }
+}

@@ -1,0 +1,356 @@
+//! Applies the requests that need log format 2 to the model, and computes the answers that their clients must get. A
+//! request is one record, or the records of an atomic batch.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{
+    ids::LogId,
+    record::{Delay, Extras, Record},
+    topic_op::{Discard, TopicOp, TopicSettings},
+};
+
+use super::Topic;
+use crate::{
+    count::Count,
+    oracle::{Inner, Oracle},
+    world::World,
+};
+
+#[derive(Default)]
+pub(in crate::oracle) struct Requests {
+    /// By the id of the first record.
+    asked: BTreeMap<String, Request>,
+    /// Answers that the oracle has not confirmed yet: the node, the id of the request, and the lines.
+    unproven: Vec<(String, String, Vec<String>)>,
+}
+
+struct Request {
+    records: Vec<Record>,
+    asked_us: u64,
+    /// The answer to each attempt in the log, with a line for each record.
+    answers: Vec<Vec<String>>,
+}
+
+impl Oracle {
+    /// Notes that a client is about to send a request for the first time.
+    pub fn requests(&self, world: &World, records: &[Record]) {
+        let request = Request {
+            records: records.to_vec(),
+            asked_us: world.now_us(),
+            answers: Vec::new(),
+        };
+        self.0
+            .lock()
+            .requests
+            .asked
+            .insert(records[0].id.clone(), request);
+    }
+
+    /// Notes the answer of the node `who` to a request. The next look at the cluster checks it.
+    pub fn answered(&self, who: &str, id: &str, lines: Vec<String>) {
+        self.0
+            .lock()
+            .requests
+            .unproven
+            .push((who.to_owned(), id.to_owned(), lines));
+    }
+
+    /// Returns the offset of a key's value, or 0 if the key has none.
+    pub fn value(&self, topic: &str, key: &str) -> u64 {
+        self.0.lock().log.model.now(topic).value(key)
+    }
+}
+
+impl Requests {
+    pub(in crate::oracle) fn contains(&self, id: &str) -> bool {
+        self.asked.contains_key(id)
+    }
+
+    /// Checks the answers. The oracle must know all entries that any node has applied.
+    pub(in crate::oracle) fn judge(&mut self, world: &World) {
+        for (who, id, lines) in self.unproven.drain(..) {
+            world.count(Count::AnswerAsModel);
+            if lines[0].starts_with("ERR id_expired") {
+                world.count(Count::IdExpired);
+            }
+            let expected = &self.asked[&id].answers;
+            if !expected.contains(&lines) {
+                world.fail(format!(
+                    "{who} answered {id} with {lines:?}, but the log gives {expected:?}"
+                ));
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// Applies a committed request.
+    pub(in crate::oracle) fn request(&mut self, world: &World, at: LogId, records: &[Record]) {
+        let first = &records[0];
+        if first.extras().releases.is_some() {
+            return self.release(world, at, first);
+        }
+        let sent = &self.requests.asked[&first.id].records;
+        if !sent.iter().map(content).eq(records.iter().map(content)) {
+            return world.fail(format!("a client sent {sent:?}, but the log has {records:?}"));
+        }
+        if !self.log.is_format_2 && first.extras.is_some() {
+            return;
+        }
+        let answer = match &first.extras().topic_op {
+            Some(op) => vec![self.change(world, at.index, first, op)],
+            None => self.publish(world, at, records),
+        };
+        let request = self.requests.asked.entry(first.id.clone());
+        request.and_modify(|request| request.answers.push(answer));
+    }
+
+    fn publish(&mut self, world: &World, at: LogId, records: &[Record]) -> Vec<String> {
+        let (mut refusals, mut earlier) = (Vec::new(), Vec::new());
+        for record in records {
+            let refusal = self.repetition(record).or_else(|| {
+                let topic = self.log.model.now(&record.topic);
+                topic.unmet_expectation(world, record).or_else(|| {
+                    earlier.push(record);
+                    let of_topic = earlier
+                        .iter()
+                        .copied()
+                        .filter(|other| other.topic == record.topic);
+                    (!topic.has_room(&of_topic.collect::<Vec<_>>())).then(|| {
+                        world.count(Count::TopicFull);
+                        format!("ERR topic_full {}", record.topic)
+                    })
+                })
+            });
+            refusals.push(refusal);
+        }
+        let is_refused = refusals.iter().any(Option::is_some);
+        if records.len() > 1 {
+            world.count(if is_refused {
+                Count::BatchRefused
+            } else {
+                Count::BatchStored
+            });
+        }
+        let answer = |(record, refusal): (&Record, Option<String>)| match refusal {
+            Some(refusal) => refusal,
+            None if is_refused => format!("ERR batch_refused {}", record.id),
+            None => self.accept(at, record),
+        };
+        records.iter().zip(refusals).map(answer).collect()
+    }
+
+    /// Returns the name under which the dedup window knows a topic. A deleted topic's ids do not count for its successor.
+    fn scope(&self, topic: &str) -> String {
+        format!("{topic} {}", self.log.model.now(topic).generation)
+    }
+
+    fn repetition(&self, Record { topic, id, .. }: &Record) -> Option<String> {
+        let scope = self.scope(topic);
+        let is_waiting = self.log.model.now(topic).delayed.contains_key(id);
+        match is_waiting.then_some(0).or_else(|| self.window.result(&scope, id)) {
+            Some(0) => Some(format!("OK delayed {id}")),
+            Some(offset) => Some(format!("OK duplicate {id} {offset}")),
+            None => self
+                .window
+                .is_too_old(&scope, id)
+                .then(|| format!("ERR id_expired {id}")),
+        }
+    }
+
+    fn accept(&mut self, at: LogId, record: &Record) -> String {
+        let (id, scope, clock_ms) = (&record.id, self.scope(&record.topic), self.window.clock_ms);
+        let topic = self.log.model.edit(&record.topic, at.index);
+        topic.exists = true;
+        if record.topic.starts_with("dm:") {
+            topic.settings.get_or_insert_default();
+        }
+        if record.extras().delay.is_some() {
+            topic
+                .delayed
+                .insert(id.clone(), Arc::new((record.clone(), clock_ms)));
+            self.window.remember(&scope, id, 0);
+            return format!("OK delayed {id}");
+        }
+        let offset = topic.high_watermark + 1;
+        self.window.remember(&scope, id, offset);
+        self.log.store(at, clock_ms, record.clone());
+        format!("OK published {id} {offset} {}", self.log.lamport())
+    }
+
+    /// Applies the leader's copy of a delayed record. It has no effect after a cancellation or after another copy.
+    fn release(&mut self, world: &World, at: LogId, copy: &Record) {
+        let Some(waiting) = self
+            .log
+            .model
+            .edit(&copy.topic, at.index)
+            .delayed
+            .remove(&copy.id)
+        else {
+            return;
+        };
+        let (original, accepted_ms) = &*waiting;
+        let delay = original.extras().delay;
+        let extras = Extras {
+            delay,
+            releases: None,
+            ..copy.extras().clone()
+        };
+        if (&copy.body, &extras) != (&original.body, original.extras()) {
+            world.fail(format!(
+                "the delayed record {original:?} is delivered as {copy:?}"
+            ));
+        }
+        let true_ms = (world.now_us() - self.requests.asked[&copy.id].asked_us) / 1_000;
+        let (count, is_due) = match delay {
+            // The leader's clock may run slightly fast, and counts whole milliseconds.
+            Some(Delay::ForMs(ms)) => (
+                Count::DeliveredAfterDelay,
+                self.window.clock_ms >= accepted_ms + ms && true_ms + 2 >= ms,
+            ),
+            Some(Delay::UntilUs(us)) => (Count::DeliveredAtTime, copy.corrected_us >= us),
+            None => unreachable!("only delayed records wait"),
+        };
+        world.count(count);
+        if !is_due {
+            world.fail(format!(
+                "{} has the delay {delay:?}, but is delivered after {true_ms} ms",
+                copy.id
+            ));
+        }
+        self.log.store(at, self.window.clock_ms, copy.clone());
+    }
+
+    fn change(&mut self, world: &World, index: u64, record: &Record, op: &TopicOp) -> String {
+        let (name, id) = (&*record.topic, &record.id);
+        let scope = format!("{name} changes");
+        let removed = match self.window.result(&scope, id) {
+            Some(removed) => removed,
+            None if self.window.is_too_old(&scope, id) => return format!("ERR id_expired {id}"),
+            None => {
+                let size = |topic: &Topic| (topic.live.len() + topic.delayed.len()) as u64;
+                let before = size(self.log.model.now(name));
+                match self.try_change(index, name, op) {
+                    Ok(count) => world.count(count),
+                    Err(refusal) => return refusal,
+                }
+                let removed = before - size(self.log.model.now(name));
+                self.window.remember(&scope, id, removed);
+                removed
+            }
+        };
+        match op {
+            TopicOp::Create { .. } => format!("OK topic_created {name}"),
+            TopicOp::Set(_) => format!("OK topic_set {name} {removed}"),
+            TopicOp::Purge { .. } => format!("OK topic_purged {name} {removed}"),
+            TopicOp::Delete => format!("OK topic_deleted {name} {removed}"),
+            TopicOp::Cancel { id } => format!("OK cancelled {id}"),
+        }
+    }
+
+    fn try_change(&mut self, index: u64, name: &str, op: &TopicOp) -> Result<Count, String> {
+        let newest = self.log.record(name, self.log.high_watermark(name));
+        let is_busy = newest.is_some_and(|record| record.log_index == index);
+        let topic = self.log.model.edit(name, index);
+        match op {
+            TopicOp::Create { settings, .. } if topic.exists && topic.settings.as_ref() != Some(settings) => {
+                Err(format!("ERR topic_exists {name}"))
+            }
+            TopicOp::Set(_) | TopicOp::Purge { .. } if !topic.exists => Err(format!("ERR no_topic {name}")),
+            TopicOp::Purge { .. } | TopicOp::Delete if topic.bounds().deny_delete => {
+                Err(format!("ERR delete_denied {name}"))
+            }
+            TopicOp::Create { settings, from_one } => {
+                let restarts = *from_one && !topic.exists && topic.generation > 0;
+                if restarts && is_busy {
+                    return Err("ERR unavailable".to_owned());
+                }
+                (topic.exists, topic.settings) = (true, Some(settings.clone()));
+                if !restarts {
+                    return Ok(Count::TopicCreated);
+                }
+                (topic.trimmed, topic.high_watermark) = (0, 0);
+                self.log.restart(name);
+                self.book.restart_topic(name);
+                Ok(Count::TopicRestarted)
+            }
+            TopicOp::Set(changes) => {
+                for setting in changes {
+                    topic.settings.get_or_insert_default().set(setting.clone());
+                }
+                topic.enforce_bounds();
+                Ok(Count::TopicSet)
+            }
+            TopicOp::Purge { before, key } => {
+                let before = before.unwrap_or(u64::MAX);
+                match key {
+                    Some(key) => topic.purge_key(key, before),
+                    None => topic.trim(before.saturating_sub(1)),
+                }
+                Ok(Count::TopicPurged)
+            }
+            TopicOp::Delete => {
+                *topic = Topic {
+                    generation: topic.generation + u64::from(topic.exists),
+                    trimmed: topic.high_watermark,
+                    high_watermark: topic.high_watermark,
+                    ..Topic::default()
+                };
+                self.book.delete_topic(name);
+                Ok(Count::TopicDeleted)
+            }
+            TopicOp::Cancel { id } => match topic.delayed.remove(id) {
+                Some(_) => Ok(Count::Cancelled),
+                None => Err(format!("ERR not_delayed {id}")),
+            },
+        }
+    }
+}
+
+impl Topic {
+    fn unmet_expectation(&self, world: &World, record: &Record) -> Option<String> {
+        if record.expect.is_some_and(|expect| expect != self.high_watermark) {
+            return Some(format!("ERR offset_mismatch {}", self.high_watermark));
+        }
+        let (expected, value) = (
+            record.extras().expect_key?,
+            self.value(record.extras().key.as_ref()?),
+        );
+        world.count(if expected == value {
+            Count::KeyAsExpected
+        } else {
+            Count::KeyMismatch
+        });
+        (expected != value).then(|| format!("ERR key_mismatch {value}"))
+    }
+
+    /// Returns whether the last of `records` fits after the others. No simulated topic both refuses new records and has
+    /// `keep_per_key`.
+    fn has_room(&self, records: &[&Record]) -> bool {
+        let TopicSettings {
+            max_bytes,
+            max_records,
+            discard,
+            ..
+        } = self.bounds();
+        let mut sizes = records.iter().map(|record| record.body.len() as u64);
+        match discard {
+            Discard::Old => max_bytes.is_none() || sizes.next_back() <= max_bytes,
+            Discard::New => {
+                max_records.is_none_or(|max| (self.live.len() + records.len()) as u64 <= max)
+                    && max_bytes.is_none_or(|max| self.bytes() + sizes.sum::<u64>() <= max)
+            }
+        }
+    }
+}
+
+/// Returns the fields that the client chose.
+fn content(record: &Record) -> impl PartialEq {
+    (
+        &record.topic,
+        &record.id,
+        record.expect,
+        record.extras(),
+        &record.body,
+    )
+}

@@ -1,0 +1,94 @@
+//! The settings of one simulation. They follow from the seed.
+
+use std::time::Duration;
+
+use wiber_node::state::WindowLimits;
+use wiber_protocol::config::Retention;
+
+use crate::{
+    dice::Dice,
+    faults::{self, Fault},
+};
+
+pub(crate) struct Settings {
+    pub nodes: u16,
+    /// Whether the last node joins after the others have formed the cluster.
+    pub has_latecomer: bool,
+    /// Whether all wall clocks are a minute ahead from the start.
+    pub clocks_are_ahead: bool,
+    pub retention: Retention,
+    pub window: WindowLimits,
+    /// The faults from which the injector picks at random. Frequent faults are listed several times.
+    pub faults: Vec<Fault>,
+    /// The longest pause between two faults.
+    pub fault_pause_ms: u64,
+    /// When clients begin to use log format 2, counted from the first fault. `None` if the log stays in format 1.
+    pub format_2_after: Option<Duration>,
+    /// Whether leaders crash at the steps of cleaning.
+    pub interrupts_cleaning: bool,
+}
+
+impl Settings {
+    pub(crate) fn of(seed: u64) -> Self {
+        let dice = Dice::new(seed, "settings", 0);
+        let format_2_after = dice
+            .pick(&[None, None, None, Some(0), Some(0), Some(4)])
+            .map(Duration::from_secs);
+        let mut retention = retention(&dice);
+        if format_2_after > Some(Duration::ZERO) {
+            // A late switch must find a log that retention has cut.
+            retention.max_bytes = Some(dice.pick(&[1, 10_000]));
+        }
+        let interrupts_cleaning = format_2_after.is_some() && dice.permille(500);
+        // Cleaning begins only after a node has been the leader for a while.
+        let fault_pauses_ms: &[u64] = if interrupts_cleaning {
+            &[1_500, 3_000]
+        } else {
+            &[200, 600, 1_500]
+        };
+        Self {
+            nodes: dice.pick(&[3, 3, 3, 5]),
+            has_latecomer: dice.permille(100),
+            clocks_are_ahead: dice.permille(150),
+            retention,
+            window: window(&dice),
+            faults: mixture(&dice),
+            fault_pause_ms: dice.pick(fault_pauses_ms),
+            format_2_after,
+            interrupts_cleaning,
+        }
+    }
+}
+
+fn mixture(dice: &Dice) -> Vec<Fault> {
+    let shares = |fault| std::iter::repeat_n(fault, dice.pick(&[0, 1, 1, 2, 4]));
+    let mixture: Vec<_> = faults::ALL.into_iter().flat_map(shares).collect();
+    if mixture.is_empty() {
+        vec![Fault::Crash]
+    } else {
+        mixture
+    }
+}
+
+/// Returns how many message ids the nodes remember to detect duplicates, and for how long. Some simulations use low
+/// limits, so that ids soon expire.
+fn window(dice: &Dice) -> WindowLimits {
+    if !dice.permille(300) {
+        return WindowLimits::DEFAULT;
+    }
+    WindowLimits {
+        ids: dice.pick(&[20, 60, 300]),
+        age_ms: dice.pick(&[500, 2_000, 60_000]),
+    }
+}
+
+/// Returns random limits for the age and the size of the log. With a size limit of 1 byte, records are deleted as soon
+/// as possible.
+fn retention(dice: &Dice) -> Retention {
+    let by_bytes = dice.permille(550);
+    let by_age = dice.permille(if by_bytes { 200 } else { 600 });
+    Retention {
+        max_age_ms: by_age.then(|| dice.pick(&[1_000, 3_000, 6_000])),
+        max_bytes: by_bytes.then(|| dice.pick(&[1, 20_000, 60_000])),
+    }
+}

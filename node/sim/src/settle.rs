@@ -1,0 +1,153 @@
+//! The final checks of a simulation, after the faults have ended and the clients have stopped publishing.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use wiber_node::platform::runtime;
+
+use crate::{
+    clients::Clients,
+    cluster::Cluster,
+    count::Count,
+    run::{PROGRESS, until},
+};
+
+/// How long healthy nodes may take until all have the same log.
+const CONVERGENCE: Duration = Duration::from_secs(30);
+/// How long the nodes may take to have the right cluster time after all wall clocks were set right.
+const CLOCKS: Duration = Duration::from_secs(20);
+
+/// `was_ahead` tells whether cluster time was ahead when the faults ended.
+pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
+    let world = &cluster.world;
+    if world.oracle().is_format_2() != world.settings().format_2_after.is_some() {
+        return world.fail("the log has another format than the simulation chose".to_owned());
+    }
+    if world.oracle().is_format_2()
+        && let Err(reason) = settle_format_2(cluster, clients).await
+    {
+        return world.fail(reason);
+    }
+    if let Err(reason) = settle(cluster).await {
+        return world.fail(reason);
+    }
+    world.count(Count::ClocksAgain);
+    if was_ahead {
+        world.count(Count::SetBack);
+    }
+    cluster.look_at_clocks(true);
+    cluster.look();
+    world.count(Count::Converged);
+    same_start(cluster);
+    records_everywhere(cluster).await;
+    // Check the records that group members have received since the last check.
+    cluster.look();
+    world.oracle().settle(world);
+}
+
+/// Waits until the consumer groups are done with all records, all nodes have the same log, and all nodes have
+/// the right cluster time. Returns an error if one of these takes too long.
+async fn settle(cluster: &Cluster) -> Result<(), String> {
+    let world = &cluster.world;
+    let groups_are_done = || {
+        cluster.look();
+        world.oracle().groups_are_done()
+    };
+    if timeout(PROGRESS, until(groups_are_done)).await.is_err() {
+        return Err(format!(
+            "{} s after the faults ended: {}",
+            PROGRESS.as_secs(),
+            world.oracle().undone()
+        ));
+    }
+    world.count(Count::GroupsDone);
+    if timeout(CONVERGENCE, until(|| has_converged(cluster)))
+        .await
+        .is_err()
+    {
+        return Err(format!(
+            "the nodes' logs differ {} s after the faults ended",
+            CONVERGENCE.as_secs()
+        ));
+    }
+    if timeout(CLOCKS, until(|| cluster.has_right_time())).await.is_err() {
+        return Err(format!(
+            "a node does not have the right cluster time {} s after the faults ended",
+            CLOCKS.as_secs()
+        ));
+    }
+    Ok(())
+}
+
+/// Waits for the timers and for cleaning, and then reads the remaining records from every node.
+async fn settle_format_2(cluster: &Cluster, clients: &Clients) -> Result<(), String> {
+    let (world, oracle) = (&cluster.world, cluster.world.oracle());
+    cluster.look();
+    timeout(CONVERGENCE, until(|| oracle.topics_with_timers().is_empty()))
+        .await
+        .map_err(|_| {
+            format!(
+                "records of {:?} do not expire or are not delivered",
+                oracle.topics_with_timers()
+            )
+        })?;
+    world.count(Count::TimersDone);
+    for host in cluster.hosts.iter() {
+        let excess = || host.replica().map(|replica| oracle.excess_bytes(&replica));
+        timeout(CONVERGENCE, until(|| excess() == Some(0)))
+            .await
+            .map_err(|_| format!("cleaning leaves too many bytes on {}: {:?}", host.name, excess()))?;
+        timeout(PROGRESS, clients.read_topics_with_gaps(host.index))
+            .await
+            .map_err(|_| format!("{} does not answer reads after the faults ended", host.name))?;
+    }
+    world.count(Count::SpaceReturned);
+    Ok(())
+}
+
+fn has_converged(cluster: &Cluster) -> bool {
+    cluster.look();
+    let committed = cluster.world.oracle().committed();
+    cluster.is_whole()
+        && cluster.hosts.iter().all(|host| {
+            host.replica()
+                .is_some_and(|replica| replica.applied_index() + 1 == committed)
+        })
+}
+
+/// Checks that every topic starts at the same offset on every node, because all nodes must delete the same old records.
+fn same_start(cluster: &Cluster) {
+    for topic in &cluster.world.oracle().topics() {
+        let starts: Vec<u64> = cluster
+            .hosts
+            .iter()
+            .filter_map(|host| Some(host.replica()?.state.read().topics.log_start_offset(topic)))
+            .collect();
+        cluster.world.count(Count::SameStart);
+        if starts.windows(2).any(|pair| pair[0] != pair[1]) {
+            cluster.world.fail(format!(
+                "topic {topic} starts at different offsets on the nodes: {starts:?}"
+            ));
+        }
+    }
+}
+
+/// Reads every record from every node, and compares it with the oracle's log. The reads run in the node's simulated
+/// process. Outside it, they would start real threads.
+async fn records_everywhere(cluster: &Cluster) {
+    for host in cluster.hosts.iter() {
+        let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
+            continue;
+        };
+        let (world, name) = (cluster.world.clone(), host.name.clone());
+        let process: Arc<dyn runtime::Process> = process;
+        let read = runtime::spawn_in(&process, async move {
+            for topic in &world.oracle().topics() {
+                crate::oracle::read_all(&world, &name, &replica, topic).await;
+            }
+        });
+        if read.await.is_err() {
+            cluster.world.fail(format!("{} ended during a read", host.name));
+        }
+    }
+}
