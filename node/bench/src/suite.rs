@@ -20,6 +20,7 @@ mod readback;
 mod speed;
 mod subscribers;
 mod table;
+mod topics;
 
 use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
@@ -42,7 +43,7 @@ pub struct SuiteOptions {
     /// The rows to measure [default: all]
     #[arg(value_name = "ROW")]
     rows: Vec<Row>,
-    /// Fewer messages and repetitions: three minutes instead of twelve
+    /// Fewer messages and repetitions: three minutes instead of twenty
     #[arg(long)]
     quick: bool,
     /// A minimal run, to test the suite itself
@@ -150,6 +151,8 @@ fn measure_session(
             Row::Subscribers => subscribers::measure(&mut bench),
             Row::Failover => failover::killed_and_stopped(&mut bench),
             Row::Silence => failover::silent(&mut bench),
+            Row::Topics => topics::many_topics(&mut bench),
+            Row::Keys => topics::keys(&mut bench),
             Row::Clocks => clocks::measure(&mut bench),
         };
         if let Err(error) = measured {

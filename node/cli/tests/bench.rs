@@ -89,7 +89,15 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let json = folder.path().join("bench.json");
     let output = Command::new(env!("CARGO_BIN_EXE_wiber"))
-        .args(["bench-suite", "--smoke", "pipelined", "silence", "clocks"])
+        .args([
+            "bench-suite",
+            "--smoke",
+            "pipelined",
+            "silence",
+            "clocks",
+            "topics",
+            "keys",
+        ])
         .arg("--dir")
         .arg(folder.path())
         .arg("--json")
@@ -108,7 +116,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
         .filter_map(|figure| figure["row"].as_str())
         .collect();
     rows.dedup();
-    assert_eq!(rows, ["pipelined", "silence", "clocks"]);
+    assert_eq!(rows, ["pipelined", "silence", "clocks", "topics", "keys"]);
     let met = |name: &str| {
         let mut named = figures.iter().filter(|figure| figure["name"] == name);
         named.next().map(|figure| figure["met"].clone())

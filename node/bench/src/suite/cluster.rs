@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    os::unix::process::CommandExt as _,
+    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
     path::PathBuf,
     process::{Child, Command, Stdio},
     sync::Arc,
@@ -186,6 +186,16 @@ impl Cluster {
     pub(super) fn memory(&self) -> Vec<Memory> {
         let running = self.running.iter().flatten();
         running.filter_map(|child| machine::memory(child.id())).collect()
+    }
+
+    /// Returns the disk space that a node's log and index take.
+    pub(super) fn disk_bytes(&self, at: usize) -> anyhow::Result<u64> {
+        const BLOCK_BYTES: u64 = 512;
+        let data = self.folder.join("data").join(&self.nodes[at].id);
+        let files = fs::read_dir(data.join("log"))?.chain(fs::read_dir(data.join("index"))?);
+        files
+            .map(|file| Ok(file?.metadata()?.blocks() * BLOCK_BYTES))
+            .sum()
     }
 
     /// Returns the processor time that each running node has used so far. Empty if the system does not report it.

@@ -25,6 +25,10 @@ pub(super) enum Row {
     Silence,
     /// The accuracy of cluster time on nodes with wrong clocks.
     Clocks,
+    /// Memory, restarts and publishes with a million topics.
+    Topics,
+    /// The same with millions of keyed records, and cleaning after half of them are deleted.
+    Keys,
 }
 
 impl Row {
@@ -39,6 +43,8 @@ impl Row {
             Self::Failover => "failover",
             Self::Silence => "silence",
             Self::Clocks => "clocks",
+            Self::Topics => "topics",
+            Self::Keys => "keys",
         }
     }
 
@@ -50,6 +56,8 @@ impl Row {
             Self::Large => "16 KiB, 64 in flight",
             Self::Subscribers => "100 subscribers on one topic",
             Self::History => "many messages: reads, restarts, memory, publish speed afterwards",
+            Self::Topics => "many topics: memory, restart, publish speed afterwards",
+            Self::Keys => "many keyed records: memory, restart, publish speed afterwards, cleaning",
             Self::Failover => {
                 "the leader is killed or stopped: time until another node acknowledges a publish"
             }
@@ -66,8 +74,10 @@ impl Row {
             Self::Latency | Self::Pipelined | Self::Parallel | Self::Large | Self::Subscribers => 0,
             Self::Failover | Self::Silence => 1,
             Self::Clocks => 2,
-            // The history row is measured last, because it writes the most data.
-            Self::History => 3,
+            Self::Topics => 3,
+            // These rows are measured last, because they write the most data.
+            Self::Keys => 4,
+            Self::History => 5,
         }
     }
 }
@@ -106,6 +116,9 @@ pub(super) struct Plan {
     /// Time limit for a single load in the speed rows.
     pub(super) load_limit: Duration,
     pub(super) history_messages: u64,
+    pub(super) topics: u64,
+    /// Whether the keyed records fill enough index segments to be cleaned.
+    pub(super) cleans: bool,
     pub(super) pages: usize,
     pub(super) subscribers: usize,
     pub(super) subscribed_for: Duration,
@@ -138,6 +151,8 @@ impl Plan {
             large_messages: 20_000,
             load_limit: Duration::from_secs(30),
             history_messages: 10_000_000,
+            topics: 1_000_000,
+            cleans: scale == Scale::Full,
             pages: 200,
             subscribers: 100,
             subscribed_for: Duration::from_secs(10),
@@ -160,6 +175,7 @@ impl Plan {
                 large_messages: 5_000,
                 load_limit: Duration::from_secs(10),
                 history_messages: 200_000,
+                topics: 100_000,
                 pages: 50,
                 subscribed_for: Duration::from_secs(3),
                 kills: 5,
@@ -179,6 +195,7 @@ impl Plan {
                 large_messages: 100,
                 load_limit: Duration::from_secs(10),
                 history_messages: 10_000,
+                topics: 1_500,
                 pages: 5,
                 subscribers: 5,
                 subscribed_for: Duration::from_secs(1),
@@ -199,7 +216,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=3).map(|session| {
+        let sessions = (0..=5).map(|session| {
             wanted
                 .iter()
                 .copied()
