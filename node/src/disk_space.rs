@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// The spare bytes of a disk that is not full.
 const UNLIMITED: u64 = u64::MAX;
 
-/// A use of the reserved space. Each leaves some of it to the following ones.
+/// A use of the reserved space. Each purpose leaves space for the more urgent ones below it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Copies,

@@ -97,7 +97,7 @@ impl Submission {
     fn may_free_space(&self) -> bool {
         self.records
             .iter()
-            .all(|record| !matches!(record.extras().topic_op, None | Some(TopicOp::Create { .. })))
+            .all(|record| !matches!(record.extras().topic_op, None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })))
     }
 
     /// Sends the result to the submitter, unless the submitter has stopped waiting.
