@@ -95,9 +95,12 @@ impl Submission {
 
     /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
-        self.records
-            .iter()
-            .all(|record| !matches!(record.extras().topic_op, None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })))
+        self.records.iter().all(|record| {
+            !matches!(
+                record.extras().topic_op,
+                None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })
+            )
+        })
     }
 
     /// Sends the result to the submitter, unless the submitter has stopped waiting.

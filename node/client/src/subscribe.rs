@@ -137,7 +137,8 @@ pub enum SubscriptionEvent {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
         /// subscription had no position yet, or if the topic was created again from offset 1.
         from: Option<u64>,
-        /// The position after the gap, where the subscription continues.
+        /// The position after the gap, where the subscription continues. A pattern first delivers the earlier records
+        /// that topics with settings have kept.
         to: u64,
     },
     /// The connection was lost or could not be opened, or another node has newer records. The subscription reconnects by

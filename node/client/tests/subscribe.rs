@@ -177,8 +177,15 @@ async fn a_pattern_continues_after_the_last_lamport_time() {
         let mut conn = first.accept().await;
         conn.expect("SUBSCRIBE a.* --after 9").await;
         conn.send("ENDED a.* offset_out_of_range 20 30").await;
+        conn.expect("SUBSCRIBE a.* --after 9 --kept").await;
+        conn.send("ERR usage: SUBSCRIBE <topic> of the first release")
+            .await;
         conn.expect("SUBSCRIBE a.* --after 20").await;
         conn.send(&format!("OK subscribed a.* after 20\n{}", record("a.z", 21)))
+            .await;
+        conn.send("ENDED a.* offset_out_of_range 40 50").await;
+        conn.expect("SUBSCRIBE a.* --after 21 --kept").await;
+        conn.send(&format!("OK subscribed a.* after 21\n{}", record("a.kept", 25)))
             .await;
     };
     let after = |node: &str, logical_time| SubscriptionEvent::ConnectedAfter {
@@ -199,6 +206,13 @@ async fn a_pattern_continues_after_the_last_lamport_time() {
         assert_eq!(soon(subscription.next()).await, skipped);
         assert_eq!(soon(subscription.next()).await, after("n1", 20));
         expect_record(&mut subscription, 21).await;
+        let skipped = SubscriptionEvent::Skipped {
+            from: Some(21),
+            to: 40,
+        };
+        assert_eq!(soon(subscription.next()).await, skipped);
+        assert_eq!(soon(subscription.next()).await, after("n1", 21));
+        expect_record(&mut subscription, 25).await;
     };
     tokio::join!(script, events);
     let from_offset = Subscribe::new("a.*").start(SubscribeStart::From(1));

@@ -255,7 +255,7 @@ impl Responder {
         if subscribe.table {
             return self.follow_table(replica, key.0, subscribe.start).await;
         }
-        self.follow(replica, key.0, subscribe.start, subscribe.order)
+        self.follow(replica, key.0, subscribe.start, subscribe.order, subscribe.kept)
             .await
     }
 

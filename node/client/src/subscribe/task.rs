@@ -176,6 +176,8 @@ impl SubscriptionTask {
         let mut wire = self.meanwhile(Wire::connect(&client, &node)).await??;
         wire.say(&self.command())?;
         let mut connected = false;
+        // The Lamport times between which retention deleted records of a pattern, until the node has answered `--kept`.
+        let mut deleted: Option<(u64, u64)> = None;
         loop {
             let next = async {
                 tokio::select! {
@@ -213,6 +215,12 @@ impl SubscriptionTask {
                 }
                 Some(Reply::SubscribedAfter { logical_time, .. }) if !connected => {
                     connected = true;
+                    if let Some((from, to)) = deleted.take() {
+                        self.position = Position::After(logical_time.max(from));
+                        let (from, to) = (Some(from), to.max(logical_time));
+                        self.tell(Detailed::Other(SubscriptionEvent::Skipped { from, to }))
+                            .await?;
+                    }
                     self.position.begin(Position::After(logical_time))?;
                     SubscriptionEvent::ConnectedAfter {
                         node: spec.id.clone(),
@@ -227,18 +235,25 @@ impl SubscriptionTask {
                         ..
                     },
                 ) => {
-                    let from = match self.position {
-                        // The topic was deleted, and created again from offset 1.
-                        Position::Offset(next) if connected && start <= next => {
-                            self.position = Position::Offset(start);
-                            self.table_end = self.table_end.and(Some(0));
-                            None
-                        }
-                        _ => self.position.skip_to(start)?,
-                    };
-                    connected = false;
-                    wire.say(&self.command())?;
-                    SubscriptionEvent::Skipped { from, to: start }
+                    let was_connected = std::mem::take(&mut connected);
+                    if let Position::After(after) = self.position
+                        && after < start
+                    {
+                        // Topics with settings may still have records before `start`.
+                        deleted = Some((after, start));
+                        let command = SubscribeCommand::new(&pattern, self.position.start());
+                        wire.say(&Command::Subscribe(SubscribeCommand {
+                            kept: true,
+                            ..command
+                        }))?;
+                        continue;
+                    }
+                    self.skip(&mut wire, start, was_connected)?
+                }
+                _ if is_from_old_node(line)
+                    && let Some((_, start)) = deleted.take() =>
+                {
+                    self.skip(&mut wire, start, false)?
                 }
                 None if connected => {
                     let record = Box::new(self.accept(line)?);
@@ -251,6 +266,26 @@ impl SubscriptionTask {
             self.denial.send_replace(None);
             self.tell(Detailed::Other(event)).await?;
         }
+    }
+
+    /// Subscribes again at `start`, because the records before it are deleted.
+    fn skip(
+        &mut self,
+        wire: &mut Wire,
+        start: u64,
+        was_connected: bool,
+    ) -> Result<SubscriptionEvent, Disconnect> {
+        let from = match self.position {
+            // The topic was deleted, and created again from offset 1.
+            Position::Offset(next) if was_connected && start <= next => {
+                self.position = Position::Offset(start);
+                self.table_end = self.table_end.and(Some(0));
+                None
+            }
+            _ => self.position.skip_to(start)?,
+        };
+        wire.say(&self.command())?;
+        Ok(SubscriptionEvent::Skipped { from, to: start })
     }
 
     /// Parses a record from a line, and checks that it is the next record of the subscription.

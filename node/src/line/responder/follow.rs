@@ -38,9 +38,10 @@ impl Responder {
         pattern: String,
         start: SubscribeStart,
         order: Option<Duration>,
+        kept: bool,
     ) -> Result<(), Disconnected> {
         match Pattern::new(&pattern) {
-            Ok(parts) if !parts.is_literal() => self.follow_pattern(replica, parts, start, order).await,
+            Ok(parts) if !parts.is_literal() => self.follow_pattern(replica, parts, start, order, kept).await,
             _ => self.follow_topic(replica, pattern, start, order).await,
         }
     }
@@ -109,6 +110,7 @@ impl Responder {
         pattern: Pattern,
         start: SubscribeStart,
         order: Option<Duration>,
+        kept: bool,
     ) -> Result<(), Disconnected> {
         self.flush().await?;
         let place = match start {
@@ -116,6 +118,7 @@ impl Responder {
             // `From` cannot occur here, because the parser accepts an offset only for a single topic.
             SubscribeStart::Beginning | SubscribeStart::From(_) => replica.place_of_start(&pattern).await,
             SubscribeStart::Since(corrected_us) => replica.place_since(&pattern, corrected_us).await,
+            SubscribeStart::After(lamport) if kept => replica.place_of_kept(&pattern, lamport).await,
             SubscribeStart::After(lamport) => replica.place_after(&pattern, lamport).await,
         };
         let place = match place {

@@ -57,6 +57,7 @@ pub(in crate::line) struct SubscribeStep {
     pub start: SubscribeStart,
     pub order: Option<Duration>,
     pub table: bool,
+    pub kept: bool,
     pub member: Option<MemberStep>,
 }
 
@@ -88,6 +89,7 @@ impl Step {
                 start: subscribe.start,
                 order: subscribe.order,
                 table: subscribe.table,
+                kept: subscribe.kept,
                 member: subscribe.group.as_ref().map(|member| MemberStep {
                     group: owned(member.group),
                     ack_timeout: member.ack_timeout,

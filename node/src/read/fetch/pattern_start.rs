@@ -45,6 +45,22 @@ impl Replica {
             ..LogPlace::default()
         };
         self.check_retention(pattern, &mut place).await?;
+        self.with_address(place).await
+    }
+
+    /// Returns the position from which to read whatever retention has kept after the Lamport time `lamport`.
+    pub async fn place_of_kept(&self, pattern: &Pattern, lamport: u64) -> Result<LogPlace, FetchError> {
+        let start = self.place_of_start(pattern).await?;
+        self.with_address(LogPlace {
+            lamport: lamport.max(start.lamport),
+            ..start
+        })
+        .await
+    }
+
+    /// Finds the address that belongs to the Lamport time of `place`.
+    async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
+        let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
         // This test comes second, so that it also notices a cut during the search.
         if lamport < self.lamport_of_cut().await? {

@@ -59,8 +59,8 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
     ok(&mut conn, "PUB s.plain second");
     let mut stored = lines(&mut subscriber(&cluster, leader, "s.* --start"), 5);
     let slow = ["large.kept --start", "large.* --start"].map(|start| subscriber(&cluster, leader, start));
-    for _ in LARGE_RECORDS..69 {
-        ok(&mut conn, &format!("PUB filler {large}"));
+    for n in LARGE_RECORDS..69 {
+        cluster.await_answer(leader, &format!("PUB filler --id {n} {large}"), "OK ");
     }
     ok(&mut conn, "TOPIC filler --delete");
     for at in cluster.running() {
@@ -109,6 +109,7 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
     });
     for start in [
         "s.* --start",
+        "s.* --after 0 --kept",
         "*.kept --after 0",
         "*.kept --since 1",
         "s.kept --after 0",

@@ -23,6 +23,7 @@ const GROUP_OPTIONS: LineError =
 const GROUP_ORDER: LineError = LineError::Usage("--group cannot be combined with --order or --after");
 const BAD_TABLE: LineError =
     LineError::Usage("--table needs a single topic, and can only be combined with --from");
+const BAD_KEPT: LineError = LineError::Usage("--kept needs a pattern and --after");
 const BAD_ORDER: LineError = LineError::Usage("--order is 1 to 60000 milliseconds");
 const BAD_LIMIT: LineError = LineError::Usage("--limit is a number of records from 1 up");
 const BAD_IN_FLIGHT: LineError = LineError::Usage("--max-in-flight is 1 to 1024 records");
@@ -76,6 +77,8 @@ pub struct SubscribeCommand<'a> {
     /// Whether the subscription begins with the newest record of each key. Then `start` is `New` for the whole table,
     /// or `From` to resume.
     pub table: bool,
+    /// Whether a pattern starts `After` a time even if retention has deleted some of the later records.
+    pub kept: bool,
 }
 
 impl<'a> SubscribeCommand<'a> {
@@ -87,6 +90,7 @@ impl<'a> SubscribeCommand<'a> {
             group: None,
             order: None,
             table: false,
+            kept: false,
         }
     }
 
@@ -95,7 +99,7 @@ impl<'a> SubscribeCommand<'a> {
         let (pattern, mut rest) = take_word(rest, usage)?;
         let (mut start, mut group, mut order) = (None, None, None);
         let (mut ack_timeout, mut max_deliveries, mut max_in_flight) = (None, None, None);
-        let (mut limit, mut table) = (None, None);
+        let (mut limit, mut table, mut kept) = (None, None, None);
         loop {
             let (option, after) = next_word(rest);
             let mut value = None;
@@ -126,6 +130,7 @@ impl<'a> SubscribeCommand<'a> {
                     after
                 }
                 "--table" => once(&mut table, (), usage).map(|()| after)?,
+                "--kept" => once(&mut kept, (), usage).map(|()| after)?,
                 "--order" => take_number(after, &mut order, usage)?,
                 "--ack-timeout" => take_number(after, &mut ack_timeout, usage)?,
                 "--max-deliveries" => take_number(after, &mut max_deliveries, usage)?,
@@ -158,6 +163,7 @@ impl<'a> SubscribeCommand<'a> {
             group,
             order: order.map(Duration::from_millis),
             table: table.is_some(),
+            kept: kept.is_some(),
         };
         command.check().map(|()| command)
     }
@@ -175,6 +181,9 @@ impl<'a> SubscribeCommand<'a> {
             && self.group.is_none()
             && self.order.is_none()
             && matches!(self.start, SubscribeStart::New | SubscribeStart::From(_));
+        if self.kept && (is_one_topic || !matches!(self.start, SubscribeStart::After(_))) {
+            return Err(BAD_KEPT);
+        }
         if self.table && !fits_table {
             return Err(BAD_TABLE);
         }
@@ -219,6 +228,9 @@ impl<'a> SubscribeCommand<'a> {
             SubscribeStart::From(offset) => push_option(out, "from", offset),
             SubscribeStart::Since(us) => push_time(out, "since", us),
             SubscribeStart::After(lamport) => push_option(out, "after", lamport),
+        }
+        if self.kept {
+            push_words(out, &["", "--kept"]);
         }
         if let Some(order) = self.order {
             push_option(out, "order", order.as_millis());
