@@ -120,7 +120,9 @@ impl Topics {
                     continue;
                 }
                 world.count(Count::ExpiredByTtl);
-                if let (Some(key), Some(_)) = (record.key(), topic.bounds().keep_per_key) {
+                if let Some(key) = record.key()
+                    && (record.line.ends_key || topic.bounds().keep_per_key.is_some())
+                {
                     topic.purge_key(key, record.line.offset);
                 }
             }

@@ -239,3 +239,16 @@ fn a_new_chunk_is_wholly_live() {
         .collect();
     assert_eq!(live, [0, 100_000]);
 }
+
+#[test]
+fn a_value_does_not_return_when_its_tombstone_expires() {
+    let mut state = format_2(ClusterLimits::default());
+    let tombstone = Extras {
+        ends_key: true,
+        ttl_ms: Some(5),
+        ..keyed(1).extras().clone()
+    };
+    at(&mut state, 0, [keyed(1), message("t", tombstone)]);
+    at(&mut state, 5, []);
+    assert_eq!(topic(&state).table().unwrap().value("1"), None);
+}

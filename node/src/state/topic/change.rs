@@ -231,9 +231,10 @@ impl Topic {
         if let Some(Row {
             key: Some(key),
             offset,
+            ends_key,
             ..
         }) = expired
-            && keeps_values
+            && (keeps_values || ends_key)
         {
             table.trim_key(&key, offset, 0);
         }
