@@ -28,7 +28,7 @@ use crate::{
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
 /// While clients publish, the pause after a chunk is this multiple of the time that the chunk took.
-const PAUSE_PER_WORK: u32 = 40;
+const PAUSE_PER_WORK: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// The reason why cleaning stopped before it was done.

@@ -188,11 +188,10 @@ impl Cluster {
         running.filter_map(|child| machine::memory(child.id())).collect()
     }
 
-    /// Returns the disk space that a node's log and index take.
-    pub(super) fn disk_bytes(&self, at: usize) -> anyhow::Result<u64> {
+    /// Returns the disk space that the files in a folder of the first node take.
+    pub(super) fn disk_bytes(&self, folder: &str) -> anyhow::Result<u64> {
         const BLOCK_BYTES: u64 = 512;
-        let data = self.folder.join("data").join(&self.nodes[at].id);
-        let files = fs::read_dir(data.join("log"))?.chain(fs::read_dir(data.join("index"))?);
+        let files = fs::read_dir(self.folder.join("data").join(&self.nodes[0].id).join(folder))?;
         files
             .map(|file| Ok(file?.metadata()?.blocks() * BLOCK_BYTES))
             .sum()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::{Bench, Figure, Row, conn::Conn, figures::count, speed::load, wait_for};
 use crate::bench::Load;
@@ -20,6 +20,16 @@ const TABLE: &str = "table";
 /// Cleaning counts as done when the leader has appended nothing for this long.
 const QUIET: Duration = Duration::from_secs(12);
 const CLEANING_TIMEOUT: Duration = Duration::from_mins(15);
+
+/// The fields that are needed from the JSON of a topic or a record.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Document {
+    topic: String,
+    records: u64,
+    offset: u64,
+    text: String,
+}
 
 /// What the nodes need at one moment.
 struct Costs {
@@ -45,7 +55,7 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     while after.starts_with("dm:") {
         // The topic of the speed measurements sorts after the conversations, so every page has a topic.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
-        let names: Vec<_> = page.iter().filter_map(|line| line["topic"].as_str()).collect();
+        let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();
         (*names.last().context("the listing ended early")?).clone_into(&mut after);
     }
@@ -82,12 +92,12 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
-    let (full_bytes, before_us) = (bench.cluster.disk_bytes(0)?, p99_us(bench)?);
+    let ([full_log, full_index], before_us) = (disk_mb(bench)?, p99_us(bench)?);
     let (mut conn, began) = (leader(bench)?, Instant::now());
     documents(&mut conn, &format!("TOPIC {TABLE} --set --keep-per-key 1\n"))?;
     wait_for("the older records are deleted", CLEANING_TIMEOUT, || {
         let lines = documents(&mut conn, &format!("TOPICS {TABLE}\n"))?;
-        Ok(lines.iter().any(|line| line["records"] == kept).then_some(()))
+        Ok(lines.iter().any(|line| line.records == kept).then_some(()))
     })?;
     if !bench.plan.cleans {
         return Ok(());
@@ -107,7 +117,7 @@ fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
         std::thread::sleep(Duration::from_millis(200));
         Ok((last.1.elapsed() >= QUIET).then_some(()))
     })?;
-    let (clean_bytes, after_us) = (bench.cluster.disk_bytes(0)?, p99_us(bench)?);
+    let ([log, index], after_us) = (disk_mb(bench)?, p99_us(bench)?);
     let latency = 100.0 * during_us / before_us.midpoint(after_us);
     let note = format!(
         "{before_us:.0} µs before, {during_us:.0} while {copied_mb:.0} MB were copied, {after_us:.0} after"
@@ -123,20 +133,20 @@ fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
         .noting(note),
     );
     let note = format!(
-        "{:.0} MB before; {:.0} s",
-        full_bytes as f64 / 1e6,
+        "{full_log:.0} MB before; index {full_index:.0} before, {index:.0} after; {:.0} s",
         (last.1 - began).as_secs_f64()
     );
-    bench.note(
-        Figure::new(
-            Row::Keys,
-            "data folder after cleaning",
-            clean_bytes as f64 / 1e6,
-            "MB",
-        )
-        .noting(note),
-    );
+    bench.note(Figure::new(Row::Keys, "log after cleaning", log, "MB").noting(note));
     Ok(())
+}
+
+/// Returns the size of one node's log and of its index.
+fn disk_mb(bench: &Bench<'_>) -> anyhow::Result<[f64; 2]> {
+    Ok([
+        bench.cluster.disk_bytes("log")?,
+        bench.cluster.disk_bytes("index")?,
+    ]
+    .map(|bytes| bytes as f64 / 1e6))
 }
 
 /// Reads the whole topic from one node, and counts its records. Fails unless each is the newer record of its key.
@@ -148,9 +158,9 @@ fn count_values(conn: &mut Conn, records: u64) -> anyhow::Result<u64> {
             break;
         }
         for record in page {
-            let offset = record["offset"].as_u64().context("a record has no offset")?;
-            let is_right = offset % 2 == 0 && record["text"] == format!("{:0BODY_BYTES$}", offset - 1);
-            ensure!(is_right && offset >= next, "wrong record: {record}");
+            let offset = record.offset;
+            let is_right = offset % 2 == 0 && record.text == format!("{:0BODY_BYTES$}", offset - 1);
+            ensure!(is_right && offset >= next, "wrong record: {record:?}");
             (next, values) = (offset + 1, values + 1);
         }
     }
@@ -245,7 +255,7 @@ fn leader(bench: &Bench<'_>) -> anyhow::Result<Conn> {
 }
 
 /// Sends a command, and returns the JSON document of each line of the answer.
-fn documents(conn: &mut Conn, command: &str) -> anyhow::Result<Vec<Value>> {
+fn documents(conn: &mut Conn, command: &str) -> anyhow::Result<Vec<Document>> {
     let mut documents = Vec::new();
     conn.ask(command, |line| {
         let start = line
