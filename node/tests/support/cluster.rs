@@ -27,6 +27,15 @@ impl Cluster {
         cluster
     }
 
+    /// Starts three nodes with long timeouts, for tests that do not retry. A busy machine then causes no election.
+    #[track_caller]
+    pub(crate) fn start_steady() -> Self {
+        let mut cluster = Self::of(3);
+        cluster.configure("network: wan\n");
+        cluster.0.start();
+        cluster
+    }
+
     /// Starts a cluster from an archive in `tests/released/`, on other ports than the archived one, and waits until each
     /// node answers a strong read.
     #[track_caller]

@@ -3,16 +3,12 @@
 //! A message is identified by its Lamport time, because the offsets of a topic can begin at 1 again. Other results do not
 //! tell their place in the log. After them, the next read asks the leader for its read index.
 
-use std::time::Duration;
-
 use tokio::time::timeout;
 use wiber_protocol::rpc::PublishOutcome;
 
 use super::{Disconnected, Responder};
 use crate::replica::Replica;
 
-/// How long a read waits for the connection's writes. After that, it returns what this node has applied so far.
-const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of topics for which a connection remembers its newest message. The first one is forgotten first.
 const MAX_TOPICS: usize = 64;
 
@@ -57,7 +53,7 @@ impl Responder {
         {
             self.flush().await?;
             // Local reads must work without a leader, too.
-            drop(timeout(TIMEOUT, replica.await_read_index()).await);
+            drop(timeout(replica.timings.read_index, replica.await_read_index()).await);
         }
         Ok(())
     }
@@ -77,7 +73,7 @@ impl Responder {
             .filter_map(|(topic, lamport)| is_requested(topic).then_some(*lamport))
             .max();
         if let Some(lamport) = newest {
-            drop(timeout(TIMEOUT, replica.await_lamport(lamport)).await);
+            drop(timeout(replica.timings.read_index, replica.await_lamport(lamport)).await);
         }
     }
 }

@@ -39,14 +39,10 @@ fn check_node(cluster: &Cluster, at: usize, stored: &[String]) {
 
 #[test]
 fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebuild() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let (leader, rebuilt) = (cluster.wait_for_leader(), cluster.follower());
     let mut conn = cluster.conn(leader);
-    wait_for("all members support settings", TIMEOUT, || {
-        conn.ask("TOPIC s.keys --create --keep-per-key 1")
-            .starts_with("OK ")
-            .then_some(())
-    });
+    cluster.await_answer(leader, "TOPIC s.keys --create --keep-per-key 1", "OK ");
     cluster.kill(rebuilt);
     let large = "x".repeat(1_000_000);
     put(&mut conn, "s.keys", "abac");

@@ -11,7 +11,7 @@ fn large(bytes: usize) -> String {
 
 #[test]
 fn the_largest_batches_are_stored_in_one_entry_and_only_once() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let follower = &mut cluster.conn(cluster.follower());
     let leader = &mut cluster.conn(cluster.wait_for_leader());
     let parts: Vec<_> = (0..1_000)

@@ -58,7 +58,7 @@ fn a_repeated_delete_spares_the_successor_of_the_topic() {
 
 #[test]
 fn a_follower_shows_a_connection_its_own_changes() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let conn = &mut cluster.conn(cluster.follower());
     for _ in 0..10 {
         conn.check("TOPIC t --create --from-one\nTOPICS", "OK topic_created t");

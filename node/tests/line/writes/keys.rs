@@ -5,7 +5,7 @@ use crate::{one, support::cluster::Cluster};
 
 #[test]
 fn one_of_several_publishers_that_expect_the_same_value_wins() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let mut conns: Vec<_> = (0..6).map(|at| cluster.conn(at % 3)).collect();
     for value in 0..10 {
         for conn in &mut conns {

@@ -5,7 +5,7 @@ use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
 /// Sets timers of two seconds and of an hour through a follower, and checks them after `crash`.
 fn timers_survive(crash: impl FnOnce(&mut Cluster)) {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let conn = &mut cluster.conn(cluster.follower());
     conn.check("TOPIC aging --create --max-age 2000", "OK topic_created aging");
     publish(conn, "PUBLISH expiring 4 --ttl 3600000\nlong");
