@@ -83,6 +83,10 @@ impl State {
                 PublishOutcome::Conflict
             });
         }
+        // As a duplicate, the record would be acknowledged and never delivered.
+        if record.extras().delay.is_some() && self.is_cancelled(&record.topic, &record.id) {
+            return Some(PublishOutcome::Conflict);
+        }
         let scope = topic?.id_scope();
         record
             .client_id

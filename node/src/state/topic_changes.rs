@@ -70,9 +70,29 @@ impl State {
                 if !self.delayed.remove(&(name.clone(), id.as_str().into())) {
                     return Err(PublishOutcome::NotDelayed);
                 }
+
+                let (mark, scope) = self.cancellation(name, id);
+                self.remember(&mark, scope, 0);
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a delayed record with this id was cancelled within the dedup window.
+    pub(super) fn is_cancelled(&self, name: &Arc<str>, id: &str) -> bool {
+        let (mark, scope) = self.cancellation(name, id);
+        self.dedup.known_outcome(&mark, scope).is_some()
+    }
+
+    /// Returns the record and the scope by which the dedup window remembers a cancellation. No message id has a space.
+    fn cancellation(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
+        let mark = Record {
+            topic: name.clone(),
+            id: format!("cancelled {id}"),
+            client_id: true,
+            ..Record::default()
+        };
+        (mark, self.topics.get(name).map_or(0, Topic::id_scope))
     }
 
     fn create(

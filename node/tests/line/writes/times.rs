@@ -43,6 +43,9 @@ fn timers_survive(crash: impl FnOnce(&mut Cluster)) {
         assert!(delivered > due - 0.25, "{read}: {delivered} is before {due}");
     }
     conn.check("CANCEL later gone --id c", "OK cancelled gone");
+    conn.check("PUBLISH later 0 --id gone --delay 2000", "ERR id_conflict gone");
+    let in_milliseconds = conn.ask("PUBLISH later 0 --at 1798177000000");
+    assert!(in_milliseconds.contains("not milliseconds"), "{in_milliseconds}");
     conn.check("CANCEL later soon", "ERR not_delayed soon");
     conn.check("CANCEL later far", "OK cancelled far");
 }

@@ -12,6 +12,10 @@ use crate::record::{Delay, Extras};
 
 const NEEDS_KEY: LineError = LineError::Usage("--end-key and --expect-key need --key");
 const BAD_TTL: LineError = LineError::Usage("--ttl is at least 1 millisecond");
+/// The start of the year 10,000. A later time is a mistake, and would occupy the limit of delayed records for ever.
+const LATEST_US: i64 = 253_402_300_800_000_000;
+const BAD_AT: LineError =
+    LineError::Usage("--at is a time before the year 10000 in Unix seconds, not milliseconds");
 const DELAYED_EXPECTATION: LineError =
     LineError::Usage("--delay and --at cannot be combined with --expect or --expect-key");
 
@@ -59,6 +63,7 @@ impl PublishOptions {
             None => check(!self.ends_key && self.expect_key.is_none(), NEEDS_KEY)?,
         }
         check(self.ttl_ms != Some(0), BAD_TTL)?;
+        check(!matches!(self.delay, Some(Delay::UntilUs(LATEST_US..))), BAD_AT)?;
         check(
             self.delay.is_none() || expect.or(self.expect_key).is_none(),
             DELAYED_EXPECTATION,

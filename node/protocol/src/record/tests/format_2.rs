@@ -47,7 +47,7 @@ fn origin() -> impl Strategy<Value = Origin> {
 fn options() -> impl Strategy<Value = PublishOptions> {
     let delay = prop_oneof![
         any::<u64>().prop_map(Delay::ForMs),
-        (-i64::MAX..).prop_map(Delay::UntilUs)
+        (-i64::MAX..1 << 57).prop_map(Delay::UntilUs)
     ];
     (
         option::of(TEXT),

@@ -148,6 +148,9 @@ impl Inner {
     fn repetition(&self, Record { topic, id, .. }: &Record) -> Option<String> {
         let scope = self.scope(topic);
         let is_waiting = self.log.model.now(topic).delayed.contains_key(id);
+        if self.window.result(&scope, &format!("cancelled {id}")).is_some() {
+            return Some(format!("ERR id_conflict {id}"));
+        }
         match is_waiting.then_some(0).or_else(|| self.window.result(&scope, id)) {
             Some(0) => Some(format!("OK delayed {id}")),
             Some(offset) => Some(format!("OK duplicate {id} {offset}")),
@@ -300,7 +303,11 @@ impl Inner {
                 Ok(Count::TopicDeleted)
             }
             TopicOp::Cancel { id } => match topic.delayed.remove(id) {
-                Some(_) => Ok(Count::Cancelled),
+                Some(_) => {
+                    self.window
+                        .remember(&self.scope(name), &format!("cancelled {id}"), 0);
+                    Ok(Count::Cancelled)
+                }
                 None => Err(format!("ERR not_delayed {id}")),
             },
         }
