@@ -93,7 +93,7 @@ impl Publish {
         self
     }
 
-    /// Stores the message only if the topic's newest offset is `offset` (0: only if the topic is empty). Otherwise the
+    /// Stores the message only if the topic's newest offset is `offset` (0: it never had a record). Otherwise the
     /// publish fails with [`PublishError::OffsetMismatch`].
     #[must_use]
     pub fn expect(mut self, offset: u64) -> Self {

@@ -18,7 +18,7 @@ pub enum Refusal {
         offset: u64,
     },
     /// The message would exceed a bound of its topic.
-    #[error("the message does not fit into the topic; purge the topic or raise its bounds")]
+    #[error("the message does not fit into the topic; raise its bounds, or purge it if it is full")]
     TopicFull,
     /// The cluster has the maximum number of records with a key or a time to live.
     #[error("the cluster takes no more records with a key or a time to live; purge some or raise the limit")]

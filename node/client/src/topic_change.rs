@@ -54,7 +54,7 @@ impl TopicChange {
 #[non_exhaustive]
 pub enum TopicError {
     /// The topic exists with other settings, or without settings.
-    #[error("topic_exists: the topic exists with other settings; set them instead")]
+    #[error("topic_exists: the topic exists, but not with these settings; set them instead")]
     Exists,
     /// The topic does not exist.
     #[error("no_topic: there is no such topic; check the name, or create the topic")]

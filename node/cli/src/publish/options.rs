@@ -47,7 +47,7 @@ pub(crate) struct PubOptions {
     /// Add a header to every message; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     pub(super) headers: Vec<(String, String)>,
-    /// Store the message only if the topic's newest offset is N (0: only if the topic is empty)
+    /// Store the message only if the topic's newest offset is N (0: it never had a record)
     #[arg(long, value_name = "N")]
     pub(super) expect: Option<u64>,
     #[command(flatten)]
