@@ -29,8 +29,7 @@ impl Client {
     /// Reads up to [`Read::limit`] records, page by page. Records published after the start of the read are not
     /// included, unless the topic has gaps or records are deleted during the read.
     ///
-    /// The deleted records are then missing, and the last page may contain newer records instead. If the topic has no
-    /// records any more, a strong read fails with [`ReadError::Unavailable`].
+    /// The deleted records are then missing, and the last page may contain newer records instead.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ReadError> {
@@ -130,7 +129,8 @@ impl ReadAll {
         let page = self.page(&mut read).await?;
         if page.records.is_empty() && page.next_offset <= next.max(page.log_start_offset) {
             self.end = Some(0);
-            if self.read.consistency == Consistency::Strong || is_table {
+            let is_deleted = page.log_start_offset > end;
+            if !is_deleted && (self.read.consistency == Consistency::Strong || is_table) {
                 let reason =
                     format!("offsets {next} to {end} existed when the read began, and are missing now");
                 return Err(ReadError::Unavailable(reason));
