@@ -85,13 +85,13 @@ async fn most_reads(cluster: &Cluster) -> [DiskCounts; 2] {
         let pattern = Pattern::new(">").expect("a pattern");
         let found = inside(host, async move { of_log.place_since(&pattern, time).await }).await;
         let after = disk.counts();
-        let next = found.expect("it reads").next_index;
-        let mut between_entries = 0..=inside(host, entry_of(replica.clone(), offset)).await;
+        let found = found.expect("it reads");
+        let found = (found.next_index, found.lamport);
         if offset > 1 {
-            let earlier = inside(host, entry_of(replica.clone(), offset - 1)).await;
-            between_entries = earlier + 1..=*between_entries.end();
+            assert_eq!(found, inside(host, place_of(replica.clone(), offset - 1)).await);
+        } else {
+            assert_eq!(found, (0, 0));
         }
-        assert!(between_entries.contains(&next), "{next} in {between_entries:?}");
         for (most, (before, after)) in most.iter_mut().zip([(before, between), (between, after)]) {
             most.reads = most.reads.max(after.reads - before.reads);
             most.read_bytes = most.read_bytes.max(after.read_bytes - before.read_bytes);
@@ -105,9 +105,10 @@ async fn time_of(replica: std::sync::Arc<Replica>, offset: u64) -> i64 {
     page[0].record.corrected_us
 }
 
-async fn entry_of(replica: std::sync::Arc<Replica>, offset: u64) -> u64 {
+/// Returns the log index and the Lamport time of a record. A reader at this position continues with the next record.
+async fn place_of(replica: std::sync::Arc<Replica>, offset: u64) -> (u64, u64) {
     let page = replica.fetch("t", offset, 1, 1).await.expect("it reads");
-    page[0].log_id.index
+    (page[0].log_id.index, page[0].lamport)
 }
 
 #[test]

@@ -30,7 +30,8 @@ fn state_of(written: &[Written]) -> State {
     for (key, ends_key, expires) in written {
         let extras = Extras {
             key: key.clone(),
-            ends_key: *ends_key && key.is_some(),
+            // An expired tombstone would also delete other records.
+            ends_key: *ends_key && key.is_some() && !expires,
             ttl_ms: expires.then_some(1),
             ..Extras::default()
         };
