@@ -157,7 +157,7 @@ impl PatternSubscriber {
         }
         world
             .oracle()
-            .follows(node, &self.pattern, self.after, logical_time);
+            .follows(node, &self.pattern, (self.after, logical_time), 0);
         world
             .oracle()
             .was_live(&world, node, logical_time, wire.applied_at_start);

@@ -11,17 +11,20 @@ pub(super) struct Step {
     pattern: Pattern,
     after: u64,
     until: u64,
+    /// The subscriber was told that retention deleted records up to this Lamport time. It must still get the live ones.
+    skipped: u64,
 }
 
 impl Oracle {
     /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
     /// `until` are their Lamport times. The check waits for the next look at the cluster, which may show a deletion.
-    pub fn follows(&self, who: &str, pattern: &Pattern, after: u64, until: u64) {
+    pub fn follows(&self, who: &str, pattern: &Pattern, (after, until): (u64, u64), skipped: u64) {
         let step = Step {
             who: who.to_owned(),
             pattern: pattern.clone(),
             after,
             until,
+            skipped,
         };
         self.0.lock().open_steps.push(step);
     }
@@ -75,7 +78,11 @@ impl Inner {
             return false;
         }
         let mut between = self.log.matching(&step.pattern, step.after, step.until - 1);
-        if let Some(left_out) = between.find(|record| !self.log.may_be_skipped(record)) {
+        let is_reported =
+            |record: &RecordLine| record.logical_time <= step.skipped && !self.log.is_live(record, u64::MAX);
+        if let Some(left_out) =
+            between.find(|record| !is_reported(record) && !self.log.may_be_skipped(record))
+        {
             world.fail(format!(
                 "{} delivered the record at {} of {} directly after the one at {}, without offset {} of {} at {}",
                 step.who,

@@ -67,7 +67,7 @@ impl Program {
 
     pub(super) async fn follow_pattern(self, pattern: &str) {
         let matcher = Pattern::new(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
-        let mut after = 0;
+        let (mut after, mut skipped) = (0, 0);
         loop {
             let mut subscription =
                 self.subscribe(&Subscribe::new(pattern).start(SubscribeStart::After(after)));
@@ -80,13 +80,17 @@ impl Program {
                                 "received a wrong record after {after} of {pattern}: {record:?}"
                             ));
                         }
-                        self.oracle().follows(&self.name, &matcher, after, logical_time);
+                        self.oracle()
+                            .follows(&self.name, &matcher, (after, logical_time), skipped);
                         after = logical_time;
                         self.oracle().shown(self.world(), Shown::of(*record), &self.name);
                     }
-                    SubscriptionEvent::ConnectedAfter { logical_time, .. } if logical_time == after => {}
-                    SubscriptionEvent::Skipped { from: Some(from), to } if from == after && to > after => {
-                        after = to;
+                    SubscriptionEvent::ConnectedAfter { logical_time, .. }
+                        if (after..=after.max(skipped)).contains(&logical_time) => {}
+                    SubscriptionEvent::Skipped { from: Some(from), to }
+                        if (after..=after.max(skipped)).contains(&from) && to > from =>
+                    {
+                        skipped = skipped.max(to);
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}
                     event => self.fail(&format!("unexpected {event:?} after {after} of {pattern}")),
