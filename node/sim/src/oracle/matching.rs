@@ -29,6 +29,11 @@ impl Oracle {
         self.0.lock().open_steps.push(step);
     }
 
+    /// Returns the Lamport time of the newest committed record.
+    pub fn newest_lamport(&self) -> u64 {
+        self.0.lock().log.lamport()
+    }
+
     /// Returns the upper limit for the lag that a node reports to a subscriber whose last record has the Lamport time
     /// `after`. The limit can be higher than the true lag, because nodes only estimate the lag.
     pub fn most_matching(&self, pattern: &Pattern, after: u64) -> u64 {

@@ -90,7 +90,8 @@ impl Program {
                     SubscriptionEvent::Skipped { from: Some(from), to }
                         if (after..=after.max(skipped)).contains(&from) && to > from =>
                     {
-                        skipped = skipped.max(to);
+                        // Retention may take another step between the notice and the subscription with `--kept`.
+                        skipped = skipped.max(to).max(self.oracle().newest_lamport());
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}
                     event => self.fail(&format!("unexpected {event:?} after {after} of {pattern}")),
