@@ -27,8 +27,10 @@ use crate::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took.
-const PAUSE_PER_WORK: u32 = 64;
+/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. A chunk
+/// delays several publishes, and these must be far fewer than the 1 % that decide a p99.
+const PAUSE_PER_WORK: u32 = 256;
+const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// The reason why cleaning stopped before it was done.
@@ -102,7 +104,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let snapshot_bytes = replica.state.read().delta_bytes();
         let segments = survey.finish();
         // Surveys without a result must take only a small part of the leader's time.
-        let pause = (began.elapsed() * PAUSE_PER_WORK).min(10 * PERIOD);
+        let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         match decide(&segments, snapshot_bytes) {
             None => {
                 sleep(pause).await;
@@ -164,11 +166,11 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             (state.record_count, state.usage())
         };
         if std::mem::replace(&mut records, record_count) != record_count {
-            // The pause halves with each multiple of the live bytes that is dead, so that cleaning keeps up.
+            // Each further multiple of the live bytes that is dead divides the pause by four, so that cleaning keeps up.
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
-                .min(31);
-            sleep((began.elapsed() * (PAUSE_PER_WORK >> urgency)).min(LONGEST_PAUSE)).await;
+                .min(15);
+            sleep((began.elapsed() * (PAUSE_PER_WORK >> (2 * urgency))).min(LONGEST_PAUSE)).await;
         }
     }
 }
