@@ -13,14 +13,13 @@ use crate::{
     conversation::ConversationPage,
     head::Head,
     keys::{KeyBoard, provide_keys},
+    lazy::{self, page},
     live::{provide_live, use_live},
     prefix::{prefixed, share_prefix},
     reactive::{derived, memo},
+    rest::share_answers,
     role::{RoleNote, share_role},
-    terminal::TerminalsPage,
     theme::BEFORE_PAINT,
-    time::TimePage,
-    timeline::TimelinePage,
 };
 
 /// The fonts that the browser preloads, because the visible part of the page needs them at once.
@@ -92,6 +91,7 @@ pub fn App() -> impl IntoView {
     provide_meta_context();
     let prefix = share_prefix();
     share_role();
+    share_answers();
     provide_live();
     provide_keys();
     // Sets an attribute that tells CSS that wasm is running. Until then, CSS hides the controls that need wasm.
@@ -111,9 +111,16 @@ pub fn App() -> impl IntoView {
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />
-                    <Route path=path!("/timeline") view=TimelinePage />
-                    <Route path=path!("/time") view=TimePage />
-                    <Route path=path!("/terminals") view=TerminalsPage />
+                    <Route path=path!("/topics") view=page(lazy::Topics) />
+                    <Route path=path!("/topics/:topic") view=page(lazy::Topic) />
+                    <Route path=path!("/topics/:topic/groups/:group") view=page(lazy::Group) />
+                    <Route path=path!("/timeline") view=page(lazy::Timeline) />
+                    <Route path=path!("/timeline/message") view=page(lazy::Message) />
+                    <Route path=path!("/timeline/election") view=page(lazy::Election) />
+                    <Route path=path!("/time") view=page(lazy::Time) />
+                    <Route path=path!("/faults") view=page(lazy::Faults) />
+                    <Route path=path!("/nodes/:id") view=page(lazy::Node) />
+                    <Route path=path!("/terminals") view=page(lazy::Terminals) />
                     <Route path=path!("/dm/:convo") view=ConversationPage ssr=SsrMode::Async />
                 </Routes>
             </main>

@@ -20,8 +20,7 @@ pub fn Head() -> impl IntoView {
             <header class="head">
                 {brand(prefixed("/"))}
                 <nav class="places" aria-label="Pages">
-                    {PAGES.map(|(_, href, name)| view! { <A href=prefixed(href) exact=true>{name}</A> })}
-                    <a href=prefixed("/topics") rel="external">"Topics"</a>
+                    {PAGES.map(|(_, href, name)| view! { <A href=prefixed(href) exact=href == "/">{name}</A> })}
                 </nav>
                 <div class="head-end">
                     <Freshness />

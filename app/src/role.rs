@@ -53,6 +53,11 @@ pub fn share_role() {
     }
 }
 
+/// Returns whether the user has at least the role `needed`.
+pub fn may(needed: UserRole) -> bool {
+    use_context::<UserRole>().is_none_or(|role| role >= needed)
+}
+
 /// The line below the page's header that names the user's role.
 #[component]
 pub fn RoleNote() -> impl IntoView {

@@ -19,6 +19,12 @@ use crate::{
     words::counted,
 };
 
+/// The terminals on the Cluster page.
+#[component]
+pub fn DockedTerminals() -> impl IntoView {
+    view! { <Terminals docked=true /> }
+}
+
 /// The page `/terminals`.
 #[component]
 pub fn TerminalsPage() -> impl IntoView {

@@ -45,6 +45,12 @@ use trace::EventId;
 
 use crate::{live::use_live, prefix::prefixed, words::grouped};
 
+/// The timeline on the Cluster page.
+#[component]
+pub fn DockedTimeline() -> impl IntoView {
+    view! { <Timeline docked=true /> }
+}
+
 /// The page `/timeline`. Its URL contains the axis and the selected event. With the query parameter `?at=`, the page
 /// selects the event that is nearest to a given time.
 #[component]

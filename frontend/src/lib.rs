@@ -7,5 +7,10 @@
 #[wasm_bindgen::prelude::wasm_bindgen]
 pub fn hydrate() {
     console_error_panic_hook::set_once();
-    leptos::mount::hydrate_body(wiber_app::App);
+    wasm_bindgen_futures::spawn_local(async {
+        match wiber_app::lazy::download_rendered().await {
+            Ok(()) => leptos::mount::hydrate_body(wiber_app::App),
+            Err(error) => leptos::logging::error!("the page will not update itself: {error}"),
+        }
+    });
 }

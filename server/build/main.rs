@@ -29,9 +29,7 @@ fn main() -> anyhow::Result<()> {
         for source in wasm::SOURCES {
             println!("cargo::rerun-if-changed=../{source}");
         }
-        let program = wasm::build(workspace, &out_dir)?;
-        table.add_hashed("js", program.script.as_bytes())?;
-        table.add_hashed("wasm", &program.module)?;
+        table.add_hashed_folder(&wasm::build(workspace, &out_dir)?)?;
     }
     table.write()
 }

@@ -29,6 +29,15 @@ impl Table {
         self.add(&format!("/pkg/wiber.{}.{extension}", hash(bytes)), bytes)
     }
 
+    /// Adds files that refer to each other by name, as `/pkg/wiber.<hash of all contents>/<name>`.
+    pub(crate) fn add_hashed_folder(&mut self, files: &[(String, Vec<u8>)]) -> anyhow::Result<()> {
+        let hashes: String = files.iter().map(|(_, bytes)| hash(bytes)).collect();
+        let folder = format!("/pkg/wiber.{}", hash(hashes.as_bytes()));
+        files
+            .iter()
+            .try_for_each(|(name, bytes)| self.add(&format!("{folder}/{name}"), bytes))
+    }
+
     /// Adds a file under the URL path `url`.
     pub(crate) fn add(&mut self, url: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let content_type = content_type(url)?;

@@ -1,13 +1,15 @@
-//! Compiles the crate `frontend` to wasm with a second `cargo`, and generates the script that loads the module.
+//! Compiles the crate `frontend` to wasm with a second `cargo`, splits it into the parts of `app/src/lazy.rs`, and
+//! generates the scripts that load them.
 
 use std::{
-    env,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use wasm_bindgen_cli_support::Bindgen;
+use wasm_split_cli_support::{Options, transform};
 
 /// The files and folders of the workspace that the wasm module is built from.
 pub(crate) const SOURCES: [&str; 5] = ["app", "frontend", "node/protocol", "Cargo.toml", "Cargo.lock"];
@@ -15,30 +17,68 @@ pub(crate) const SOURCES: [&str; 5] = ["app", "frontend", "node/protocol", "Carg
 const TARGET: &str = "wasm32-unknown-unknown";
 const PROFILE: &str = "wasm-release";
 
-/// The part of the page that runs in the browser.
-pub(crate) struct Program {
-    pub(crate) module: Vec<u8>,
-    /// The JavaScript that loads the module and connects it to the browser.
-    pub(crate) script: String,
-}
+/// The script that downloads the parts.
+const LOADER: &str = "parts.js";
 
-pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Program> {
+/// Returns the name and the content of each file that runs in the browser. The main script and module come first.
+pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     add_target().with_context(|| {
         format!(
             "the web page needs Rust's target {TARGET}: run `rustup target add {TARGET}`, then build again"
         )
     })?;
     let compiled = compile(workspace, &target_dir(out_dir)).context("cannot compile the web page")?;
+    let compiled = fs::read(compiled)?;
+    let folder = out_dir.join("split");
+    let (main, loader) = (folder.join("main.wasm"), format!("./{LOADER}"));
+    let mut options = Options::new(&compiled);
+    options.output_dir = &folder;
+    options.main_out_path = &main;
+    options.main_module = "./main.js";
+    options.link_name = &loader;
+    let split = transform(options).map_err(|error| anyhow!("cannot split the web page: {error:#}"))?;
     let mut output = Bindgen::new()
-        .input_path(compiled)
+        .input_path(main)
         .web(true)?
+        // The parts import the main module's table and stack pointer.
+        .keep_lld_exports(true)
+        .demangle(false)
         .remove_name_section(true)
         .remove_producers_section(true)
         .generate_output()?;
-    Ok(Program {
-        script: shorten(output.js()),
-        module: output.wasm_mut().emit_wasm(),
-    })
+    let mut files = vec![
+        ("main.js".to_owned(), shorten(output.js()).into_bytes()),
+        ("main.wasm".to_owned(), output.wasm_mut().emit_wasm()),
+        (
+            LOADER.to_owned(),
+            shorten(&fs::read_to_string(folder.join(LOADER))?).into_bytes(),
+        ),
+    ];
+    for part in split.split_modules {
+        let name = part.strip_prefix(&folder)?.display().to_string();
+        files.push((name, without_custom_sections(&fs::read(part)?)?));
+    }
+    Ok(files)
+}
+
+/// Removes the sections of a wasm module that only tools read, such as the function names.
+fn without_custom_sections(module: &[u8]) -> anyhow::Result<Vec<u8>> {
+    let (header, mut rest) = module.split_at_checked(8).context("a wasm file has no header")?;
+    let mut kept = header.to_vec();
+    // A section consists of its id, its size in LEB128, and its content. Custom sections have the id 0.
+    while let [id, size @ ..] = rest {
+        let digits = 1 + size.iter().take_while(|byte| **byte >= 0x80).count();
+        let size =
+            (size.iter().take(digits).rev()).fold(0, |size, byte| size << 7 | usize::from(byte & 0x7f));
+        let (section, after) = rest
+            .split_at_checked(1 + digits + size)
+            .context("a wasm file is truncated")?;
+        if *id != 0 {
+            kept.extend(section);
+        }
+        rest = after;
+    }
+    Ok(kept)
 }
 
 /// Removes indentation, blank lines and comment lines. The generated script has no string that spans several lines.
@@ -90,7 +130,9 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
             "--crate-type",
             "cdylib",
         ])
-        .args(["--target", TARGET, "--profile", PROFILE])
+        .args(["--target", TARGET, "--profile", PROFILE, "--features", "split"])
+        // The splitter needs the symbols and the relocations.
+        .args(["--", "-Cstrip=none", "-Clink-arg=--emit-relocs"])
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         .env("CARGO_ENCODED_RUSTFLAGS", flags)

@@ -71,6 +71,10 @@ pub struct Live {
     /// The offset of the browser's time zone from UTC in minutes; 0 until the browser reports it.
     utc_offset_min: RwSignal<i32>,
     rates: RwSignal<VecDeque<f64>>,
+    seconds_shown: RwSignal<u32>,
+    hidden: RwSignal<bool>,
+    /// The number of components that show trace events now.
+    trace_readers: RwSignal<u32>,
 }
 
 /// Returns the live view. Panics if [`provide_live`] was not called. The component `App` calls [`provide_live`] for all
@@ -124,6 +128,9 @@ impl Live {
             heard_at_ms: RwSignal::new(view.at_ms),
             utc_offset_min: RwSignal::new(0),
             rates: RwSignal::new(VecDeque::new()),
+            seconds_shown: RwSignal::new(0),
+            hidden: RwSignal::new(false),
+            trace_readers: RwSignal::new(0),
             view: StoredValue::new(view),
         }
     }
@@ -164,6 +171,24 @@ impl Live {
     /// Calls `read` with the current trace events, oldest first. The caller is not notified of later events.
     pub fn with_trace<R>(self, read: impl FnOnce(&VecDeque<TraceEvent>) -> R) -> R {
         self.view.with_value(|view| read(&view.trace))
+    }
+
+    /// Makes the gateway send trace events, until the calling component is removed or the calling effect runs again.
+    pub fn want_trace(self) {
+        self.trace_readers.update(|count| *count += 1);
+        on_cleanup(move || {
+            self.trace_readers.try_update(|count| *count -= 1);
+        });
+    }
+
+    /// Counts the seconds in which the page was visible, connected and not paused.
+    pub fn seconds_shown(self) -> u32 {
+        self.seconds_shown.get()
+    }
+
+    /// Returns true while the browser tab is hidden. Components then close their WebSockets and stop their timers.
+    pub fn hidden(self) -> bool {
+        self.hidden.get()
     }
 
     pub fn connection(self) -> Connection {

@@ -130,6 +130,9 @@ async fn tick(live: Live) {
         let monotonic_now_ms = monotonic_ms();
         if monotonic_now_ms - sampled_ms >= SAMPLE_MS && live.connection.get_untracked() == Connection::Live {
             sampled_ms = monotonic_now_ms;
+            if !live.paused.get_untracked() {
+                live.seconds_shown.update(|seconds| *seconds += 1);
+            }
             let rate = live.view.with_value(|view| view.records_per_s);
             live.rates.update(|rates| {
                 rates.push_back(rate);

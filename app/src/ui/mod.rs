@@ -1,5 +1,6 @@
 //! Components and types that several pages share: the headline, the state of a node, and error messages.
 
+pub mod glossary;
 pub mod headline;
 pub mod node_state;
 

@@ -14,6 +14,7 @@ mod listing;
 mod message_headers;
 mod monitoring;
 mod page;
+mod page_data;
 mod prefix;
 mod records;
 mod rest;
@@ -21,7 +22,6 @@ mod serve;
 mod site;
 mod topic_params;
 mod topics;
-mod topics_page;
 mod unread_body;
 
 use std::sync::Arc;
@@ -48,12 +48,16 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(keys::routes())
         .merge(listing::routes())
         .merge(topics::routes())
-        .merge(topics_page::routes())
         .merge(rest::routes())
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));
-    let routes = page::routes(&gateway)
-        .merge(openapi::with_description(api, &access.security()))
+    let api = openapi::with_description(api, &access.security());
+    let for_pages = api
+        .clone()
+        .layer(from_fn(access::check_role))
+        .with_state(gateway.clone());
+    let routes = page::routes(&gateway, for_pages)
+        .merge(api)
         .method_not_allowed_fallback(rest::wrong_method)
         // Turns off axum's own limit of 2 MB, which is too small for a large message in JSON. `body::limit` sets a
         // higher one.

@@ -8,14 +8,19 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::{Request, State},
-    http::{Method, StatusCode, header},
+    http::{Method, StatusCode, header, request::Parts},
+    middleware::from_fn_with_state,
     response::{IntoResponse, Response},
 };
-use leptos::{config::LeptosOptions, nonce::use_nonce, prelude::use_context};
+use leptos::{
+    config::LeptosOptions,
+    nonce::use_nonce,
+    prelude::{provide_context, use_context},
+};
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
-use wiber_app::{App, service::ClusterService, shell};
+use wiber_app::{App, rest::Answers, service::ClusterService, shell};
 
 use super::{
     access::provide_service, headers::page_policy, prefix::provide_prefix, rest::no_such_path, site,
@@ -32,7 +37,8 @@ pub(crate) fn options() -> LeptosOptions {
     LeptosOptions::builder().output_name("wiber").build()
 }
 
-pub(super) fn routes(gateway: &GatewayState) -> Router<GatewayState> {
+/// Returns the routes of pages and server functions. The pages get their data from `api`.
+pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState> {
     let options = gateway.leptos.clone();
     let files = gateway.page_files.clone();
     let no_file = Router::new().fallback(not_found).with_state(gateway.clone());
@@ -44,6 +50,7 @@ pub(super) fn routes(gateway: &GatewayState) -> Router<GatewayState> {
             move || provide_page_contexts(&service),
             move || shell(options.clone(), &files),
         )
+        .route_layer(from_fn_with_state(api, super::page_data::complete))
         .fallback_service(site::service(no_file))
 }
 
@@ -51,6 +58,9 @@ pub(super) fn routes(gateway: &GatewayState) -> Router<GatewayState> {
 fn provide_page_contexts(service: &Arc<dyn ClusterService>) {
     provide_service(service);
     provide_prefix();
+    if let Some(answers) = use_context().and_then(|mut parts: Parts| parts.extensions.remove::<Answers>()) {
+        provide_context(answers);
+    }
     if let (Some(response), Some(nonce)) = (use_context::<ResponseOptions>(), use_nonce())
         && let Some(policy) = page_policy(&nonce)
     {

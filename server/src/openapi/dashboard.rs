@@ -92,7 +92,12 @@ pub(super) fn functions() -> [Route; 8] {
 
 pub(super) fn pages() -> impl Iterator<Item = Route> {
     generate_route_list(App).into_iter().map(|page| {
-        let name = page.path().split('/').find(|part| !part.is_empty());
+        let name = match page.path() {
+            "/topics/{topic}" => Some("topic"),
+            path => path
+                .rsplit('/')
+                .find(|part| !part.is_empty() && !part.starts_with('{')),
+        };
         Route::get(page.path(), &format!("page_{}", name.unwrap_or("cluster")))
             .summary(Section::Dashboard, "Show a page")
             .errors(&[404])

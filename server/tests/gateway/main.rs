@@ -33,4 +33,3 @@ mod sockets;
 mod start;
 mod tools;
 mod topics;
-mod topics_page;

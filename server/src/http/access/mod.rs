@@ -16,7 +16,7 @@ mod source;
 use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
-    extract::{ConnectInfo, MatchedPath, Request, State},
+    extract::{ConnectInfo, Extension, MatchedPath, Request, State},
     http::{HeaderValue, Method, StatusCode, header, uri::Authority},
     middleware::Next,
     response::{IntoResponse as _, Response},
@@ -130,6 +130,19 @@ pub(super) async fn check(
             }
             with_challenge(error.into_response())
         }
+    }
+}
+
+/// Checks the role of a request that the gateway sends to itself while it renders a page.
+pub(super) async fn check_role(
+    Extension(role): Extension<UserRole>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let route = request.extensions().get().map(MatchedPath::as_str);
+    match rights::require(role, rights::needed(request.method(), route)) {
+        Ok(()) => next.run(request).await,
+        Err(reason) => refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
     }
 }
 

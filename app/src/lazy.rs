@@ -1,0 +1,120 @@
+//! The parts of the app that the browser downloads when it first shows them. With the feature `split`, each module name
+//! below becomes a wasm file of its own (`server/build/wasm.rs`).
+//!
+//! This uses the splitter behind Leptos' `#[lazy_route]`, but not that macro, which panics if a download fails.
+
+use std::marker::PhantomData;
+
+use leptos::{prelude::*, wasm_split::SplitLoaderError};
+use leptos_router::{Lazy, LazyRoute};
+
+/// The function that creates a part's view, or the error of its download.
+type Download = Result<fn() -> AnyView, SplitLoaderError>;
+
+/// A component whose code is downloaded on demand.
+pub trait Part: Send + Sync + 'static {
+    const NAME: &str;
+    fn download() -> impl Future<Output = Download>;
+}
+
+macro_rules! parts {
+    ($($part:ident in $module:ident = $component:path;)+) => {
+        $(
+            pub struct $part;
+
+            impl Part for $part {
+                const NAME: &str = stringify!($part);
+
+                #[cfg(feature = "split")]
+                async fn download() -> Download {
+                    #[leptos::wasm_split::wasm_split($module, wasm_split_path = leptos::wasm_split, fallible)]
+                    #[allow(non_snake_case)]
+                    fn $part() -> Download {
+                        Ok(|| $component().into_any())
+                    }
+                    $part().await
+                }
+
+                #[cfg(not(feature = "split"))]
+                async fn download() -> Download {
+                    Ok(|| $component().into_any())
+                }
+            }
+        )+
+
+        /// Downloads the code of the page that the server has rendered. Hydration can then run without a pause, in
+        /// which the live view could change.
+        pub async fn download_rendered() -> Result<(), SplitLoaderError> {
+            match document().get_element_by_id("part").and_then(|part| part.get_attribute("data-name")).as_deref() {
+                $(Some($part::NAME) => $part::download().await.map(drop),)+
+                _ => Ok(()),
+            }
+        }
+    };
+}
+
+parts! {
+    Topics in topics = crate::topics::TopicsPage;
+    Topic in topics = crate::topic::TopicPage;
+    Group in topics = crate::group::GroupPage;
+    Timeline in timeline = crate::timeline::TimelinePage;
+    DockedTimeline in timeline = crate::timeline::DockedTimeline;
+    Message in replay = crate::message::MessagePage;
+    Election in replay = crate::election::ElectionPage;
+    Time in time = crate::time::TimePage;
+    Faults in faults = crate::faults::FaultsPage;
+    Node in nodes = crate::node::NodePage;
+    Terminals in nodes = crate::terminal::TerminalsPage;
+    DockedTerminals in nodes = crate::terminal::DockedTerminals;
+    Tour in replay = crate::tour::Tour;
+}
+
+/// A route that shows the part `P`.
+pub struct Page<P>(PhantomData<P>);
+
+pub fn page<P: Part>(_: P) -> Lazy<Page<P>> {
+    Lazy::new()
+}
+
+impl<P: Part> LazyRoute for Page<P> {
+    fn data() -> Self {
+        Self(PhantomData)
+    }
+
+    async fn view(_: Self) -> AnyView {
+        named(P::NAME, P::download().await.unwrap_or(not_downloaded))
+    }
+}
+
+fn named(name: &'static str, create: fn() -> AnyView) -> AnyView {
+    view! {
+        {create()}
+        <i id="part" data-name=name hidden></i>
+    }
+    .into_any()
+}
+
+/// Shows the part `P` while `wanted` is true. The server renders nothing.
+pub fn when<P: Part>(_: P, wanted: Memo<bool>) -> AnyView {
+    let create = RwSignal::new(None::<fn() -> AnyView>);
+    Effect::new(move |_| {
+        if wanted.get() {
+            leptos::task::spawn_local(async move {
+                create.try_set(Some(P::download().await.unwrap_or(not_downloaded)));
+            });
+        } else {
+            create.set(None);
+        }
+    });
+    (move || create.get().map(untrack)).into_any()
+}
+
+fn not_downloaded() -> AnyView {
+    view! {
+        <p class="gloss alarm" role="alert">
+            "This part of the dashboard could not be downloaded: the gateway is down or was upgraded. "
+            <a href="" rel="external">"Reload the page"</a>"."
+        </p>
+    }
+    .into_any()
+}

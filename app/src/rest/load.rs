@@ -1,0 +1,130 @@
+//! Keeps the answer of a `GET` request in a signal, and repeats the request.
+
+use leptos::prelude::*;
+use serde::de::DeserializeOwned;
+
+use super::{Answer, parse, rendered, request};
+use crate::{api::ApiError, live::use_live, reactive::memo};
+
+/// When [`load`] repeats a request whose path has not changed. It never does while the page is hidden or paused.
+#[derive(Clone, Copy, Debug)]
+pub enum Refresh {
+    Never,
+    Seconds(u32),
+}
+
+/// The newest answer to a request.
+pub struct Loaded<T: Send + Sync + 'static> {
+    /// The newest successful answer, or `None` before the first one. After a change of the path, the old answer stays
+    /// until the new request has ended.
+    pub value: RwSignal<Option<T>>,
+    /// Why the newest request failed. If there is a `value` too, it is outdated.
+    pub error: RwSignal<Option<ApiError>>,
+    reloads: RwSignal<u32>,
+}
+
+impl<T: Send + Sync> Clone for Loaded<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T: Send + Sync> Copy for Loaded<T> {}
+
+impl<T: Send + Sync> Loaded<T> {
+    /// Repeats the request now.
+    pub fn reload(self) {
+        self.reloads.try_update(|count| *count += 1);
+    }
+}
+
+/// Requests `path`, and again whenever it changes. An empty path requests nothing. If the server has rendered the page,
+/// the value is there at once.
+pub fn load<T: DeserializeOwned + Send + Sync>(
+    refresh: Refresh,
+    path: impl Fn() -> String + Send + Sync + 'static,
+) -> Loaded<T> {
+    let (value, error) = (RwSignal::new(None), RwSignal::new(None));
+    let take = move |answer: Option<&Answer>, is_new_path: bool| {
+        let parsed = answer.map(parse::<T>);
+        error.set(parsed.as_ref().and_then(|parsed| parsed.as_ref().err().cloned()));
+        let parsed = parsed.and_then(Result::ok);
+        if parsed.is_some() || is_new_path {
+            value.set(parsed);
+        }
+    };
+    Loaded {
+        value,
+        error,
+        reloads: keep_loaded(refresh, memo(path), Box::new(take)),
+    }
+}
+
+/// Takes a changed answer, and whether it is the first one for its path.
+type Take = Box<dyn Fn(Option<&Answer>, bool) + Send + Sync>;
+
+#[derive(Default)]
+struct Requests {
+    /// The number of the newest request. Answers to older ones are ignored.
+    newest: u32,
+    is_running: bool,
+    /// The path and the answer that were taken last.
+    taken: (String, Option<Answer>),
+}
+
+/// The part of [`load`] that is compiled only once. Returns the signal that causes a reload.
+fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> RwSignal<u32> {
+    let first_path = path.get_untracked();
+    let first = (!first_path.is_empty())
+        .then(|| rendered::answer(&first_path))
+        .flatten();
+    take(first.as_ref(), false);
+    let is_rendered = first.is_some();
+    let requests = StoredValue::new(Requests {
+        taken: (first_path, first),
+        ..Requests::default()
+    });
+    let take = StoredValue::new(take);
+    let start = move || {
+        let path = path.get_untracked();
+        let number = requests.read_value().newest + 1;
+        requests.update_value(|requests| (requests.newest, requests.is_running) = (number, true));
+        leptos::task::spawn_local(async move {
+            let answer = if path.is_empty() {
+                None
+            } else {
+                Some(request("GET", &path, None).await)
+            };
+            // The component may be gone by now.
+            let Some(mut requests) = requests
+                .try_write_value()
+                .filter(|requests| requests.newest == number)
+            else {
+                return;
+            };
+            requests.is_running = false;
+            let is_new_path = requests.taken.0 != path;
+            if is_new_path || requests.taken.1 != answer {
+                take.with_value(|take| take(answer.as_ref(), is_new_path));
+                requests.taken = (path, answer);
+            }
+        });
+    };
+    let reloads = RwSignal::new(0);
+    Effect::new(move |before: Option<()>| {
+        let is_same = path.with(|path| *path == requests.read_value().taken.0);
+        if reloads.get() > 0 || before.is_some() || !is_rendered || !is_same {
+            start();
+        }
+    });
+    if let Refresh::Seconds(interval) = refresh {
+        let live = use_live();
+        Effect::new(move |before: Option<()>| {
+            let is_due = live.seconds_shown().is_multiple_of(interval);
+            if is_due && before.is_some() && !requests.read_value().is_running {
+                start();
+            }
+        });
+    }
+    reloads
+}

@@ -1,0 +1,111 @@
+//! Access to the gateway's REST API. The pages use the same routes as scripts, with the same rights.
+//!
+//! [`load`] keeps the answer of a `GET` in a signal, on the server too. [`send`] and [`get`] make one request from an
+//! event handler or an effect.
+
+mod load;
+mod rendered;
+
+use std::fmt::Write as _;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+#[cfg(feature = "ssr")]
+pub use self::rendered::Answers;
+pub use self::{
+    load::{Loaded, Refresh, load},
+    rendered::share_answers,
+};
+use crate::api::ApiError;
+
+/// The status and the body of an answer. The status is 0 if no answer arrived.
+pub type Answer = (u16, String);
+
+/// The body of a request.
+#[derive(Clone, Debug)]
+pub struct Body {
+    pub content_type: &'static str,
+    pub bytes: Vec<u8>,
+}
+
+impl Body {
+    /// # Panics
+    /// If `value` contains a map whose keys are not strings.
+    pub fn json(value: &impl Serialize) -> Self {
+        Self {
+            content_type: "application/json",
+            bytes: serde_json::to_vec(value).expect("a request has string keys only"),
+        }
+    }
+}
+
+/// Sends a request from the browser and parses its JSON answer. `path` is without the gateway's prefix.
+pub async fn send<T: DeserializeOwned>(method: &str, path: &str, body: Option<Body>) -> Result<T, ApiError> {
+    parse(&request(method, path, body).await)
+}
+
+pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
+    send("GET", path, None).await
+}
+
+/// Percent-encodes `text` for a path segment or a query value.
+pub fn encoded(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
+}
+
+fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, ApiError> {
+    serde_json::from_str(successful(answer)?).map_err(|error| ApiError {
+        detail: format!("The gateway’s answer cannot be read: {error}. Reload the page."),
+        status: None,
+    })
+}
+
+fn successful((status, body): &Answer) -> Result<&str, ApiError> {
+    let detail = match status {
+        200..300 => return Ok(if body.is_empty() { "null" } else { body }),
+        0 => "The gateway did not answer.".to_owned(),
+        _ => serde_json::from_str::<ApiError>(body).map_or_else(
+            |_| format!("The request failed with status {status}."),
+            |error| error.detail,
+        ),
+    };
+    Err(ApiError {
+        detail,
+        status: Some(*status).filter(|status| *status != 0),
+    })
+}
+
+#[cfg(feature = "hydrate")]
+async fn request(method: &str, path: &str, body: Option<Body>) -> Answer {
+    /// Longer than any wait of the gateway for the cluster.
+    const TIMEOUT_MS: u32 = 60_000;
+    let attempt = async {
+        let builder = gloo_net::http::RequestBuilder::new(&crate::prefix::prefixed(path))
+            .method(method.parse().expect("the pages use standard methods"))
+            .abort_signal(Some(&web_sys::AbortSignal::timeout_with_u32(TIMEOUT_MS)));
+        let request = match body {
+            Some(body) => builder
+                .header("content-type", body.content_type)
+                .body(js_sys::Uint8Array::from(&body.bytes[..])),
+            None => builder.build(),
+        };
+        let response = request?.send().await?;
+        Ok::<_, gloo_net::Error>((response.status(), response.text().await?))
+    };
+    attempt.await.unwrap_or_default()
+}
+
+/// The server runs no event handlers and no effects.
+#[cfg(not(feature = "hydrate"))]
+fn request(_: &str, _: &str, _: Option<Body>) -> impl Future<Output = Answer> {
+    std::future::pending()
+}
