@@ -314,6 +314,11 @@ mod tests {
             log_index: None,
             records: None,
             detail: None,
+            topic: None,
+            offset: None,
+            first_index: None,
+            record_lamports: None,
+            ballot: None,
         }
     }
 

@@ -74,6 +74,8 @@ pub struct Submission {
     pub reply: oneshot::Sender<PublishResult>,
     /// The memory that the records take from the clients' budget. It is released when the submission is dropped.
     pub memory: Option<OwnedSemaphorePermit>,
+    /// Whether every node traces every step of these records.
+    pub is_followed: bool,
 }
 
 impl Submission {
@@ -85,6 +87,7 @@ impl Submission {
             records,
             reply,
             memory: None,
+            is_followed: false,
         };
         (submission, result)
     }
@@ -135,6 +138,12 @@ impl PendingBatch {
 
     fn is_empty(&self) -> bool {
         self.submissions.is_empty()
+    }
+
+    fn is_followed(&self) -> bool {
+        self.submissions
+            .iter()
+            .any(|(_, submission)| submission.is_followed)
     }
 
     fn is_full(&self) -> bool {

@@ -4,10 +4,12 @@
 //!
 //! Under load, only some RPCs are traced. The sender of a request decides ([`Trace::sample_rpc`]) and tells the
 //! receiver in the frame. So the trace contains either all events of an RPC or none. Omitted events are counted.
+//! A few publishes a second are traced in every step on every node ([`followed`]).
 //!
 //! A new subscriber first gets the newest past events. A subscriber that reads too slowly loses the oldest events and
 //! is told how many.
 
+mod followed;
 mod permits;
 mod subscription;
 #[cfg(test)]
@@ -27,7 +29,7 @@ use tokio::sync::broadcast;
 use wiber_protocol::event::{EventKind, RpcKind, RpcMessage, TraceEvent};
 
 use self::permits::Permits;
-pub(crate) use self::subscription::TraceSubscription;
+pub(crate) use self::{followed::record_lamports, subscription::TraceSubscription};
 use crate::clock::{ClusterClock, Lamport};
 
 /// Maximum number of past events that the node keeps. A new subscriber gets them first. A subscriber that falls further
@@ -48,6 +50,10 @@ struct Inner {
     next_rpc_id: AtomicU64,
     rpcs_left_out: AtomicU64,
     permits: Permits,
+    /// The indexes of the newest followed entries, in rising order.
+    followed: Mutex<VecDeque<u64>>,
+    /// When the last append or heartbeat arrived, by the monotonic clock. `u64::MAX` before the first one.
+    leader_heard_us: AtomicU64,
     ring: Mutex<VecDeque<Arc<TraceEvent>>>,
     /// Sends events to the current subscribers. `ring` is locked during the send, so that a new subscriber neither
     /// misses an event nor gets one twice.
@@ -73,6 +79,8 @@ impl Trace {
             next_rpc_id: AtomicU64::new(first_rpc_id),
             rpcs_left_out: AtomicU64::new(0),
             permits: Permits::new(),
+            followed: Mutex::default(),
+            leader_heard_us: AtomicU64::new(u64::MAX),
             ring: Mutex::new(VecDeque::with_capacity(RING_EVENTS)),
             live: broadcast::Sender::new(RING_EVENTS),
         }))
@@ -106,7 +114,7 @@ impl Trace {
 
     /// Decides whether the next RPC is traced. The sender of the request calls this once for each RPC.
     pub fn sample_rpc(&self, kind: RpcKind) -> bool {
-        let sampled = self.0.permits.rpc(kind, self.0.clock.clock().monotonic_us());
+        let sampled = self.0.permits.rpc(kind, self.monotonic_us());
         if !sampled {
             self.0.rpcs_left_out.fetch_add(1, Relaxed);
             self.0.seq.fetch_add(1, Relaxed);
@@ -116,7 +124,7 @@ impl Trace {
 
     /// Returns whether the rate limit allows a local event of this kind now. If not, the event counts as omitted.
     pub fn allow_local(&self, kind: EventKind) -> bool {
-        let allowed = self.0.permits.local(kind, self.0.clock.clock().monotonic_us());
+        let allowed = self.0.permits.local(kind, self.monotonic_us());
         if !allowed {
             self.0.seq.fetch_add(1, Relaxed);
         }
@@ -140,6 +148,21 @@ impl Trace {
         TraceSubscription::new(self.clone(), ring.iter().cloned().collect(), live)
     }
 
+    /// Notes that a leader's message has arrived. Most of these messages are not traced.
+    pub fn heard_leader(&self) {
+        self.0.leader_heard_us.store(self.monotonic_us(), Relaxed);
+    }
+
+    /// Returns the time since [`Self::heard_leader`], or `None` if it was never called.
+    pub fn leader_silence_us(&self) -> Option<u64> {
+        let heard_us = self.0.leader_heard_us.load(Relaxed);
+        self.monotonic_us().checked_sub(heard_us)
+    }
+
+    fn monotonic_us(&self) -> u64 {
+        self.0.clock.clock().monotonic_us()
+    }
+
     fn event(&self, kind: EventKind, lamport: u64, term: u64) -> TraceEvent {
         let moment = self.0.clock.moment();
         TraceEvent {
@@ -156,6 +179,11 @@ impl Trace {
             log_index: None,
             records: None,
             detail: None,
+            topic: None,
+            offset: None,
+            first_index: None,
+            record_lamports: None,
+            ballot: None,
         }
     }
 

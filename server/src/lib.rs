@@ -8,6 +8,7 @@
 //! | [`supervisor`] | starts, stops and finds the node processes |
 //! | [`node_events`] | reads the event stream of every node |
 //! | [`cluster`] | keeps the view of the whole cluster |
+//! | [`trace`] | keeps the nodes' trace events, and tells from them the way of a message and the steps of an election |
 //! | [`messages`] | publishes and reads messages through the client library |
 //! | [`service`] | offers all of this to the HTTP API and to the page's server functions |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
@@ -40,4 +41,5 @@ mod request;
 mod service;
 mod supervisor;
 mod tail;
+mod trace;
 mod ws;

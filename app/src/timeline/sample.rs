@@ -172,6 +172,11 @@ impl Sample {
             log_index: None,
             records: None,
             detail: None,
+            topic: None,
+            offset: None,
+            first_index: None,
+            record_lamports: None,
+            ballot: None,
         };
         let id = EventId::of(&event);
         self.events.push(event);

@@ -111,6 +111,41 @@ pub struct TraceEvent {
     /// A description of the event for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
+    /// The topic of a publish or deliver event. For a subscription to a pattern, the pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// The offset of the last record of a deliver event. A record has no offset yet at its publish event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    /// The event concerns the entries from this one to `log_index`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(target_arch = "wasm32", serde(skip_deserializing))]
+    pub first_index: Option<u64>,
+    /// The Lamport times of the first and the last record that the event concerns. They rise strictly along the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(target_arch = "wasm32", serde(skip_deserializing))]
+    pub record_lamports: Option<[u64; 2]>,
+    /// The content of a vote or pre-vote message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(target_arch = "wasm32", serde(skip_deserializing))]
+    pub ballot: Option<Box<Ballot>>,
+}
+
+/// The content of a request for a vote or a pre-vote, or of its answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Ballot {
+    /// The term that a request asks for, or the term of the answering node.
+    pub term: u64,
+    /// The term of the sender's last log entry.
+    pub last_term: u64,
+    /// The index of the sender's last log entry.
+    pub last_index: u64,
+    /// The answer. `None` in a request.
+    pub granted: Option<bool>,
+    /// In a request: how long the node that recorded the event has received nothing from a leader, in microseconds.
+    /// `None` if it has received nothing since it started.
+    pub silence_us: Option<u64>,
 }
 
 /// A batch of a node's trace events in order, with counts of the events that are missing.

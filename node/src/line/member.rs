@@ -139,9 +139,16 @@ impl Member {
         self.deliver(Some(lines), false).await?;
         count_many(&self.clients.counters.delivered, count);
         let trace = &self.clients.trace;
-        if trace.allow_local(EventKind::Deliver) {
+        let first = page.first().unwrap_or(last);
+        if trace.allow_step(
+            EventKind::Deliver,
+            trace.follows(&(first.log_id.index..=last.log_id.index)),
+        ) {
             trace.local(EventKind::Deliver, last.log_id.term, |event| {
                 event.log_index = Some(last.log_id.index);
+                event.topic = Some(self.key.0.clone());
+                event.offset = Some(last.offset);
+                event.record_lamports = Some([first.lamport, last.lamport]);
                 event.records = u32::try_from(count).ok();
                 event.detail = Some(format!(
                     "{} to {} up to offset {}",

@@ -20,7 +20,7 @@ use std::{
 
 use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::{
-    event::EventKind,
+    event::{EventKind, TraceEvent},
     ids::LogId,
     line::{Ended, Reply},
 };
@@ -206,6 +206,7 @@ impl SubscriptionContext {
             Box::pin(self.run_table(cursor, table)).await?;
         }
         let mut lag = Lag::new(self.clients.lag_records);
+        let mut next_index = None;
         loop {
             // This call must come before the read, so that a record that arrives during the read wakes the
             // subscription.
@@ -226,7 +227,16 @@ impl SubscriptionContext {
             };
             self.tell_lag(&mut lag, &cursor, page.count).await?;
             self.deliver(Some(page.lines), false).await?;
-            self.note(page.count, page.last, || cursor.place());
+            let first_index = next_index
+                .replace(page.last.index + 1)
+                .unwrap_or(u64::MAX)
+                .min(page.last.index);
+            self.note(page.count, first_index, page.last, |event| {
+                event.detail = Some(cursor.place());
+                if let Cursor::Topic(cursor) = &cursor {
+                    event.offset = Some(cursor.passed());
+                }
+            });
             if !page.is_full {
                 self.pause().await;
             }
@@ -306,15 +316,17 @@ impl SubscriptionContext {
         }
     }
 
-    fn note(&self, count: usize, last: LogId, place: impl FnOnce() -> String) {
+    /// Counts and traces the delivery of `count` records. The subscription has now passed the entries from
+    /// `first_index` to `last`.
+    fn note(&self, count: usize, first_index: u64, last: LogId, fill: impl FnOnce(&mut TraceEvent)) {
         count_many(&self.clients.counters.delivered, count);
-        if self.clients.trace.allow_local(EventKind::Deliver) {
-            self.clients.trace.local(EventKind::Deliver, last.term, |event| {
-                event.log_index = Some(last.index);
+        self.clients
+            .trace
+            .entries(EventKind::Deliver, last.term, first_index..=last.index, |event| {
+                event.topic = Some(self.key.0.clone());
                 event.records = u32::try_from(count).ok();
-                event.detail = Some(place());
+                fill(event);
             });
-        }
     }
 }
 

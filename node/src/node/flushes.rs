@@ -32,18 +32,16 @@ impl wiber_storage::Observer for FlushObserver {
         if elapsed >= SLOW_FLUSH {
             tracing::warn!(target: "storage", "slow flush: {bytes} bytes took {} ms", elapsed.as_millis());
         }
-        self.newest.send_replace(last_index);
+        let before = self.newest.send_replace(last_index);
         // `bytes` is 0 if entries were only removed from the log. That is not a flush.
         if bytes > 0 {
             local.counters.flush_times.record(elapsed);
         }
         if let Some(index) = last_index
             && bytes > 0
-            && local.trace.allow_local(EventKind::Flush)
         {
-            local
-                .trace
-                .local(EventKind::Flush, 0, |event| event.log_index = Some(index));
+            let first = before.map_or(0, |before| before + 1);
+            local.trace.entries(EventKind::Flush, 0, first..=index, |_| {});
         }
         self.board.touch();
     }

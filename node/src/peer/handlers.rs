@@ -222,6 +222,7 @@ pub fn forward(
     replica: &ReplicaCell,
     lamport: &Lamport,
     forward: ForwardRequest,
+    is_followed: bool,
 ) -> impl Future<Output = ForwardReply> + Send + use<> {
     let result = replica.get().and_then(|replica| {
         let mut batch = Batch::decode(forward.records).ok()?;
@@ -235,7 +236,8 @@ pub fn forward(
         if !is_serving || replica.leader() != (Leader::Own { term: forward.term }) {
             return None;
         }
-        let (submission, result) = Submission::new(forward.term, batch.records);
+        let (mut submission, result) = Submission::new(forward.term, batch.records);
+        submission.is_followed = is_followed;
         replica.publisher.accept_forwarded(submission);
         Some(result)
     });

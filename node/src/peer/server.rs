@@ -183,7 +183,7 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
             Request::Forward(forward) => {
                 // Queue the records here, so that they stay in order. Only the wait for the result runs in a task of
                 // its own.
-                let wait = handlers::forward(&server.replica, &server.local.lamport, forward);
+                let wait = handlers::forward(&server.replica, &server.local.lamport, forward, header.traced);
                 let answers = answers.clone();
                 crate::platform::runtime::spawn(async move {
                     let response = Response::Forward(wait.await);
@@ -239,6 +239,7 @@ fn note(header: &Header, request: &Request, server: &Server) {
         Request::Probe(probe) => server.names.learn(header.from, &probe.name),
         Request::Join(join) => server.names.learn(header.from, &join.member.name),
         Request::Hello(hello) => server.names.learn(header.from, &hello.member.name),
+        Request::Append(_) | Request::Heartbeat(_) => local.trace.heard_leader(),
         _ => {}
     }
     let lamport = local.lamport.observe(header.lamport);
@@ -252,7 +253,7 @@ fn note(header: &Header, request: &Request, server: &Server) {
             rpc,
             frames::term_of(request),
             |event| {
-                event.log_index = frames::entries_of(request);
+                frames::describe_request(request, &local.trace, event);
             },
         );
     }
@@ -287,7 +288,9 @@ fn prepare(answer: Answer, server: &Server) -> Frame {
         let peer = server.names.of(request.from);
         local
             .trace
-            .message(EventKind::Send, header.lamport, &peer, rpc, 0, |_| {});
+            .message(EventKind::Send, header.lamport, &peer, rpc, 0, |event| {
+                frames::describe_response(&response, event);
+            });
     }
     Frame {
         header,

@@ -9,7 +9,7 @@ use tokio::{
     sync::{Semaphore, mpsc, watch},
     time::Instant,
 };
-use wiber_protocol::{entry::EntryKind, event::EventKind};
+use wiber_protocol::entry::EntryKind;
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
 use super::{BATCHES_IN_FLIGHT, PendingBatch, PublishResult, Submission};
@@ -126,12 +126,11 @@ impl Batcher {
                 continue;
             };
             let clock_ms = self.clock.now_ms(term);
-            let traced = self.trace.allow_local(EventKind::Append);
             let proposal = Proposal {
                 kind: EntryKind::Records,
                 records: u32::try_from(batch.records.len()).unwrap_or(u32::MAX),
                 payload: batch.encode(clock_ms),
-                trace: (self.trace.next_rpc_id(), traced),
+                trace: (self.trace.next_rpc_id(), batch.is_followed()),
             };
             let (proposed_at, counters) = (Instant::now(), self.counters.clone());
             let proposed = loop {

@@ -99,7 +99,9 @@ impl Forwarder {
                 term,
                 records: batch.encode(0),
             };
-            let reply = link.send(Request::Forward(forward), Some(leader)).await;
+            let reply = link
+                .send_step(Request::Forward(forward), Some(leader), batch.is_followed())
+                .await;
             let forwarder = self.clone();
             crate::platform::runtime::spawn(async move {
                 let answer = tokio::select! {

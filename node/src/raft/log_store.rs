@@ -31,6 +31,7 @@ use wiber_storage::{Done, Log, Recovered, StoredEntry};
 use super::{
     convert,
     entry::LogEntry,
+    log_trace,
     types::{LogId, TypeConfig, Vote},
 };
 use crate::{
@@ -286,9 +287,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        *self.shared.committed.write() = committed;
+        let before = std::mem::replace(&mut *self.shared.committed.write(), committed);
         if let Some(log_id) = committed {
             let log_id = convert::from_log_id(&log_id);
+            let first = before.map_or(0, |before| before.index() + 1);
+            self.trace
+                .entries(EventKind::Commit, self.voted_term(), first..=log_id.index, |_| {});
             self.log.save_committed(log_id.term, log_id.index);
         }
         Ok(())
@@ -318,15 +322,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let stored = entries.iter().map(|entry| stored(&entry.encode())).collect();
         self.mark(&entries);
-        if let Some(last) = entries.last().map(|entry| convert::from_log_id(&entry.log_id))
-            && self.trace.allow_local(EventKind::Append)
-        {
-            let records = entries.iter().map(LogEntry::records).sum();
-            self.trace.local(EventKind::Append, last.term, |event| {
-                event.log_index = Some(last.index);
-                event.records = Some(records);
-            });
-        }
+        log_trace::appended(&self.trace, &entries);
         self.log
             .append(stored, Box::new(move |result| callback.io_completed(result)))
     }
@@ -343,6 +339,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 committed.index
             )));
         }
+        log_trace::truncated(&self.trace, self.voted_term(), last, self.log.last());
         let (done, wait) = done();
         self.log.truncate_after(last, done);
         self.shared

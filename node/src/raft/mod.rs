@@ -6,6 +6,7 @@ mod entry;
 mod founding;
 mod handle;
 mod log_store;
+mod log_trace;
 mod network;
 mod proposing;
 mod requests;

@@ -29,7 +29,7 @@ use crate::{
     },
     rates::{Amount, Rates},
     state::{self, Applied, Change, State},
-    trace::Trace,
+    trace::{Trace, record_lamports},
     watermark::Watermarks,
 };
 
@@ -75,9 +75,16 @@ impl StateMachine {
         if !garbage.is_empty() {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
         }
-        if let Change::Records(batch) = &change {
+        if matches!(change, Change::Records(_)) {
             // Later events of this node must get higher Lamport times than these records.
             self.lamport.observe(lamport);
+        }
+        self.trace
+            .entries(EventKind::Apply, at.term, at.index..=at.index, |event| {
+                event.records = u32::try_from(applied.outcomes.len()).ok();
+                event.record_lamports = record_lamports(&applied.outcomes);
+            });
+        if let Change::Records(batch) = &change {
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
             let touched = published(batch, &applied);
             self.rates
@@ -90,13 +97,6 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
-        }
-        if self.trace.allow_local(EventKind::Apply) {
-            let records = applied.outcomes.len();
-            self.trace.local(EventKind::Apply, at.term, |event| {
-                event.log_index = Some(at.index);
-                event.records = u32::try_from(records).ok();
-            });
         }
         self.watermarks.advance(at.index);
         Ok(applied)

@@ -1,12 +1,15 @@
 //! Builds the headers of RPC frames, and extracts the fields of requests that the trace shows.
 
+use std::ops::RangeInclusive;
+
 use wiber_protocol::{
-    event::{Leg, RpcKind, RpcMessage},
-    ids::{GroupId, RaftId},
-    rpc::{FRAMES, Header, Hello, Request},
+    event::{Ballot, Leg, RpcKind, RpcMessage, TraceEvent},
+    ids::{GroupId, LogId, RaftId},
+    rpc::{FRAMES, ForwardReply, Header, Hello, Request, Response},
 };
 
 use super::link::Local;
+use crate::trace::{Trace, record_lamports};
 
 impl Local {
     /// Returns what this node says about itself on a new connection.
@@ -70,13 +73,49 @@ pub(crate) fn term_of(request: &Request) -> u64 {
     }
 }
 
-/// Returns the index of the last entry in an append, for the trace.
-pub(crate) fn entries_of(request: &Request) -> Option<u64> {
+/// Returns the indexes of the entries in an append, for the trace.
+pub(crate) fn entries_of(request: &Request) -> Option<RangeInclusive<u64>> {
     let Request::Append(append) = request else {
         return None;
     };
     if append.entries.is_empty() {
         return None;
     }
-    Some(append.prev.map_or(0, |prev| prev.index + 1) + append.entries.len() as u64 - 1)
+    let first = append.prev.map_or(0, |prev| prev.index + 1);
+    Some(first..=first + append.entries.len() as u64 - 1)
+}
+
+/// Adds the content of a request to its trace event.
+pub(crate) fn describe_request(request: &Request, trace: &Trace, event: &mut TraceEvent) {
+    (event.first_index, event.log_index) = entries_of(request).map(RangeInclusive::into_inner).unzip();
+    if let Request::Vote(request) | Request::PreVote(request) = request {
+        event.ballot = Some(Box::new(Ballot {
+            silence_us: trace.leader_silence_us(),
+            ..ballot(request.vote.term, request.last)
+        }));
+    }
+}
+
+/// Adds the content of a response to its trace event.
+pub(crate) fn describe_response(response: &Response, event: &mut TraceEvent) {
+    match response {
+        Response::Vote(reply) | Response::PreVote(reply) => {
+            event.ballot = Some(Box::new(Ballot {
+                granted: Some(reply.granted),
+                ..ballot(reply.vote.term, reply.last)
+            }));
+        }
+        Response::Forward(ForwardReply::Done(outcomes)) => event.record_lamports = record_lamports(outcomes),
+        _ => {}
+    }
+}
+
+fn ballot(term: u64, last: Option<LogId>) -> Ballot {
+    let last = last.unwrap_or_default();
+    Ballot {
+        term,
+        last_term: last.term,
+        last_index: last.index,
+        ..Ballot::default()
+    }
 }

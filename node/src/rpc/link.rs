@@ -83,6 +83,7 @@ pub enum LinkError {
 pub(crate) type Reply = oneshot::Receiver<Result<Response, LinkError>>;
 
 struct Outgoing {
+    is_followed: bool,
     request: Request,
     target: Option<RaftId>,
     reply: oneshot::Sender<Result<Response, LinkError>>,
@@ -246,8 +247,14 @@ impl Link {
 
     /// Queues a request. Requests of one caller are sent in the order of these calls.
     pub async fn send(&self, request: Request, target: Option<RaftId>) -> Reply {
+        self.send_step(request, target, false).await
+    }
+
+    /// Like [`Self::send`]. `is_followed` says that the request carries a followed publish, and so must be traced.
+    pub async fn send_step(&self, request: Request, target: Option<RaftId>, is_followed: bool) -> Reply {
         let (reply, wait) = oneshot::channel();
         let outgoing = Outgoing {
+            is_followed,
             request,
             target,
             reply,

@@ -1,4 +1,4 @@
-//! Reports changes of this node's role, of the leader and of the commit index, in the log output, the trace, the
+//! Reports changes of this node's role and of the leader, in the log output, the trace, the
 //! metrics and `/status`.
 
 use std::sync::Arc;
@@ -16,7 +16,6 @@ struct Seen {
     role: Role,
     term: u64,
     leader: Option<RaftId>,
-    commit_index: u64,
 }
 
 /// Reports changes until the engine stops. If the engine fails, sends the reason to `fatal`, which stops the node.
@@ -62,7 +61,6 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
         leader: state
             .leader()
             .filter(|_| state.is_leader() || replica.hears_leader()),
-        commit_index: state.commit_index().unwrap_or(0),
     };
     let name = |id: RaftId| board.names.of(id);
     if now.role != seen.role || (now.role == Role::Candidate && now.term != seen.term) {
@@ -102,11 +100,6 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
                 tracing::warn!(target: "raft", "lost contact with {lost}: {}", silence(replica));
             }
         }
-    }
-    if now.commit_index > seen.commit_index && board.local.trace.allow_local(EventKind::Commit) {
-        board.local.trace.local(EventKind::Commit, now.term, |event| {
-            event.log_index = Some(now.commit_index);
-        });
     }
     *seen = now;
 }

@@ -14,9 +14,17 @@ const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flushes that a node traces a second. The same limit applies separately to appends, commits,
 /// applies, publishes and deliveries.
 const LOCALS_PER_S: u64 = 100;
+/// Maximum number of submissions a second that a node follows. After a quiet time, it follows those of
+/// [`FOLLOWED_BURST_US`] at once.
+const FOLLOWED_PER_S: u64 = 10;
+const FOLLOWED_BURST_US: u64 = 10_000_000;
+/// The burst for the events of followed publishes. They use the same permits as other events, but may borrow further
+/// ahead. So they have priority, and the rate of all events stays the same.
+const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
 pub(super) struct Permits {
+    followed: Rate,
     rpcs: Rate,
     heartbeats: Rate,
     append: Rate,
@@ -31,6 +39,7 @@ impl Permits {
     pub(super) fn new() -> Self {
         let local = || Rate::per_second(LOCALS_PER_S);
         Self {
+            followed: Rate::per_second(FOLLOWED_PER_S),
             rpcs: Rate::per_second(RPCS_PER_S),
             heartbeats: Rate::per_second(HEARTBEATS_PER_S),
             append: local(),
@@ -47,28 +56,43 @@ impl Permits {
             // The RPCs of elections are always traced. They are rare, and they are needed to investigate a failure.
             RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer => true,
             RpcKind::Heartbeat => self.heartbeats.take(now_us),
-            RpcKind::Probe
-            | RpcKind::Join
-            | RpcKind::Append
-            | RpcKind::Snapshot
-            | RpcKind::Forward
-            | RpcKind::ReadIndex => self.rpcs.take(now_us),
-            RpcKind::Hello | RpcKind::History => false,
+            RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
+                self.rpcs.take(now_us)
+            }
+            // A traced forward tells the leader to follow its records, so only followed forwards are traced.
+            RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }
 
+    pub(super) fn follow(&self, now_us: u64) -> bool {
+        self.followed.take_within(now_us, FOLLOWED_BURST_US)
+    }
+
+    pub(super) fn followed_rpc(&self, now_us: u64) -> bool {
+        self.rpcs.take_within(now_us, PRIORITY_BURST_US)
+    }
+
+    pub(super) fn followed_local(&self, kind: EventKind, now_us: u64) -> bool {
+        self.rate_of(kind)
+            .is_none_or(|rate| rate.take_within(now_us, PRIORITY_BURST_US))
+    }
+
     pub(super) fn local(&self, kind: EventKind, now_us: u64) -> bool {
+        self.rate_of(kind).is_none_or(|rate| rate.take(now_us))
+    }
+
+    fn rate_of(&self, kind: EventKind) -> Option<&Rate> {
         match kind {
-            EventKind::Append => self.append.take(now_us),
-            EventKind::Flush => self.flush.take(now_us),
-            EventKind::Commit => self.commit.take(now_us),
-            EventKind::Apply => self.apply.take(now_us),
-            EventKind::Publish => self.publish.take(now_us),
-            EventKind::Deliver => self.deliver.take(now_us),
+            EventKind::Append => Some(&self.append),
+            EventKind::Flush => Some(&self.flush),
+            EventKind::Commit => Some(&self.commit),
+            EventKind::Apply => Some(&self.apply),
+            EventKind::Publish => Some(&self.publish),
+            EventKind::Deliver => Some(&self.deliver),
             // These events need no limit of their own: sends and receives are limited by the number of traced RPCs, and
             // the others are rare.
             EventKind::Send | EventKind::Receive | EventKind::Vote | EventKind::Role | EventKind::Fault => {
-                true
+                None
             }
         }
     }
@@ -79,7 +103,7 @@ impl Permits {
 struct Rate {
     interval_us: u64,
     /// Each accepted event adds `interval_us` to this time. An event is rejected if it would move this time more than
-    /// `BURST_US` ahead of the clock.
+    /// the burst ahead of the clock.
     next_us: AtomicU64,
 }
 
@@ -95,9 +119,13 @@ impl Rate {
     }
 
     fn take(&self, now_us: u64) -> bool {
+        self.take_within(now_us, BURST_US)
+    }
+
+    fn take_within(&self, now_us: u64, burst_us: u64) -> bool {
         let give = |next_us: u64| {
             let after = next_us.max(now_us) + self.interval_us;
-            (after <= now_us + BURST_US).then_some(after)
+            (after <= now_us + burst_us).then_some(after)
         };
         self.next_us.fetch_update(Relaxed, Relaxed, give).is_ok()
     }

@@ -142,3 +142,19 @@ fn rpc_ids_wrap_around_after_the_largest() {
         (u64::MAX, 0, 1)
     );
 }
+
+#[tokio::test]
+async fn a_followed_entry_is_traced_when_the_permits_are_used_up() {
+    let (_folder, _, trace) = trace();
+    while trace.allow_local(EventKind::Flush) {}
+    trace.follow_entry(9);
+    trace.follow_entry(5);
+    for entries in [1..=3, 4..=6, 7..=9] {
+        trace.entries(EventKind::Flush, 0, entries, |_| {});
+    }
+    let events = read(&mut trace.subscribe(), 1).await.events;
+    assert_eq!(
+        (events.len(), events[0].first_index, events[0].log_index),
+        (1, Some(4), Some(6))
+    );
+}

@@ -364,6 +364,11 @@ mod tests {
             log_index: Some(seq),
             records: None,
             detail: None,
+            topic: None,
+            offset: None,
+            first_index: None,
+            record_lamports: None,
+            ballot: None,
         }
     }
 

@@ -33,6 +33,7 @@ use wiber_protocol::{
 
 use self::fold::Fold;
 pub(crate) use self::{event_texts::GatewayAction, fold::Topology};
+use crate::trace::Archive;
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
 const CHANGE_BUFFER: usize = 128;
@@ -58,6 +59,8 @@ struct Inner {
     topology: watch::Sender<Topology>,
     /// Wakes the task that sends the changes, when there is a new one.
     wake: Notify,
+    archive: Mutex<Archive>,
+    started: Instant,
 }
 
 impl Cluster {
@@ -68,6 +71,8 @@ impl Cluster {
             cluster_ids: watch::Sender::default(),
             topology: watch::Sender::default(),
             wake: Notify::new(),
+            archive: Mutex::default(),
+            started: Instant::now(),
         };
         let cluster = Self {
             inner: Arc::new(inner),
@@ -158,8 +163,16 @@ impl Cluster {
         }
     }
 
+    /// Calls `work` with the archive of trace events and the time of its clock.
+    pub(crate) fn archive<T>(&self, work: impl FnOnce(&mut Archive, i64) -> T) -> T {
+        let mut archive = self.inner.archive.lock();
+        let now_us = i64::try_from(self.inner.started.elapsed().as_micros()).unwrap_or(i64::MAX);
+        work(&mut archive, now_us)
+    }
+
     /// Updates the view with trace events from a node's event stream.
     pub(crate) fn trace(&self, node: usize, batch: TraceBatch) {
+        self.archive(|archive, now_us| archive.add(&batch.events, now_us));
         self.fold(|fold| fold.trace(node, batch));
     }
 

@@ -22,6 +22,7 @@ mod serve;
 mod site;
 mod topic_params;
 mod topics;
+mod trace;
 mod unread_body;
 
 use std::sync::Arc;
@@ -45,6 +46,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
     let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone());
     let api = records::routes()
         .merge(batch::routes())
+        .merge(trace::routes())
         .merge(keys::routes())
         .merge(listing::routes())
         .merge(topics::routes())

@@ -34,6 +34,7 @@ impl Reader {
         if self.clients.trace.allow_local(EventKind::Publish) {
             self.clients.trace.local(EventKind::Publish, 0, |event| {
                 event.records = Some(1);
+                event.topic = Some(topic.to_owned());
                 event.detail = Some(format!("{} {}", record.topic, record.id));
             });
         }
@@ -75,6 +76,7 @@ impl Reader {
         };
         let (mut submission, result) = Submission::new(term, records);
         submission.memory = Some(permit);
+        submission.is_followed = self.clients.trace.follow_submission();
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         // If the client does not read its answers, the responder's queue fills up, and the node stops reading from the
         // client.
@@ -82,6 +84,7 @@ impl Reader {
             named,
             result,
             deadline,
+            is_followed: submission.is_followed,
         });
         self.steps.send(step).await.ok()?;
         let Some(replica) = replica else {

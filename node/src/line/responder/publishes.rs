@@ -18,6 +18,7 @@ use crate::{
     metrics::{count, count_many},
     publish::{COMMIT_TIMEOUT, PublishResult},
     state::MAX_GROUPS,
+    trace::record_lamports,
 };
 
 const TOPIC_BUSY: &str = "the topic cannot restart at offset 1 together with its last message: try again";
@@ -34,6 +35,7 @@ impl Responder {
             named,
             mut result,
             deadline,
+            is_followed,
         } = step;
         let result = loop {
             if let Ok(result) = result.try_recv() {
@@ -59,11 +61,11 @@ impl Responder {
             let times = &self.clients.counters.publish_times;
             times.record_many(submitted_at.elapsed(), named.len() as u64);
         }
-        self.answer_publishes(&named, result);
+        self.answer_publishes(&named, result, is_followed);
         Ok(())
     }
 
-    fn answer_publishes(&mut self, named: &Named, result: PublishResult) {
+    fn answer_publishes(&mut self, named: &Named, result: PublishResult, is_followed: bool) {
         let counters = self.clients.counters.clone();
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
@@ -94,12 +96,25 @@ impl Responder {
                 return self.for_each(named, |_| Reply::TimeoutWaitingCommit);
             }
         };
-        for ((request, (topic, id)), outcome) in named.requests().zip(named.iter()).zip(outcomes) {
-            self.answer_publish(request, topic, id, outcome, forwarded);
+        for ((request, (topic, id)), outcome) in named.requests().zip(named.iter()).zip(&outcomes) {
+            self.answer_publish(request, topic, id, *outcome, forwarded);
         }
-        if self.clients.trace.allow_local(EventKind::Deliver) {
+        // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
+        if is_followed || self.clients.trace.allow_local(EventKind::Deliver) {
             self.clients.trace.local(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();
+                event.record_lamports = record_lamports(&outcomes);
+                let stored = named
+                    .iter()
+                    .zip(&outcomes)
+                    .filter_map(|((topic, _), outcome)| match outcome {
+                        PublishOutcome::Published { offset, .. } => Some((topic, *offset)),
+                        _ => None,
+                    });
+                (event.topic, event.offset) = stored
+                    .last()
+                    .map(|(topic, offset)| (topic.to_owned(), offset))
+                    .unzip();
                 event.detail = named
                     .iter()
                     .next()

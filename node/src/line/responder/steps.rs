@@ -74,6 +74,7 @@ pub(in crate::line) struct PublishStep {
     pub named: Named,
     pub result: oneshot::Receiver<PublishResult>,
     pub deadline: Instant,
+    pub is_followed: bool,
 }
 
 impl Step {

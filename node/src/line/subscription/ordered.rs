@@ -163,7 +163,9 @@ impl Ordered<'_> {
                 self.context
                     .deliver(Some(std::mem::take(&mut page)), false)
                     .await?;
-                self.context.note(count, last, || cursor.place());
+                self.context.note(count, last.index, last, |event| {
+                    event.detail = Some(cursor.place());
+                });
                 count = 0;
             }
         }

@@ -92,7 +92,9 @@ impl SubscriptionContext {
             cursor.move_to(&unread);
             if let Some(page) = Page::of(&records, *form) {
                 self.deliver(Some(page.lines), false).await?;
-                self.note(page.count, page.last, || cursor.place());
+                self.note(page.count, page.last.index, page.last, |event| {
+                    event.detail = Some(cursor.place());
+                });
             }
         }
         let mut line = Vec::new();

@@ -72,6 +72,11 @@ impl TopicCursor {
         format!("{} up to offset {}", self.topic, self.next - 1)
     }
 
+    /// Returns the last offset that the cursor has passed.
+    pub(super) fn passed(&self) -> u64 {
+        self.next - 1
+    }
+
     /// Returns the next records and moves the cursor past them. Returns no records at the end of the topic.
     pub(super) async fn records(
         &mut self,

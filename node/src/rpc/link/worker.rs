@@ -184,6 +184,7 @@ async fn write_requests(
 /// caller no longer waits or too many requests are unanswered.
 fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> {
     let Outgoing {
+        is_followed,
         request,
         target,
         reply,
@@ -192,7 +193,9 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
         return None;
     }
     let kind = request.kind();
-    let traced = local.trace.sample_rpc(kind);
+    let is_followed =
+        is_followed || frames::entries_of(&request).is_some_and(|entries| local.trace.follows(&entries));
+    let traced = local.trace.sample_step(kind, is_followed);
     let rpc_id = local.trace.next_rpc_id();
     let peer = shared.name.as_str();
     {
@@ -217,7 +220,6 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
     }
     let header = local.header(target, rpc_id, traced);
     if traced {
-        let entries = frames::entries_of(&request);
         let term = frames::term_of(&request);
         local.trace.message(
             EventKind::Send,
@@ -226,7 +228,7 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
             frames::message(kind, rpc_id, Leg::Request),
             term,
             |event| {
-                event.log_index = entries;
+                frames::describe_request(&request, &local.trace, event);
             },
         );
     }
@@ -270,7 +272,9 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
             let rpc = frames::message(pending.kind, frame.header.rpc_id, Leg::Response);
             local
                 .trace
-                .message(EventKind::Receive, lamport, &shared.name, rpc, 0, |_| {});
+                .message(EventKind::Receive, lamport, &shared.name, rpc, 0, |event| {
+                    frames::describe_response(&response, event);
+                });
         }
         if matches!(
             pending.kind,

@@ -25,6 +25,7 @@ const LOOK: &[(&str, &str)] = &[
     ("GET", "/api/groups"),
     ("GET", "/api/metrics"),
     ("GET", "/api/healthz"),
+    ("GET", "/api/trace"),
     ("GET", "/api/openapi.json"),
     ("GET", "/api/docs"),
     ("GET", "/live/cluster"),

@@ -1,0 +1,70 @@
+//! The routes under `/api/trace`: the nodes' trace events, and what they tell about one message or one election.
+
+use axum::{Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+
+use crate::{
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+    trace::TracePage,
+};
+
+const DEFAULT_EVENTS: u64 = 2_000;
+/// Maximum number of events in an answer. A higher `limit` counts as this one.
+const MAX_EVENTS: u64 = 20_000;
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new().add(
+        events,
+        Route::get("/api/trace", "read_trace")
+            .summary(Section::Cluster, "Read trace events")
+            .details("Returns the events that the nodes recorded in the last ten minutes. Under load, they are a sample."),
+    )
+}
+
+/// Runs a search of the archive on the blocking pool. It takes milliseconds.
+async fn search<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("The search of the trace failed: {error}."),
+        )
+    })
+}
+
+#[derive(JsonSchema)]
+struct EventsQuery {
+    /// The start of the period, in cluster time: microseconds since the Unix epoch.
+    from_us: Option<u64>,
+    /// The end of the period, inclusive.
+    to_us: Option<u64>,
+    /// Maximum number of events. The default is 2,000. An answer never has more than 20,000.
+    limit: u64,
+}
+
+impl FromParams for EventsQuery {
+    const NAMES: &'static [&'static str] = &["from_us", "to_us", "limit"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            from_us: params.number("from_us")?,
+            to_us: params.number("to_us")?,
+            limit: params.number("limit")?.unwrap_or(DEFAULT_EVENTS),
+        })
+    }
+}
+
+async fn events(
+    State(gateway): State<GatewayState>,
+    QueryOf(query): QueryOf<EventsQuery>,
+) -> Result<Json<TracePage>, ApiError> {
+    let time = |us| i64::try_from(us).unwrap_or(i64::MAX);
+    let period = query.from_us.map_or(i64::MIN, time)..=query.to_us.map_or(i64::MAX, time);
+    let limit = usize::try_from(query.limit.min(MAX_EVENTS)).unwrap_or(usize::MAX);
+    let page = move || {
+        gateway
+            .cluster
+            .archive(|archive, now_us| archive.page(&period, limit, now_us))
+    };
+    search(page).await.map(Json)
+}

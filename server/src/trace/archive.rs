@@ -1,0 +1,201 @@
+//! The trace events of the last ten minutes, in bounded memory. An event takes about 450 bytes.
+//!
+//! The newest events are all kept. Of older ones, the first events of every five seconds stay. So a quiet time stays
+//! whole, and a busy time keeps short stretches in which arrows and messages are complete. Elections and faults have
+//! their own queues. Age counts from an event's arrival, so that no node's clock can delete anything.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::RangeInclusive,
+    sync::Arc,
+};
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
+
+const KEEP_US: i64 = 600_000_000;
+/// Maximum number of the newest events. Older ones are thinned.
+const RECENT_EVENTS: usize = 40_000;
+const WINDOW_US: i64 = 5_000_000;
+/// Maximum number of events of all nodes that thinning keeps of one window.
+const WINDOW_EVENTS: usize = 330;
+/// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
+const THINNED_EVENTS: usize = 40_000;
+/// Maximum number of older events of [`Class::Change`], and of [`Class::Ballot`]. Beyond it, the oldest are dropped.
+/// These events do not expire, so that the election of a leader can be replayed for as long as it leads.
+const RARE_EVENTS: usize = 6_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    /// A role, a vote, a fault, or a node's first append or commit of a term.
+    Change,
+    /// An RPC message of an election. A minority repeats these for as long as it has no leader.
+    Ballot,
+    Heartbeat,
+    Traffic,
+}
+
+struct Kept {
+    arrived_us: i64,
+    /// A copy of the event's cluster time, so that a search need not follow the pointer.
+    at_us: i64,
+    class: Class,
+    event: Arc<TraceEvent>,
+}
+
+/// What the archive knows of the events of one node.
+#[derive(Default)]
+struct Source {
+    /// The epoch and the number of the newest event. After a reconnect, a node sends its old events again.
+    newest: (i64, u64),
+    /// The cluster time of the newest event, less its time of arrival.
+    ahead_us: i64,
+    append_term: u64,
+    commit_term: u64,
+    /// The window that is being thinned, and how many of its events were kept.
+    window: (i64, usize),
+}
+
+impl Source {
+    fn classify(&mut self, event: &TraceEvent) -> Class {
+        let is_first = |term: &mut u64| std::mem::replace(term, event.term) != event.term;
+        match (event.kind, event.rpc.as_ref().map(|rpc| rpc.kind)) {
+            (EventKind::Role | EventKind::Vote | EventKind::Fault, _) => Class::Change,
+            (EventKind::Append, _) if is_first(&mut self.append_term) => Class::Change,
+            (EventKind::Commit, _) if is_first(&mut self.commit_term) => Class::Change,
+            (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer)) => Class::Ballot,
+            (_, Some(RpcKind::Heartbeat)) => Class::Heartbeat,
+            _ => Class::Traffic,
+        }
+    }
+}
+
+/// The trace events of a period. All times are cluster time in microseconds since the Unix epoch.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TracePage {
+    /// The events, oldest first.
+    events: Vec<TraceEvent>,
+    /// The time of the oldest event of the last ten minutes.
+    oldest_us: Option<i64>,
+    newest_us: Option<i64>,
+    /// Whether the period has more than `limit` events. The answer then has the newest ones.
+    truncated: bool,
+    /// Before this time, the gateway has dropped heartbeats and a part of the traffic. `null` if it has dropped nothing.
+    thinned_before_us: Option<i64>,
+}
+
+/// The archive. Every `now_us` is a reading of one monotonic clock.
+#[derive(Default)]
+pub(crate) struct Archive {
+    sources: BTreeMap<String, Source>,
+    recent: VecDeque<Kept>,
+    thinned: VecDeque<Kept>,
+    changes: VecDeque<Kept>,
+    ballots: VecDeque<Kept>,
+    thinned_before_us: Option<i64>,
+}
+
+impl Archive {
+    /// Adds a batch of events of one node.
+    pub(crate) fn add(&mut self, events: &[TraceEvent], now_us: i64) {
+        let Some(first) = events.first() else { return };
+        let source = self.sources.entry(first.node.clone()).or_default();
+        for event in events {
+            if event.epoch == source.newest.0 && event.seq <= source.newest.1 {
+                continue;
+            }
+            source.newest = (event.epoch, event.seq);
+            source.ahead_us = event.corrected_us.saturating_sub(now_us);
+            self.recent.push_back(Kept {
+                arrived_us: now_us,
+                at_us: event.corrected_us,
+                class: source.classify(event),
+                event: Arc::new(event.clone()),
+            });
+        }
+        let expired =
+            |queue: &VecDeque<Kept>| queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US);
+        for _ in 0..expired(&self.recent).max(self.recent.len().saturating_sub(RECENT_EVENTS)) {
+            self.thin_oldest();
+        }
+        self.thinned.drain(..expired(&self.thinned));
+    }
+
+    fn thin_oldest(&mut self) {
+        let Some(kept) = self.recent.pop_front() else {
+            return;
+        };
+        let (queue, bound) = match kept.class {
+            Class::Change => (&mut self.changes, RARE_EVENTS),
+            Class::Ballot => (&mut self.ballots, RARE_EVENTS),
+            Class::Traffic if self.fits_window(&kept) => (&mut self.thinned, THINNED_EVENTS),
+            Class::Traffic | Class::Heartbeat => {
+                self.thinned_before_us = Some(kept.at_us);
+                return;
+            }
+        };
+        if queue.len() == bound {
+            queue.pop_front();
+        }
+        queue.push_back(kept);
+    }
+
+    /// Counts an event towards its node's share of its window. Returns `false` if the share is used up.
+    fn fits_window(&mut self, kept: &Kept) -> bool {
+        let share = WINDOW_EVENTS / self.sources.len();
+        let window = kept.at_us.div_euclid(WINDOW_US);
+        self.sources.get_mut(&kept.event.node).is_some_and(|source| {
+            let before = if source.window.0 == window {
+                source.window.1
+            } else {
+                0
+            };
+            source.window = (window, before + 1);
+            before < share
+        })
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Kept> {
+        [&self.changes, &self.ballots, &self.thinned, &self.recent]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Returns the last ten minutes in cluster time, by the median of the nodes' clocks.
+    fn last_ten_minutes(&self, now_us: i64) -> RangeInclusive<i64> {
+        let mut ahead: Vec<i64> = self.sources.values().map(|source| source.ahead_us).collect();
+        ahead.sort_unstable();
+        let cluster_us = now_us + ahead.get(ahead.len() / 2).unwrap_or(&0);
+        cluster_us - KEEP_US..=cluster_us + WINDOW_US
+    }
+
+    /// Returns the newest `limit` events of `period`.
+    pub(crate) fn page(&self, period: &RangeInclusive<i64>, limit: usize, now_us: i64) -> TracePage {
+        let plausible = self.last_ten_minutes(now_us);
+        let current = || self.all().filter(|kept| kept.arrived_us >= now_us - KEEP_US);
+        let times = || {
+            current()
+                .map(|kept| kept.at_us)
+                .filter(|at_us| plausible.contains(at_us))
+        };
+        let mut found: Vec<&Kept> = current().filter(|kept| period.contains(&kept.at_us)).collect();
+        found.sort_by_key(|kept| kept.at_us);
+        let skipped = found.len().saturating_sub(limit);
+        TracePage {
+            events: found[skipped..]
+                .iter()
+                .map(|kept| TraceEvent::clone(&kept.event))
+                .collect(),
+            oldest_us: times().min(),
+            newest_us: times().max(),
+            truncated: skipped > 0,
+            thinned_before_us: self
+                .thinned_before_us
+                .filter(|at_us| *at_us > plausible.start() + WINDOW_US),
+        }
+    }
+}
