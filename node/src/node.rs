@@ -185,6 +185,7 @@ impl Node {
             refused: Arc::clone(&refused),
             changes: watch::Sender::new(0),
             started_us: clock.clock().monotonic_us(),
+            lamport_start: start.lamport.now(),
             flushed_us: Arc::new(AtomicU64::new(0)),
         });
         let stamper = Stamper::new(

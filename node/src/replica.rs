@@ -18,7 +18,7 @@ use crate::{
     leader_clock::LeaderClock,
     log_format::LogFormat,
     publish::Publisher,
-    raft::{LogStore, Raft},
+    raft::{Candidacy, LogStore, Raft},
     rates::Rates,
     rpc::{inbound::Inbound, links::Links},
     state::State,
@@ -53,6 +53,7 @@ pub struct Replica {
     pub timings: &'static Timings,
     /// The time in which this node has run. A node that gets no processor time must not blame others for the silence.
     pub running: RunningTime,
+    pub candidacy: Arc<Candidacy>,
     /// The time of the last message from a leader. `None` before the first one.
     pub leader_heard: Mutex<Option<Mark>>,
     /// Whether this node leads without the answers of a majority. Then it accepts no records.

@@ -36,6 +36,9 @@ use crate::clock::{ClusterClock, Lamport};
 /// behind loses the oldest events.
 pub(crate) const RING_EVENTS: usize = 4_096;
 
+/// Maximum number of role events that are kept after they have left the ring. The oldest one is dropped first.
+const EARLIER_ROLES: usize = 32;
+
 /// The trace of one node. Clones are handles to the same trace.
 #[derive(Clone)]
 pub struct Trace(Arc<Inner>);
@@ -55,6 +58,7 @@ struct Inner {
     /// When the last append or heartbeat arrived, by the monotonic clock. `u64::MAX` before the first one.
     leader_heard_us: AtomicU64,
     ring: Mutex<VecDeque<Arc<TraceEvent>>>,
+    earlier_roles: Mutex<VecDeque<Arc<TraceEvent>>>,
     /// Sends events to the current subscribers. `ring` is locked during the send, so that a new subscriber neither
     /// misses an event nor gets one twice.
     live: broadcast::Sender<Arc<TraceEvent>>,
@@ -82,6 +86,7 @@ impl Trace {
             followed: Mutex::default(),
             leader_heard_us: AtomicU64::new(u64::MAX),
             ring: Mutex::new(VecDeque::with_capacity(RING_EVENTS)),
+            earlier_roles: Mutex::default(),
             live: broadcast::Sender::new(RING_EVENTS),
         }))
     }
@@ -163,6 +168,12 @@ impl Trace {
         self.0.clock.clock().monotonic_us()
     }
 
+    /// Returns the role events that have left the ring, oldest first. They tell a new reader why the leader leads.
+    pub fn earlier_roles(&self) -> Vec<TraceEvent> {
+        let earlier = self.0.earlier_roles.lock();
+        earlier.iter().map(|event| TraceEvent::clone(event)).collect()
+    }
+
     fn event(&self, kind: EventKind, lamport: u64, term: u64) -> TraceEvent {
         let moment = self.0.clock.moment();
         TraceEvent {
@@ -191,8 +202,15 @@ impl Trace {
         let mut ring = self.0.ring.lock();
         event.seq = self.0.seq.fetch_add(1, Relaxed) + 1;
         let event = Arc::new(event);
-        if ring.len() == RING_EVENTS {
-            ring.pop_front();
+        if ring.len() == RING_EVENTS
+            && let Some(oldest) = ring.pop_front()
+            && oldest.kind == EventKind::Role
+        {
+            let mut earlier = self.0.earlier_roles.lock();
+            if earlier.len() == EARLIER_ROLES {
+                earlier.pop_front();
+            }
+            earlier.push_back(oldest);
         }
         ring.push_back(Arc::clone(&event));
         // Sending fails only if there are no subscribers.

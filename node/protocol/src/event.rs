@@ -2,6 +2,7 @@
 //!
 //! The stream is `text/event-stream`. A `status` event carries a [`crate::status::NodeStatus`], a `trace` event a
 //! [`TraceBatch`]. A new subscriber first receives one `status` event and the trace events that are still buffered.
+//! If role events have left the buffer, an `earlier_roles` event with an array of the newest of them comes in between.
 
 use serde::{Deserialize, Serialize};
 

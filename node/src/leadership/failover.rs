@@ -22,7 +22,7 @@ use wiber_protocol::{
 use crate::{
     leadership::{Leader, LeaderLoss},
     metrics::{Counters, count},
-    raft::{PeerCheck as _, RaftState},
+    raft::{ElectionCause, PeerCheck as _, RaftState},
     replica::Replica,
     rpc::names::Names,
 };
@@ -89,10 +89,22 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
             }
             pause = FIRST_PAUSE;
         }
-        if !campaign(&replica, leader).await {
+        if !campaign(&replica, leader, cause(&replica, leader.id, loss)).await {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+}
+
+fn cause(replica: &Replica, leader: RaftId, loss: LeaderLoss) -> ElectionCause {
+    match (loss, replica.leader_silence()) {
+        (LeaderLoss::Process, _) => ElectionCause::ProcessGone { leader },
+        (LeaderLoss::Silent { suspicion }, Some(silence)) => ElectionCause::Silent {
+            leader,
+            silence,
+            suspicion: Some(suspicion),
+        },
+        (LeaderLoss::Silent { .. }, None) => ElectionCause::NoLeaderSinceStart,
     }
 }
 
@@ -101,7 +113,7 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
 ///
 /// If an election fails because another voter has a higher term, starts the next election in a higher term, up to
 /// [`MAX_ELECTIONS`] in total.
-async fn campaign(replica: &Replica, leader: &Followed) -> bool {
+async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) -> bool {
     if !replica.histories.may_lead() {
         return false;
     }
@@ -150,6 +162,7 @@ async fn campaign(replica: &Replica, leader: &Followed) -> bool {
         return true;
     }
     for _ in 0..MAX_ELECTIONS {
+        replica.candidacy.note_cause(vote.term + 1, cause);
         if !elect(replica, vote, last).await {
             return false;
         }

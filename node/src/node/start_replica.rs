@@ -166,11 +166,8 @@ impl Node {
         store.note_applied(state.read().applied);
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
         let timings = self.local.timings;
-        let network = Network {
-            links: self.links.clone(),
-            check: histories.clone(),
-            append_timeout: timings.append,
-        };
+        let network = Network::new(self.links.clone(), histories.clone(), timings.append);
+        let candidacy = network.candidacy.clone();
         let own = self.local.identity.raft_id();
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
         let backups = watch::Sender::new(0);
@@ -218,6 +215,7 @@ impl Node {
             out_of_service: watch::Sender::default(),
             timings,
             running: RunningTime::new(self.local.clock.monotonic_us()),
+            candidacy,
             leader_heard: Mutex::default(),
             majority_lost: AtomicBool::new(false),
             heartbeats_paused: AtomicBool::new(false),

@@ -146,6 +146,13 @@ impl Handlers {
                 Err("this node lacks a committed entry".to_owned())
             }
             Request::Transfer(transfer) => {
+                if transfer.to == replica.own {
+                    let term = transfer.from_leader.term.saturating_add(1);
+                    let leader = transfer.from_leader.voted_for;
+                    replica
+                        .candidacy
+                        .note_cause(term, crate::raft::ElectionCause::Handover { leader });
+                }
                 let reply = replica.raft.accept_transfer(&transfer).await;
                 reply.map(Response::Transfer).map_err(|error| error.to_string())
             }

@@ -1,6 +1,7 @@
 //! The Raft engine (`openraft`) and its connection to the log, the state and the network. No other module uses the
 //! engine's types.
 
+mod candidacy;
 mod convert;
 mod entry;
 mod founding;
@@ -24,6 +25,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use crate::timings::Timings;
 
+pub(crate) use candidacy::{Candidacy, ElectionCause};
 pub(crate) use founding::found_on;
 pub(crate) use handle::Raft;
 pub(crate) use log_store::{APPEND_BYTES, LogStore};

@@ -27,7 +27,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    convert,
+    Candidacy, convert,
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
@@ -80,8 +80,20 @@ pub trait PeerCheck: Send + Sync + 'static {
 pub struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
+    pub candidacy: Arc<Candidacy>,
     /// See [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
+}
+
+impl<C> Network<C> {
+    pub fn new(links: Arc<Links>, check: Arc<C>, append_timeout: Duration) -> Self {
+        Self {
+            links,
+            check,
+            candidacy: Arc::default(),
+            append_timeout,
+        }
+    }
 }
 
 impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
@@ -91,6 +103,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
         Peer {
             link: self.links.to(node),
             check: self.check.clone(),
+            candidacy: self.candidacy.clone(),
             target: RaftId(target),
             append_timeout: self.append_timeout,
             is_heartbeat: false,
@@ -110,6 +123,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
 pub struct Peer<C> {
     link: Link,
     check: Arc<C>,
+    candidacy: Arc<Candidacy>,
     target: RaftId,
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
@@ -320,7 +334,12 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(Request::Vote, request, option.hard_ttl()).await
+        let term = convert::from_vote(&request.vote).term;
+        let response = self.ask_vote(Request::Vote, request, option.hard_ttl()).await?;
+        if response.vote_granted {
+            self.candidacy.note_vote(term, self.target);
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

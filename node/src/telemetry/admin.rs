@@ -58,6 +58,10 @@ pub trait StatusSource: Send + Sync + 'static {
         let status = self.status();
         (status.role, status.term)
     }
+    /// Returns the node's estimate of cluster time, in microseconds since the Unix epoch.
+    fn cluster_us(&self) -> i64 {
+        self.status().at_us
+    }
     /// Returns a receiver that counts the changes of [`Self::status`].
     fn changed(&self) -> watch::Receiver<u64>;
     /// Returns an error if no majority answers or the disk does not take writes. The disk is tested only if no write

@@ -1,14 +1,14 @@
 //! Reports changes of this node's role and of the leader, in the log output, the trace, the
 //! metrics and `/status`.
 
+mod reasons;
+
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
 
-use crate::{
-    clock::Elapsed, metrics::count, raft::RaftState, replica::Replica, telemetry::status::StatusBoard,
-};
+use crate::{metrics::count, raft::RaftState, replica::Replica, telemetry::status::StatusBoard};
 
 /// The Raft state that was last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +16,8 @@ struct Seen {
     role: Role,
     term: u64,
     leader: Option<RaftId>,
+    /// The last leader that this node knew, and its term.
+    last_leader: Option<(RaftId, u64)>,
 }
 
 /// Reports changes until the engine stops. If the engine fails, sends the reason to `fatal`, which stops the node.
@@ -55,32 +57,18 @@ pub async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Se
 }
 
 fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftState<'_>) {
+    let leader = state
+        .leader()
+        .filter(|_| state.is_leader() || replica.hears_leader());
     let now = Seen {
         role: state.role(),
         term: state.term(),
-        leader: state
-            .leader()
-            .filter(|_| state.is_leader() || replica.hears_leader()),
+        leader,
+        last_leader: leader.map(|id| (id, state.term())).or(seen.last_leader),
     };
     let name = |id: RaftId| board.names.of(id);
     if now.role != seen.role || (now.role == Role::Candidate && now.term != seen.term) {
-        let text = match now.role {
-            Role::Leader => format!("leads term {}", now.term),
-            Role::Candidate => {
-                count(&board.local.counters.elections_started);
-                format!("asks for votes in term {}: {}", now.term, silence(replica))
-            }
-            Role::Follower => match now.leader {
-                Some(leader) => format!("follows {} in term {}", name(leader), now.term),
-                None => format!("follows no leader yet in term {}", now.term),
-            },
-            Role::Learner => format!("is a learner, which has no vote, in term {}", now.term),
-        };
-        tracing::info!(target: "raft", emphasis = now.role == Role::Leader, "{text}");
-        board
-            .local
-            .trace
-            .local(EventKind::Role, now.term, |event| event.detail = Some(text));
+        report_role(replica, board, seen, &now, state.voters().count());
     }
     if now.leader != seen.leader {
         match now.leader {
@@ -97,23 +85,45 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
                 let lost = seen
                     .leader
                     .map_or_else(|| "the leader".to_owned(), |id| format!("leader {}", name(id)));
-                tracing::warn!(target: "raft", "lost contact with {lost}: {}", silence(replica));
+                if let Some(silence) = replica.leader_silence().filter(|_| now.term == seen.term) {
+                    tracing::warn!(target: "raft", "lost contact with {lost}: {}", reasons::silent_for(silence));
+                } else {
+                    tracing::info!(target: "raft", "no longer follows {lost}: term {} has begun", now.term);
+                }
             }
         }
     }
     *seen = now;
 }
 
-/// Returns the reason for an election: how long this node has not heard from a leader.
-fn silence(replica: &Replica) -> String {
-    match replica.leader_silence() {
-        None => "heard no leader since it started".to_owned(),
-        Some(Elapsed { ran, starved }) => {
-            let own = match starved.as_millis() {
-                0 => String::new(),
-                ms => format!(", but did not run itself for {ms} ms of these"),
-            };
-            format!("heard no leader for {} ms{own}", (ran + starved).as_millis())
+fn report_role(replica: &Replica, board: &StatusBoard, seen: &Seen, now: &Seen, voters: usize) {
+    let (names, term) = (&board.names, now.term);
+    let say = |role: Role, text: String| {
+        tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");
+        let trace = &board.local.trace;
+        trace.local(EventKind::Role, term, |event| event.detail = Some(text));
+    };
+    let asks = || {
+        count(&board.local.counters.elections_started);
+        reasons::asks(
+            term,
+            reasons::cause(replica, names, term, seen.last_leader),
+            names,
+        )
+    };
+    let text = match (now.role, now.leader) {
+        (Role::Leader, _) => {
+            let granted = replica.candidacy.votes(term);
+            // A quick election can end before this task has seen the candidate.
+            if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
+                say(Role::Candidate, asks());
+            }
+            reasons::leads(term, granted.into_iter().map(|id| names.of(id)).collect(), voters)
         }
-    }
+        (Role::Candidate, _) => asks(),
+        (Role::Follower, Some(leader)) => format!("follows {} in term {term}", names.of(leader)),
+        (Role::Follower, None) => format!("follows no leader yet in term {term}"),
+        (Role::Learner, _) => format!("is a learner, which has no vote, in term {term}"),
+    };
+    say(now.role, text);
 }

@@ -1,5 +1,6 @@
 //! The `/status` document of the node.
 
+mod differences;
 mod topics;
 
 use std::{
@@ -33,6 +34,7 @@ use crate::{
     raft::RaftState,
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links, names::Names},
+    state::State,
     telemetry::{
         admin::{BackupParts, StatusSource},
         slowness,
@@ -60,6 +62,7 @@ pub struct StatusBoard {
     /// A counter that rises whenever the status has changed.
     pub changes: watch::Sender<u64>,
     pub started_us: u64,
+    pub lamport_start: u64,
     /// The monotonic time of the last successful flush, in microseconds. 0 before the first flush.
     pub flushed_us: Arc<AtomicU64>,
 }
@@ -114,11 +117,15 @@ impl StatusBoard {
         status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
         let log = replica.log.log();
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
-        status.last_log_index = log.last().map_or(0, |(_, index)| index);
-        status.flushed_index = index(log.flushed_index());
         status.commit_index = index(state.commit_index());
-        status.tail = replica.log.tail();
-        Self::with_topics(status, replica);
+        {
+            // The positions move meanwhile. Reading them from the lowest to the highest keeps them in order.
+            let applied = replica.state.read();
+            status.flushed_index = index(log.flushed_index());
+            status.last_log_index = log.last().map_or(0, |(_, index)| index);
+            status.tail = replica.log.tail();
+            Self::with_topics(status, &applied);
+        }
         // An applied entry is committed, even if the engine has not reported the commit yet.
         status.commit_index = status.commit_index.max(status.applied_index);
         status.peers = self.peers(state);
@@ -166,12 +173,11 @@ impl StatusBoard {
         }
     }
 
-    fn with_topics(status: &mut NodeStatus, replica: &Replica) {
-        let state = replica.state.read();
+    fn with_topics(status: &mut NodeStatus, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         status.record_count = state.record_count;
         status.topic_count = state.topics.len() as u64;
-        status.topics = recent_topics(&state);
+        status.topics = recent_topics(state);
         status.log_format = Some(if state.is_format_2() { 2 } else { 1 });
         let usage = state.usage();
         status.cleaning = Some(CleaningStatus {
@@ -180,7 +186,7 @@ impl StatusBoard {
             copied_bytes: state.copied_bytes,
         });
         status.group_count = state.groups.len() as u64;
-        status.groups = lagging_groups(&state, STATUS_GROUPS);
+        status.groups = lagging_groups(state, STATUS_GROUPS);
     }
 
     fn peers(&self, state: RaftState<'_>) -> Vec<PeerStatus> {
@@ -204,51 +210,6 @@ impl StatusBoard {
             .collect();
         peers.sort_by(|a, b| a.id.cmp(&b.id));
         peers
-    }
-
-    /// Returns the nodes that are in `cluster.yaml` or in the committed membership, but not in both. The node reports
-    /// them, but does not change the membership. While this node copies the log, it sees former memberships and reports
-    /// nothing.
-    pub(crate) fn differences(&self, state: RaftState<'_>) -> Vec<String> {
-        let own = self.local.identity.raft_id();
-        if state.voters().all(|id| id != own) {
-            return Vec::new();
-        }
-        let members: Vec<&Member> = state.members().map(|(_, member)| member).collect();
-        let mut found = Vec::new();
-        for configured in &self.configured {
-            if !members.iter().any(|member| member.name == configured.name) {
-                found.push(format!(
-                    "{} is in cluster.yaml but is not a member",
-                    configured.name
-                ));
-            }
-        }
-        for member in members {
-            if !self
-                .configured
-                .iter()
-                .any(|configured| configured.name == member.name)
-            {
-                found.push(format!("{} is a member but is not in cluster.yaml", member.name));
-            }
-        }
-        found
-    }
-
-    /// Returns a warning for each other node that is known to be at another address than `cluster.yaml` says.
-    pub(crate) fn moved(&self) -> Vec<String> {
-        let moved = |configured: &Member| {
-            let now = self.links.current(configured)?;
-            (now != *configured).then(|| {
-                format!(
-                    "{} is at {}:{}, but cluster.yaml said {}:{} when this node started; bring the file up to date on this \
-                     machine",
-                    now.name, now.host, now.port, configured.host, configured.port
-                )
-            })
-        };
-        self.configured.iter().filter_map(moved).collect()
     }
 
     /// Returns the other configured nodes. `/status` shows them as peers until this node is in a cluster.
@@ -281,6 +242,7 @@ impl StatusSource for StatusBoard {
             uptime_ms: (local.clock.monotonic_us() - self.started_us) / 1000,
             clock: ClockStatus {
                 lamport: local.lamport.now(),
+                lamport_start: Some(self.lamport_start),
                 lamport_violations: local.lamport.behind(),
                 ..local.cluster_clock.status()
             },
@@ -314,6 +276,10 @@ impl StatusSource for StatusBoard {
         self.replica.get().map_or((Role::default(), 0), |replica| {
             replica.raft.state(|state| (state.role(), state.term()))
         })
+    }
+
+    fn cluster_us(&self) -> i64 {
+        self.local.cluster_clock.moment().corrected_us
     }
 
     fn changed(&self) -> watch::Receiver<u64> {

@@ -46,6 +46,7 @@ pub(crate) async fn run(clocks: Clocks) {
         voters: None,
         own_crc: name_crc(&clocks.name),
         update_due_ns: i64::MIN,
+        injected_ns: clocks.cluster_clock.clock().injected_ns(),
         log_due_ns: clocks.cluster_clock.clock().monotonic_ns() + LOG_INTERVAL_NS,
         clocks,
     };
@@ -69,6 +70,8 @@ struct Task {
     voters: Option<Voters>,
     own_crc: u32,
     update_due_ns: i64,
+    /// The injected error of the wall clock at the last update.
+    injected_ns: i64,
     log_due_ns: i64,
 }
 
@@ -99,7 +102,7 @@ impl Task {
             clock_sync.looks(&now);
             (clock_sync.due(now.mono_ns), clock_sync.take_news())
         });
-        self.report(&news);
+        self.report(&news, Some(&now));
         if now.mono_ns >= self.log_due_ns {
             self.log_due_ns = now.mono_ns + LOG_INTERVAL_NS;
             self.clocks
@@ -192,7 +195,7 @@ impl Task {
                 } else if tracing::enabled!(target: "clock", tracing::Level::TRACE) {
                     self.log_sample(peer, &now);
                 }
-                self.report(&news);
+                self.report(&news, (outcome != Outcome::Refused).then_some(&now));
             }
         }
     }
@@ -216,8 +219,16 @@ impl Task {
         }
     }
 
-    fn report(&self, news: &[News]) {
+    /// Logs the news. `update` is the time of the update of cluster time that has just happened, if any.
+    fn report(&mut self, news: &[News], update: Option<&Now>) {
+        let injected_ns = update.map_or(0, |now| now.injected_ns - self.injected_ns);
+        self.injected_ns += injected_ns;
         for event in news {
+            // Nobody has set the machine's clock, and the injection has its own log line.
+            if matches!(event, News::ClockSet { by_ns } if by_ns.abs_diff(injected_ns) < injected_ns.unsigned_abs() / 2)
+            {
+                continue;
+            }
             if event.is_warning() {
                 tracing::warn!(target: "clock", "{event}");
             } else {

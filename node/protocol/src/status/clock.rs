@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClockStatus {
     pub lamport: u64,
+    /// The Lamport time at which this process started: 0 with a new data folder, otherwise the ceiling that the previous
+    /// process stored. `null` for nodes of older versions.
+    #[serde(default)]
+    pub lamport_start: Option<u64>,
     /// How many messages were received at a Lamport time that was not later than their sending time. This happens
     /// only after a peer sent an implausible Lamport time or this node's Lamport clock has failed.
     #[serde(default)]

@@ -3,6 +3,8 @@
 //! A single task creates the status documents for all listeners. It creates at most ten a second, but reports a new
 //! role or term at once. A slow listener gets only the newest document. It may also miss trace events, and is told how
 //! many.
+//!
+//! All nodes create their documents on the same beat of cluster time, so that a reader can compare their log positions.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -28,8 +30,8 @@ use super::{Admin, StatusSource};
 
 /// Maximum number of listeners of `/events`. At this limit, a new listener gets HTTP 503.
 pub(super) const MAX_LISTENERS: usize = 32;
-/// Minimum time between two status documents. A change of the role or the term is sent without this delay.
-const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// A change is reported when cluster time is next a multiple of this. A new role or term is reported at once.
+const BEAT_US: i64 = 100_000;
 /// Maximum time between two status documents. The ages and percentiles in a document change even if nothing happens.
 const STATUS_REFRESH: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -85,12 +87,16 @@ impl Events {
         {
             return;
         }
+        let until_beat_us = BEAT_US - self.source.cluster_us().rem_euclid(BEAT_US);
+        let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
-            if self.source.role_and_term() != sent_state {
+            // The timer fires up to a millisecond late, and a busy cluster commits several entries in that time. So the
+            // first change after the beat ends the wait, too.
+            if Instant::now() >= beat || self.source.role_and_term() != sent_state {
                 return;
             }
             tokio::select! {
-                () = sleep_until(sent_at + STATUS_INTERVAL) => return,
+                () = sleep_until(beat) => return,
                 Ok(()) = changed.changed() => {}
             }
         }
@@ -124,10 +130,17 @@ fn listen(
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     // The listener subscribes before its first document is created, so that it misses no change.
     let mut status = events.status.subscribe();
+    let earlier_roles = events.source.trace().earlier_roles();
     let mut trace = events.source.trace().subscribe();
     stream! {
         let _permit = permit;
         yield Ok(status_event(&events.document()));
+        if !earlier_roles.is_empty() {
+            match Event::default().event("earlier_roles").json_data(&earlier_roles) {
+                Ok(event) => yield Ok(event),
+                Err(e) => tracing::error!(target: "admin", "cannot encode the role events as JSON: {e}"),
+            }
+        }
         loop {
             tokio::select! {
                 () = events.shutdown.cancelled() => return,

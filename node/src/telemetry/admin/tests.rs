@@ -311,6 +311,17 @@ async fn a_listener_gets_the_status_then_the_stored_trace_then_changes() {
 }
 
 #[tokio::test]
+async fn a_listener_gets_the_earlier_roles_that_have_left_the_ring() {
+    let served = Served::start().await;
+    served.node.trace.local(EventKind::Role, 1, |_| {});
+    (0..RING_EVENTS).for_each(|_| served.node.trace.local(EventKind::Apply, 1, |_| {}));
+    let mut events = served.events().await;
+    for name in ["status", "earlier_roles", "trace"] {
+        assert_eq!(events.next().await.unwrap().0, name);
+    }
+}
+
+#[tokio::test]
 async fn ordinary_changes_are_combined_and_the_last_one_is_always_sent() {
     let served = Served::start().await;
     let mut events = served.events().await;

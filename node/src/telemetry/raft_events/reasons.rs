@@ -1,0 +1,126 @@
+//! Puts into words why this node asks for votes, and why it has won.
+
+use wiber_protocol::ids::RaftId;
+
+use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
+
+/// φ grows without limit while a node is silent. Larger values say nothing more.
+const MAX_SUSPICION: f64 = 100.0;
+
+/// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
+pub(super) fn cause(
+    replica: &Replica,
+    names: &Names,
+    term: u64,
+    last_leader: Option<(RaftId, u64)>,
+) -> ElectionCause {
+    if let Some(cause) = replica.candidacy.cause(term) {
+        return cause;
+    }
+    match (last_leader, replica.leader_silence()) {
+        _ if term <= 1 => ElectionCause::First,
+        (None, None) => ElectionCause::NoLeaderSinceStart,
+        (Some((_, led)), _) if led + 1 < term => ElectionCause::NoWinner { term: term - 1 },
+        // A shorter silence did not cause the election: a late heartbeat has ended the silence that did.
+        (Some((leader, _)), Some(silence))
+            if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
+        {
+            ElectionCause::Silent {
+                leader,
+                silence,
+                suspicion: replica
+                    .cluster_clock
+                    .suspicion(&names.of(leader), silence.starved),
+            }
+        }
+        _ => ElectionCause::Timeout,
+    }
+}
+
+pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
+    let why = match cause {
+        ElectionCause::ProcessGone { leader } => format!("{}'s process is gone", names.of(leader)),
+        ElectionCause::Silent {
+            leader,
+            silence,
+            suspicion,
+        } => {
+            let phi = match suspicion {
+                Some(phi) if phi > MAX_SUSPICION => format!(", φ over {MAX_SUSPICION}"),
+                Some(phi) => format!(", φ {phi:.0}"),
+                None => String::new(),
+            };
+            format!("{} was {}{phi}", names.of(leader), silent_for(silence))
+        }
+        ElectionCause::Handover { leader } => format!("{} handed leadership over", names.of(leader)),
+        ElectionCause::First => "the first election of a new cluster".to_owned(),
+        ElectionCause::NoLeaderSinceStart => "it has heard no leader since it started".to_owned(),
+        ElectionCause::NoWinner { term } => format!("it heard of no winner in term {term}"),
+        ElectionCause::Timeout => "its election timeout passed".to_owned(),
+    };
+    format!("asks for votes in term {term}: {why}")
+}
+
+pub(super) fn silent_for(Elapsed { ran, starved }: Elapsed) -> String {
+    let stalled = match starved.as_millis() {
+        0 => String::new(),
+        ms => format!(" (the waiting node was stalled for {ms} ms)"),
+    };
+    format!("silent for {} ms{stalled}", (ran + starved).as_millis())
+}
+
+/// `others` are the names of the other nodes that voted for this one. `voters` counts all nodes that may vote.
+pub(super) fn leads(term: u64, mut others: Vec<String>, voters: usize) -> String {
+    others.sort();
+    let won = others.len() + 1;
+    match &others[..] {
+        [] if voters == 1 => format!("leads term {term}: it is the only voter"),
+        [] => format!("leads term {term}"),
+        _ => format!(
+            "leads term {term}: {won} of {voters} votes, from {} and itself",
+            others.join(", ")
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_leader_is_named_with_the_time_and_the_suspicion() {
+        let names = Names::default();
+        names.learn(RaftId(1), "n1");
+        let text = |suspicion| {
+            let silence = Elapsed {
+                ran: Duration::from_millis(312),
+                starved: Duration::ZERO,
+            };
+            asks(
+                3,
+                ElectionCause::Silent {
+                    leader: RaftId(1),
+                    silence,
+                    suspicion,
+                },
+                &names,
+            )
+        };
+        assert_eq!(
+            text(Some(14.2)),
+            "asks for votes in term 3: n1 was silent for 312 ms, φ 14"
+        );
+        assert!(text(Some(f64::INFINITY)).ends_with("φ over 100") && text(None).ends_with("312 ms"));
+    }
+
+    #[test]
+    fn a_winner_names_its_votes() {
+        assert_eq!(
+            leads(3, vec!["n4".into(), "n2".into()], 5),
+            "leads term 3: 3 of 5 votes, from n2, n4 and itself"
+        );
+        assert_eq!(leads(1, Vec::new(), 1), "leads term 1: it is the only voter");
+    }
+}

@@ -1,0 +1,53 @@
+//! The warnings about differences between `cluster.yaml` and the cluster.
+
+use wiber_protocol::membership::Member;
+
+use super::StatusBoard;
+use crate::raft::RaftState;
+
+impl StatusBoard {
+    /// Returns the nodes that are in `cluster.yaml` or in the committed membership, but not in both. The node reports
+    /// them, but does not change the membership. While this node copies the log, it sees former memberships and reports
+    /// nothing.
+    pub(crate) fn differences(&self, state: RaftState<'_>) -> Vec<String> {
+        let own = self.local.identity.raft_id();
+        if state.voters().all(|id| id != own) {
+            return Vec::new();
+        }
+        let members: Vec<&Member> = state.members().map(|(_, member)| member).collect();
+        let mut found = Vec::new();
+        for configured in &self.configured {
+            if !members.iter().any(|member| member.name == configured.name) {
+                found.push(format!(
+                    "{} is in cluster.yaml but is not a member",
+                    configured.name
+                ));
+            }
+        }
+        for member in members {
+            if !self
+                .configured
+                .iter()
+                .any(|configured| configured.name == member.name)
+            {
+                found.push(format!("{} is a member but is not in cluster.yaml", member.name));
+            }
+        }
+        found
+    }
+
+    /// Returns a warning for each other node that is known to be at another address than `cluster.yaml` says.
+    pub(crate) fn moved(&self) -> Vec<String> {
+        let moved = |configured: &Member| {
+            let now = self.links.current(configured)?;
+            (now != *configured).then(|| {
+                format!(
+                    "{} is at {}:{}, but cluster.yaml said {}:{} when this node started; bring the file up to date on this \
+                     machine",
+                    now.name, now.host, now.port, configured.host, configured.port
+                )
+            })
+        };
+        self.configured.iter().filter_map(moved).collect()
+    }
+}
