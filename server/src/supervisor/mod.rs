@@ -144,7 +144,7 @@ impl Supervisor {
     }
 
     /// Records that the process `pid` answered on the node's admin port. Returns false if the caller must ignore the
-    /// answer, because the node already has another process.
+    /// answer, because the node already has another process or is being started.
     pub(crate) fn admin_port_answered(&self, index: usize, pid: u32) -> bool {
         let slot = self.slot(index);
         let known = slot.current.lock().process.as_ref().map(|process| process.pid);
@@ -152,6 +152,10 @@ impl Supervisor {
             Some(known) if known != pid => return false,
             Some(_) => {}
             None => {
+                // See `adopt_by_locks`. The caller connects again.
+                let Ok(_no_action) = slot.action.try_lock() else {
+                    return false;
+                };
                 let holder = slot.lock.holder().filter(|holder| holder.pid == pid);
                 let is_ours =
                     slot.local && (holder.is_some() || identify::was_started_as(pid, &slot.spec.id));
@@ -210,8 +214,12 @@ impl Supervisor {
     }
 
     fn adopt_by_locks(&self) {
-        for (index, _) in self.slots() {
-            self.adopt_by_lock(index);
+        for (index, slot) in self.slots() {
+            // A new child can take its lock file before the start has assigned it to the node. The child would then be
+            // adopted as the process of an earlier gateway.
+            if let Ok(_no_action) = slot.action.try_lock() {
+                self.adopt_by_lock(index);
+            }
         }
     }
 
