@@ -56,6 +56,7 @@ pub(crate) fn status(id: &str, role: Role, term: u64) -> NodeStatus {
     NodeStatus {
         id: id.into(),
         raft_id: raft_id(id),
+        pid: 41_000,
         role,
         term,
         leader: (role == Role::Leader).then(|| id.into()),

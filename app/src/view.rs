@@ -2,6 +2,8 @@
 //! [`ClusterView`], and renders pages from this view. The gateway also sends the view to browsers: first a complete
 //! snapshot, and then only the changes.
 
+#[cfg(test)]
+mod tests;
 mod wire;
 
 use std::collections::{HashMap, VecDeque};
@@ -57,12 +59,16 @@ pub struct NodeView {
     pub host: String,
     pub port: u16,
     pub process: ProcessState,
-    /// The newest status that the node sent. After the node goes down, the page still shows this status, with its age.
+    /// The node's newest status that fits those of the other nodes.
+    /// After the node goes down, the page still shows this status, with its age.
     pub status: Option<NodeStatus>,
     /// The time at which the gateway received `status`, by the gateway's clock, in milliseconds since the Unix epoch.
     pub status_at_ms: Option<i64>,
-    /// Whether the gateway receives the node's events. If it does not, `status` may be outdated.
+    /// Whether the node's reports arrive. If it is disconnected or silent, `status` may be outdated.
     pub live: bool,
+    /// Whether `status` claims the leadership of a term that other members have left.
+    #[serde(default)]
+    pub deposed: bool,
     /// The number of RPCs that the node did not record in its trace.
     pub rpcs_left_out: u64,
     /// Whether the process is a member of the cluster, according to the newest membership that any node knows.
@@ -77,11 +83,11 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Returns the node's role; `None` if the node is not live.
+    /// Returns the node's role; `None` if the node is not live or is a deposed leader.
     pub fn live_role(&self) -> Option<Role> {
         self.status
             .as_ref()
-            .filter(|_| self.live)
+            .filter(|_| self.live && !self.deposed)
             .map(|status| status.role)
     }
 
@@ -110,6 +116,9 @@ pub struct ClusterEvent {
     pub seq: u64,
     /// The time of the event, in milliseconds since the Unix epoch.
     pub at_ms: i64,
+    /// The key that sorts causes before their effects. Entries with the same key are in the order of `seq`.
+    #[serde(default)]
+    pub order: i64,
     /// The node that the event is about, if there is one.
     pub node: Option<String>,
     pub term: u64,
@@ -131,7 +140,7 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// The number of records that the cluster committed in the last second.
     pub records_per_s: f64,
-    /// The entries of the list *What happened*, oldest first, at most [`MAX_CLUSTER_EVENTS`].
+    /// The entries of the list *What happened*, in the order of their arrival, at most [`MAX_CLUSTER_EVENTS`].
     #[serde(rename = "happenings")]
     pub cluster_events: VecDeque<ClusterEvent>,
     /// The trace events, in the order in which they arrived at the gateway. There are at most [`TRACE_EVENTS`], and
@@ -287,112 +296,4 @@ fn extend_bounded<T>(into: &mut VecDeque<T>, new: Vec<T>, bound: usize) {
     into.extend(new);
     let excess = into.len().saturating_sub(bound);
     into.drain(..excess);
-}
-
-#[cfg(test)]
-mod tests {
-    use wiber_protocol::event::{EventKind, Leg, RpcMessage};
-
-    use super::*;
-
-    fn event(seq: u64, kind: RpcKind) -> TraceEvent {
-        TraceEvent {
-            node: "n1".into(),
-            seq,
-            epoch: 0,
-            lamport: seq,
-            ts_us: 0,
-            corrected_us: 0,
-            kind: EventKind::Send,
-            peer: None,
-            rpc: Some(RpcMessage {
-                kind,
-                id: format!("{seq:016x}"),
-                leg: Leg::Request,
-            }),
-            term: 1,
-            log_index: None,
-            records: None,
-            detail: None,
-            topic: None,
-            offset: None,
-            first_index: None,
-            record_lamports: None,
-            ballot: None,
-        }
-    }
-
-    #[test]
-    fn repeated_requests_do_not_displace_other_trace_events() {
-        let mut view = ClusterView::default();
-        let mut trace = vec![event(1, RpcKind::Append)];
-        trace.extend((2..3_000).map(|seq| event(seq, RpcKind::Heartbeat)));
-        trace.extend((3_000..5_000).map(|seq| event(seq, RpcKind::Join)));
-        trace.push(event(5_000, RpcKind::Vote));
-        view.apply(
-            1,
-            0,
-            Change {
-                trace,
-                ..Change::default()
-            },
-        )
-        .unwrap();
-        let seqs: Vec<u64> = view.trace.iter().map(|event| event.seq).collect();
-        assert_eq!(seqs.len(), TRACE_BEATS + 2);
-        assert_eq!(
-            (seqs[0], seqs[1], seqs[TRACE_BEATS + 1]),
-            (1, 5_000 - TRACE_BEATS as u64, 5_000)
-        );
-    }
-
-    #[test]
-    fn the_oldest_events_are_dropped_at_the_bound() {
-        let mut view = ClusterView::default();
-        let trace: Vec<TraceEvent> = (1..=3_000).map(|seq| event(seq, RpcKind::Append)).collect();
-        view.apply(
-            1,
-            0,
-            Change {
-                trace,
-                ..Change::default()
-            },
-        )
-        .unwrap();
-        assert_eq!(view.trace.len(), TRACE_EVENTS);
-        assert_eq!(view.trace.front().unwrap().seq, 1_001);
-    }
-
-    #[test]
-    fn a_node_with_many_events_does_not_displace_those_of_others() {
-        let mut view = ClusterView::default();
-        let events = |node: &str, count: u64| {
-            (1..=count)
-                .map(move |seq| TraceEvent {
-                    node: node.into(),
-                    ..event(seq, RpcKind::Append)
-                })
-                .collect::<Vec<_>>()
-        };
-        let trace = [events("n2", 300), events("n1", 4_000), events("n3", 4_000)].concat();
-        view.apply(
-            1,
-            0,
-            Change {
-                trace,
-                ..Change::default()
-            },
-        )
-        .unwrap();
-        let kept = |node: &str| -> Vec<u64> {
-            view.trace
-                .iter()
-                .filter(|event| event.node == node)
-                .map(|event| event.seq)
-                .collect()
-        };
-        assert_eq!(kept("n2").len(), 300);
-        assert_eq!((kept("n1").len(), kept("n3").len()), (850, 850));
-        assert_eq!((kept("n1")[0], *kept("n1").last().unwrap()), (3_151, 4_000));
-    }
 }

@@ -1,47 +1,54 @@
 //! The list *What happened*: cluster events, newest first and grouped by term.
 
-use std::collections::VecDeque;
-
 use leptos::prelude::*;
 
 use crate::{
     live::use_live,
+    pages,
     prefix::prefixed,
     reactive::{derived, memo},
+    sort::sort_by_key,
+    ui::glossary::{Word, explained},
     view::ClusterEvent,
 };
 
+/// The words in an event that explain themselves.
+const TERMS_OF_ART: [(&str, Word); 2] = [("φ", Word::Phi), ("Lamport", Word::Lamport)];
+
+/// A line of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct TermEvents {
-    term: u64,
-    /// The time of the term's first event, in milliseconds since the Unix epoch. `None` for the oldest term, because
-    /// its first events may already have been removed from the list.
-    since_ms: Option<i64>,
-    /// The events of the term, newest first.
-    events: Vec<ClusterEvent>,
+enum Line {
+    /// The heading of a term. 0 stands for the time before the oldest listed term.
+    Term(u64),
+    Event(ClusterEvent),
 }
 
-/// Groups `events` (oldest first) by term, newest term first. An event of an old term that arrives late is listed under
-/// the newer term.
-fn group_by_term(events: &VecDeque<ClusterEvent>) -> Vec<TermEvents> {
-    let mut groups: Vec<TermEvents> = Vec::new();
-    for event in events {
-        if let Some(group) = groups.last_mut().filter(|group| event.term <= group.term) {
-            group.events.push(event.clone());
-        } else {
-            let since_ms = (!groups.is_empty()).then_some(event.at_ms);
-            groups.push(TermEvents {
-                term: event.term,
-                since_ms,
-                events: vec![event.clone()],
-            });
+impl Line {
+    /// Identifies the line, so that its element and the focus in it survive updates. The time is part of the key,
+    /// because a restarted gateway numbers its events from 1 again.
+    fn key(&self) -> String {
+        match self {
+            Self::Term(term) => term.to_string(),
+            Self::Event(event) => format!("{} {}", event.seq, event.at_ms),
         }
     }
-    groups.reverse();
-    for group in &mut groups {
-        group.events.reverse();
+}
+
+/// Returns the lines for `events`, newest first, with a heading above each term. An event that names an older term than
+/// its predecessor is listed under the newer term.
+fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
+    sort_by_key(&mut events, |event| (event.order, event.seq));
+    let mut lines = Vec::new();
+    let mut term = None;
+    for event in events {
+        if term < Some(event.term) {
+            lines.extend(term.replace(event.term).map(Line::Term));
+        }
+        lines.push(Line::Event(event));
     }
-    groups
+    lines.extend(term.map(Line::Term));
+    lines.reverse();
+    lines
 }
 
 /// Splits `text` into node names and the text between them. The flag of each piece is true if the piece is a node name.
@@ -69,29 +76,23 @@ fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
 #[component]
 pub fn EventList() -> impl IntoView {
     let live = use_live();
-    let groups = memo(move || group_by_term(&live.cluster_events()));
-    let names = memo(move || live.node_ids());
-    let empty = move || groups.with(Vec::is_empty);
+    let lines = memo(move || lines(live.cluster_events().into()));
+    let draw = |line: Line| match line {
+        Line::Term(term) => heading(term),
+        Line::Event(event) => event_row(&event),
+    };
     view! {
         <section class="happened" aria-labelledby="happened">
             <div class="title">
                 <h2 id="happened">"What happened"</h2>
-                <p>"Newest first. Select a time to see that moment on the timeline."</p>
+                <p>"Newest first. A time opens that moment on the timeline."</p>
             </div>
             <div class="set feed" tabindex="0" role="log" aria-live="off" aria-label="Newest first">
-                <p class="nothing" hidden=move || !empty()>
+                <p class="nothing" hidden=derived(move || !lines.with(Vec::is_empty))>
                     "Nothing yet. Node starts, elections and failures appear here."
                 </p>
                 <ol>
-                    <For each=move || groups.get() key=|group| (group.term, group.events.first().map(|newest| newest.seq)) let:group>
-                        <li class="era">
-                            <b>{term_name(group.term)}</b>
-                            {group.since_ms.map(|since_ms| view! { <i>{derived(move || format!(" since {}", live.time_of_day(since_ms)))}</i> })}
-                        </li>
-                        <For each=move || group.events.clone() key=|event| event.seq let:event>
-                            <EventRow event names />
-                        </For>
-                    </For>
+                    <For each=move || lines.get() key=Line::key children=draw />
                 </ol>
             </div>
         </section>
@@ -99,20 +100,36 @@ pub fn EventList() -> impl IntoView {
     .into_any()
 }
 
-fn term_name(term: u64) -> String {
+fn heading(term: u64) -> AnyView {
     if term == 0 {
-        "Before the first term".to_owned()
-    } else {
-        format!("Term {term}")
+        return view! { <li class="era"><b>"Start-up"</b></li> }.into_any();
     }
+    view! {
+        <li class="era">
+            <b>{explained(Word::Term, &format!("Term {term}"))}</b>
+            " "
+            <a href=pages::election(term) aria-label=format!("replay the election of term {term}")>
+                "replay the election"
+            </a>
+        </li>
+    }
+    .into_any()
 }
 
-#[component]
-fn EventRow(event: ClusterEvent, names: Memo<Vec<String>>) -> impl IntoView {
+fn event_row(event: &ClusterEvent) -> AnyView {
     let live = use_live();
-    let at_ms = event.at_ms;
-    let alarm = event.alarm;
-    let text = event.text;
+    let (at_ms, alarm) = (event.at_ms, event.alarm);
+    let mut names = untrack(|| live.node_ids());
+    names.extend(TERMS_OF_ART.map(|(name, _)| name.to_owned()));
+    let draw = |(piece, is_name): (&str, bool)| match TERMS_OF_ART.iter().find(|(name, _)| *name == piece) {
+        Some((_, word)) => explained(*word, piece),
+        None if is_name => view! { <b>{piece.to_owned()}</b> }.into_any(),
+        None => piece.to_owned().into_any(),
+    };
+    let pieces: Vec<AnyView> = split_at_names(&event.text, &names)
+        .into_iter()
+        .map(draw)
+        .collect();
     view! {
         <li class:attention=alarm>
             <a class="when" href=prefixed(&format!("/timeline?at={at_ms}"))>
@@ -120,22 +137,7 @@ fn EventRow(event: ClusterEvent, names: Memo<Vec<String>>) -> impl IntoView {
             </a>
             <span class="what">
                 {alarm.then(|| view! { <span class="alarm attention-mark">"! "</span> })}
-                {move || {
-                    names
-                        .with(|names| {
-                            split_at_names(&text, names)
-                                .into_iter()
-                                .map(|(piece, is_name)| {
-                                    let piece = piece.to_owned();
-                                    if is_name {
-                                        view! { <b>{piece}</b> }.into_any()
-                                    } else {
-                                        piece.into_any()
-                                    }
-                                })
-                                .collect_view()
-                        })
-                }}
+                {pieces}
             </span>
         </li>
     }
@@ -146,44 +148,36 @@ fn EventRow(event: ClusterEvent, names: Memo<Vec<String>>) -> impl IntoView {
 mod tests {
     use super::*;
 
-    fn event(seq: u64, term: u64) -> ClusterEvent {
-        ClusterEvent {
+    /// Lists events that are given as their sort key and their term, in the order of their arrival.
+    fn listed(events: &[(i64, u64)]) -> String {
+        let events = events.iter().zip(1..).map(|(&(order, term), seq)| ClusterEvent {
             seq,
-            at_ms: 1_000 * i64::try_from(seq).unwrap_or(0),
+            at_ms: 0,
+            order,
             node: None,
             term,
-            text: String::new(),
+            text: order.to_string(),
             alarm: false,
-        }
+        });
+        let texts = lines(events.collect()).into_iter().map(|line| match line {
+            Line::Term(term) => format!("term {term}:"),
+            Line::Event(event) => event.text,
+        });
+        texts.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn events_are_grouped_by_term_newest_first() {
-        let groups = group_by_term(&[event(1, 6), event(2, 7), event(3, 7), event(4, 8)].into());
-        let listed: Vec<(u64, Option<i64>, Vec<u64>)> = groups
-            .iter()
-            .map(|group| {
-                (
-                    group.term,
-                    group.since_ms,
-                    group.events.iter().map(|event| event.seq).collect(),
-                )
-            })
-            .collect();
+    fn events_are_grouped_by_term_newest_first_whatever_their_arrival() {
         assert_eq!(
-            listed,
-            [
-                (8, Some(4_000), vec![4]),
-                (7, Some(2_000), vec![3, 2]),
-                (6, None, vec![1])
-            ]
+            listed(&[(3, 7), (4, 8), (1, 6), (2, 7)]),
+            "term 8: 4 term 7: 3 2 term 6: 1"
         );
+        assert_eq!(listed(&[]), "");
     }
 
     #[test]
-    fn a_late_event_of_an_older_term_starts_no_new_group() {
-        let groups = group_by_term(&[event(1, 7), event(2, 6), event(3, 7)].into());
-        assert_eq!(groups.len(), 1);
+    fn a_later_event_of_an_older_term_starts_no_new_group() {
+        assert_eq!(listed(&[(1, 7), (2, 6), (3, 7)]), "term 7: 3 2 1");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::{service::NodeAction, ui::node_state::NodeState};
 pub fn state_icon(state: NodeState) -> impl IntoView {
     let (path, class) = match state {
         NodeState::Leader => ("M6 .8 11.2 6 6 11.2.8 6Z", "solid"),
+        NodeState::Deposed => ("M6 .8 11.2 6 6 11.2.8 6Z", "dashed"),
         NodeState::Follower => ("M6 1.6a4.4 4.4 0 1 0 .01 0Z", "line"),
         NodeState::Joining | NodeState::Learner => ("M6 1.6a4.4 4.4 0 1 0 .01 0ZM6 5.2v1.6", "dashed"),
         NodeState::Candidate => ("M6 1 11.2 10.6H.8Z", "dashed"),

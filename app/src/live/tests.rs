@@ -62,6 +62,7 @@ fn a_pause_stops_repainting_and_resuming_paints_the_newest_state() {
     let (_owner, live) = leader_and_follower();
     live.set_paused(true);
     let event = ClusterEvent {
+        order: 0,
         seq: 1,
         at_ms: 0,
         node: None,

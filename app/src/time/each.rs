@@ -8,6 +8,7 @@ use super::{TimeFacts, cells::drift_words, clocks::injected};
 use crate::{
     live::{Live, use_live},
     reactive::{derived, each_name, memo},
+    ui::glossary::{Word, explained},
     view::NodeView,
     words::{NBSP, ahead_or_behind, counted, grouped, within},
 };
@@ -93,7 +94,7 @@ pub fn EachClock(facts: TimeFacts) -> impl IntoView {
                         <tr>
                             <th scope="col">"node"</th>
                             <th scope="col">"machine clock, " <code>"ts"</code></th>
-                            <th scope="col">"cluster time, " <code>"corrected_ts"</code></th>
+                            <th scope="col">{explained(Word::ClusterTime, "cluster time")} ", " <code>"corrected_ts"</code></th>
                             <th scope="col">"Lamport clock, " <code>"logical_time"</code></th>
                             <th scope="col">"drift"</th>
                             <th scope="col">"clock steps"</th>
@@ -105,6 +106,11 @@ pub fn EachClock(facts: TimeFacts) -> impl IntoView {
                     </tbody>
                 </table>
             </div>
+            <p class="read">
+                "Every message carries all three. A " <i>"step"</i> " is a sudden jump of a clock. The "
+                {explained(Word::Lamport, "Lamport clock")}
+                " counts events, from 0 in a new cluster. A restarted node skips up to 25 million values that it may have used, and the others follow as soon as they hear from it."
+            </p>
             <p class="read" data-violations=derived(move || violations.get().to_string())>
                 <span class:alarm=derived(move || { violations.get() > 0 })>
                     {derived(move || lamport_order(violations.get()))}

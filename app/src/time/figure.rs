@@ -15,7 +15,11 @@ use super::{
 use crate::{
     live::use_live,
     reactive::{derived, each_name, memo},
-    ui::{node_state::NodeState, percent},
+    ui::{
+        glossary::{Word, explained},
+        node_state::NodeState,
+        percent,
+    },
     view::NodeView,
     words::{NBSP, age, apart, offset_and_bound, signed},
 };
@@ -205,7 +209,13 @@ pub fn ClockFigure(facts: TimeFacts) -> impl IntoView {
                 </div>
             </div>
             <p class="read">
-                "Each bar is the offset of a clock with its error bound. The shaded range is where the majority agrees. The line below counts the bars at each offset; if no majority overlaps, the bars are first widened by the tolerance at which two clocks still agree. A clock that is far off is shown at the edge, so that the other bars stay visible."
+                "A dot shows how far a machine’s clock is from " {explained(Word::ClusterTime, "cluster time")}
+                ". Its bar is the error bound: the true offset lies somewhere on it. The line below counts the overlapping bars. A clock that contradicts the "
+                {explained(Word::Majority, "majority")} " is " <i>"outvoted"</i>
+                ": it counts as wrong and is ignored. A clock that is far off is shown at the edge."
+                <span hidden=derived(move || picture.with(|picture| picture.band.is_none()))>
+                    " The majority agrees on the shaded range."
+                </span>
             </p>
         </section>
     }

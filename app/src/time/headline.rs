@@ -1,7 +1,7 @@
 //! The headline of the Time page. It says whether the clocks agree, and what this means for programs that use cluster
 //! time.
 
-use super::clocks::{Agreement, Clocks, OffsetOrigin};
+use super::clocks::{Agreement, Clocks, OffsetOrigin, injected};
 use crate::{
     ui::{
         headline::{Headline, Piece, coloured, no_status, plain, unknown},
@@ -92,7 +92,7 @@ fn agreed(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let mut explanation = if all == 1 {
         "There is no other clock: cluster time is this machine’s.".to_owned()
     } else {
-        "Consensus does not depend on time. Only corrected_ts does, and it follows the clocks that agree."
+        "No measured clock is wrong. The nodes compare their clocks and stamp messages with the time that most agree on."
             .to_owned()
     };
     if !offline.is_empty() {
@@ -141,19 +141,21 @@ fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
             plain(format!(" by the {} that agree", count_word(agreeing))),
         ]
     };
-    let reasons: Vec<&str> = names
-        .iter()
-        .filter_map(|id| clocks.clock(id)?.reason.as_deref())
-        .collect();
+    let is_injected = |node: &NodeView| {
+        let clock = node.status.as_ref().map(|status| &status.clock);
+        clocks.is_outvoted(&node.id) && clock.and_then(injected).is_some()
+    };
+    let advice = if nodes.iter().filter(|node| is_injected(node)).count() == names.len() {
+        "This fault was injected on purpose."
+    } else {
+        "Check the time service there."
+    };
     Headline {
         clauses: vec![clause, known_to(nodes)],
         explanation: format!(
-            "{} corrected_ts follows the clocks that agree, on {} as well.",
-            with_full_stop(&reasons.join(" ")),
-            list(&names)
-        )
-        .trim_start()
-        .to_owned(),
+            "{} the wrong time. {advice} Messages keep their order, and their corrected time follows the clocks that agree.",
+            with_verb(&names, "has", "have")
+        ),
         ..Headline::default()
     }
 }
@@ -186,7 +188,7 @@ fn unsynchronised(clocks: &Clocks) -> Headline {
     Headline {
         clauses: vec![vec![coloured("Unsynchronised:", Colour::Alarm), plain(rest)]],
         explanation: format!(
-            "{} Until a majority of clocks agrees, the error of corrected_ts has no bound. Message order and safety do not depend on corrected_ts.",
+            "{} Until a majority of clocks agrees, the times of messages may be wrong by any amount. Their order and safety do not depend on clocks.",
             with_full_stop(reason)
         )
         .trim_start()
@@ -242,7 +244,10 @@ mod tests {
             clause,
             "n3’s clock is outvoted: 5.000 s ahead of the two that agree · Cluster time is known to ± 14 µs"
         );
-        assert!(explanation.contains("n3 is 5.000 s ahead of"), "{explanation}");
+        assert!(
+            explanation.starts_with("n3\u{a0}has the wrong time."),
+            "{explanation}"
+        );
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     live::use_live,
     reactive::{derived, each_name, memo},
+    ui::glossary::{Word, explained},
     view::NodeView,
     words::duration,
 };
@@ -41,7 +42,11 @@ pub fn Matrix(facts: TimeFacts) -> impl IntoView {
                 </p>
             </div>
             <p class="read">
-                "The bound is half the shortest recent round trip plus the drift since then. φ is the suspicion that a node has failed: the chance that a live node stays silent for so long is one in ten at φ 1, and one in a hundred million at φ 8."
+                "Each node asks the others for their time. The bound (±) is half the round trip of that question ("
+                <i>"rtt"</i> ", in ms) plus the drift since then. " <i>"Drift"</i>
+                " is how much faster a clock runs: 1 ppm is 1 µs a second. " {explained(Word::Phi, "φ")}
+                " rises while a node is silent. " <i>"Actual"</i>
+                " is the true offset, which nodes on one machine can look up."
             </p>
         </section>
     }

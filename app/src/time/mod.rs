@@ -38,7 +38,8 @@ use crate::{
 pub struct Picture {
     pub clocks: Clocks,
     pub scale: Scale,
-    /// The range in which the majority's clocks agree: its left and right end, in percent of the scale.
+    /// The range in which the majority's clocks agree: its left and right end, in percent of the scale. `None` if
+    /// the range reaches beyond the scale, because it would shade the whole figure.
     pub band: Option<(f64, f64)>,
     /// A line that shows how many clocks' intervals overlap at each offset: its SVG path, and the text beside it.
     pub line: Option<(String, String)>,
@@ -52,6 +53,7 @@ impl Picture {
         Self {
             band: clocks
                 .agreement
+                .filter(|range| scale.holds(range.from_ms) && scale.holds(range.to_ms))
                 .map(|range| (scale.x(range.from_ms), scale.x(range.to_ms))),
             line: figure::step_line(&clocks, scale),
             clocks,

@@ -35,6 +35,8 @@ impl Colour {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     Leader,
+    /// The node believes that it leads, but other members are in a later term.
+    Deposed,
     Follower,
     Candidate,
     /// The node has no data. It waits for other nodes, to form a new cluster with them.
@@ -47,7 +49,7 @@ pub enum NodeState {
     NotMember,
     /// The node is a member and takes part in nothing, for example because its log contradicts that of a majority.
     OutOfService,
-    /// The process was started but has not sent a status yet.
+    /// The process was started but has not read its log yet.
     Starting,
     /// The process runs, but the gateway no longer receives its events.
     Unresponsive,
@@ -64,6 +66,7 @@ impl NodeState {
                 (Formation::Waiting { .. }, ..) => Self::Waiting,
                 (Formation::Formed, Standing::NotMember, _) => Self::NotMember,
                 (Formation::Formed, Standing::OutOfService, _) => Self::OutOfService,
+                (Formation::Formed, _, Role::Leader) if node.deposed => Self::Deposed,
                 (Formation::Formed, _, Role::Leader) => Self::Leader,
                 (Formation::Formed, _, Role::Follower) => Self::Follower,
                 (Formation::Formed, _, Role::Candidate) => Self::Candidate,
@@ -71,8 +74,12 @@ impl NodeState {
                 (Formation::Formed, _, Role::Learner) => Self::Learner,
             },
             _ => match node.process {
-                ProcessState::Starting { .. } => Self::Starting,
-                ProcessState::Running { .. } => Self::Unresponsive,
+                ProcessState::Running { pid, .. }
+                    if node.status.as_ref().is_some_and(|status| status.pid == pid) =>
+                {
+                    Self::Unresponsive
+                }
+                ProcessState::Starting { .. } | ProcessState::Running { .. } => Self::Starting,
                 ProcessState::Stopped | ProcessState::Exited { expected: true, .. } => Self::Stopped,
                 ProcessState::Exited { expected: false, .. } => Self::Failed,
             },
@@ -86,6 +93,7 @@ impl NodeState {
             Self::Leader => "leader",
             Self::Follower => "follower",
             Self::Candidate => "candidate",
+            Self::Deposed => "deposed",
             Self::Waiting => "waiting",
             Self::Joining => "joining",
             Self::Learner => "learner",
@@ -105,7 +113,9 @@ impl NodeState {
             Self::Candidate => Colour::Candidate,
             Self::Waiting | Self::Starting => Colour::Plain,
             Self::Stopped => Colour::Quiet,
-            Self::Unresponsive | Self::Failed | Self::NotMember | Self::OutOfService => Colour::Alarm,
+            Self::Deposed | Self::Unresponsive | Self::Failed | Self::NotMember | Self::OutOfService => {
+                Colour::Alarm
+            }
         }
     }
 }
@@ -124,7 +134,8 @@ pub struct ClusterSummary {
     pub nodes: Vec<String>,
     /// The number of voters. Before a cluster has formed, the number of nodes on the page.
     pub voters: usize,
-    /// Names of the voters that take part and whose events the gateway receives.
+    /// Names of the voters that take part and whose events the gateway receives. A deposed leader helps no majority,
+    /// so it is not among them.
     pub alive: Vec<String>,
     /// Names of the other voters.
     pub lost: Vec<String>,
@@ -135,7 +146,7 @@ pub struct ClusterSummary {
     /// Names of the nodes that do not run and that the gateway can start.
     pub startable: Vec<String>,
     pub leader: Option<String>,
-    /// The highest term that a live member reports.
+    /// The leader's term. Without a leader, the highest term that a live member reports.
     pub term: u64,
 }
 
@@ -150,7 +161,7 @@ impl ClusterSummary {
             kept.map(|node| node.id.clone()).collect()
         };
         let taking_part = || {
-            let nodes = nodes.iter().filter(|node| node.takes_part());
+            let nodes = nodes.iter().filter(|node| node.takes_part() && !node.deposed);
             nodes.filter_map(|node| node.status.as_ref())
         };
         let (mut alive, mut lost) = (Vec::new(), Vec::new());
@@ -176,7 +187,9 @@ impl ClusterSummary {
             running: names(is_running),
             startable: names(|node| !is_running(node) && node.start_refusal.is_none()),
             leader: leader.map(|leader| leader.id.clone()),
-            term: taking_part().map(|status| status.term).max().unwrap_or(0),
+            term: leader
+                .or_else(|| taking_part().max_by_key(|status| status.term))
+                .map_or(0, |status| status.term),
         }
     }
 

@@ -151,6 +151,7 @@ mod tests {
         let event = crate::view::ClusterEvent {
             seq: 1,
             at_ms: 2,
+            order: 2_000,
             node: None,
             term: 3,
             text: "n2 ended.".into(),
@@ -163,7 +164,7 @@ mod tests {
         let text = serde_json::to_string(&change).expect("it can be written");
         assert_eq!(
             text,
-            r#"{"happenings":[{"seq":1,"at_ms":2,"node":null,"term":3,"text":"n2 ended.","alarm":true}]}"#
+            r#"{"happenings":[{"seq":1,"at_ms":2,"order":2000,"node":null,"term":3,"text":"n2 ended.","alarm":true}]}"#
         );
         let exited = ProcessState::Exited {
             how: "exit status 2".into(),

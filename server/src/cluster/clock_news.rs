@@ -4,17 +4,21 @@
 //! - a clock is outvoted: it disagrees with the majority of the clocks
 //! - an outvoted clock agrees with the majority again
 //! - a clock fault is injected or ends
+//! - a Lamport clock jumps at a restart
 //!
 //! Several nodes may report the same outvoted clock. Only the first report creates an event. The clock agrees again
 //! when no node reports it any more.
 
 use wiber_app::{
     time::clocks::injected,
-    words::{ahead_of_or_behind, ahead_or_behind, within},
+    words::{ahead_of_or_behind, ahead_or_behind, grouped, within},
 };
 use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};
 
 use super::event_texts::EventText;
+
+/// Every node gains cluster time soon after its start. This is listed only if it happens later than this.
+const USUAL_START_MS: u64 = 5_000;
 
 /// The text of an event about a clock, and the id of the node that the clock belongs to.
 pub(super) type ClockEvent = (String, EventText);
@@ -34,14 +38,14 @@ pub(super) fn of_clock(
     let id = &after.id;
     let same_run = before.filter(|before| before.pid == after.pid);
     match (same_run.map(|before| before.clock.state), after.clock.state) {
-        (Some(ClockState::Unsynchronised), ClockState::Synchronised) => {
+        (Some(ClockState::Unsynchronised), ClockState::Synchronised) if after.uptime_ms >= USUAL_START_MS => {
             let bound = after
                 .clock
                 .error_bound_ms
                 .map_or_else(String::new, |ms| format!(" to {}", within(ms)));
             say(id, format!("{id} knows cluster time{bound}."), false);
         }
-        (Some(ClockState::Synchronised), ClockState::Unsynchronised) => {
+        (Some(ClockState::Synchronised), ClockState::Unsynchronised) if after.uptime_ms >= USUAL_START_MS => {
             let reason = after.clock.reason.as_deref().map(str::trim).unwrap_or_default();
             let text = if reason.is_empty() {
                 format!("{id} no longer knows cluster time.")
@@ -103,6 +107,22 @@ pub(super) fn of_clock(
     events
 }
 
+/// Explains the jump of a restarted node's Lamport clock, once for each process. The event belongs to the start of the
+/// process, whose term is unknown.
+pub(super) fn of_lamport_start(before: Option<&NodeStatus>, after: &NodeStatus) -> Option<EventText> {
+    let start = after.clock.lamport_start.filter(|start| *start > 0)?;
+    let is_new = before.is_none_or(|before| before.clock.lamport_start != Some(start));
+    is_new.then(|| EventText {
+        term: 0,
+        text: format!(
+            "{}’s Lamport clock jumped to {}: a restart skips all values that it may have used.",
+            after.id,
+            grouped(start)
+        ),
+        alarm: false,
+    })
+}
+
 /// Describes a clock fault, such as `5.000 s ahead, running 30 ppm slow`.
 fn describe_fault(fault: InjectedFault) -> String {
     let mut parts = Vec::new();
@@ -131,6 +151,7 @@ mod tests {
         NodeStatus {
             id: id.into(),
             pid: 9,
+            uptime_ms: USUAL_START_MS,
             term: 3,
             clock,
             ..NodeStatus::default()

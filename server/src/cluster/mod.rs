@@ -21,12 +21,12 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, broadcast, watch},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 use wiber_app::view::{ClusterView, LiveFrame, ProcessState};
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
-    event::TraceBatch,
+    event::{TraceBatch, TraceEvent},
     ids::ClusterId,
     status::{MemberList, NodeStatus},
 };
@@ -78,6 +78,7 @@ impl Cluster {
             inner: Arc::new(inner),
         };
         tokio::spawn(cluster.clone().publish_when_due());
+        tokio::spawn(cluster.clone().watch_silence());
         cluster
     }
 
@@ -174,6 +175,19 @@ impl Cluster {
     pub(crate) fn trace(&self, node: usize, batch: TraceBatch) {
         self.archive(|archive, now_us| archive.add(&batch.events, now_us));
         self.fold(|fold| fold.trace(node, batch));
+    }
+
+    /// Lists the role events that are older than a node's buffered trace.
+    pub(crate) fn earlier_roles(&self, node: usize, events: &[TraceEvent]) {
+        self.fold(|fold| fold.earlier_roles(node, events));
+    }
+
+    /// Notices nodes that send no status. Never returns.
+    async fn watch_silence(self) {
+        loop {
+            sleep(fold::SILENCE_TICK).await;
+            self.fold(Fold::tick);
+        }
     }
 
     /// Marks a node as disconnected, after its event stream ended.

@@ -79,15 +79,6 @@ impl Throttle {
         Some(self.sent_at.map_or(now, |at| now.max(at + interval)))
     }
 
-    /// Returns whether a waiting change is due. If so, marks it as sent.
-    pub(super) fn take(&mut self, now: Instant) -> bool {
-        let is_due = self.due(now).is_some_and(|due| due <= now);
-        if is_due {
-            self.sent(now);
-        }
-        is_due
-    }
-
     /// Marks the waiting change as sent, even if it was not due yet.
     pub(super) fn sent(&mut self, now: Instant) {
         (self.urgency, self.sent_at) = (Urgency::None, Some(now));
@@ -155,15 +146,20 @@ mod tests {
         let mut throttle = Throttle::new(STATUS_INTERVAL);
         assert_eq!(throttle.due(at(0)), None);
         throttle.raise(Urgency::Idle);
-        assert!(throttle.take(at(0)), "the first change is sent at once");
+        assert_eq!(
+            throttle.due(at(0)),
+            Some(at(0)),
+            "the first change is sent at once"
+        );
+        throttle.sent(at(0));
         throttle.raise(Urgency::Idle);
         assert_eq!(throttle.due(at(10)), Some(at(250)));
         throttle.raise(Urgency::Progress);
         throttle.raise(Urgency::Idle);
         assert_eq!(throttle.due(at(10)), Some(at(100)));
-        assert!(!throttle.take(at(99)));
         throttle.raise(Urgency::Immediate);
-        assert!(throttle.is_urgent() && throttle.take(at(99)));
-        assert!(!throttle.take(at(500)), "no change is waiting");
+        assert!(throttle.is_urgent());
+        throttle.sent(at(99));
+        assert_eq!(throttle.due(at(500)), None, "no change is waiting");
     }
 }

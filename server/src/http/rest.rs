@@ -130,7 +130,7 @@ struct NodeLine {
     port: u16,
     running: bool,
     process: ProcessState,
-    /// `role` and `term` are `null` while the node's event stream is disconnected.
+    /// `role` and `term` are `null` while the node sends no status.
     role: Option<Role>,
     term: Option<u64>,
     /// Whether the process is a member of the cluster.
@@ -140,7 +140,11 @@ struct NodeLine {
 async fn nodes(State(gateway): State<GatewayState>) -> Json<Vec<NodeLine>> {
     let lines = gateway.service.view().nodes.into_iter().map(|node| NodeLine {
         running: node.process.is_running(),
-        role: node.live_role(),
+        role: node
+            .status
+            .as_ref()
+            .filter(|_| node.live)
+            .map(|status| status.role),
         term: node
             .status
             .as_ref()

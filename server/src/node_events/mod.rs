@@ -173,6 +173,10 @@ impl Reader {
                         };
                         self.cluster.trace(self.index, batch);
                     }
+                    "earlier_roles" if is_known => {
+                        let events: Vec<_> = self.parse(&event).unwrap_or_default();
+                        self.cluster.earlier_roles(self.index, &events);
+                    }
                     _ => {}
                 }
             }

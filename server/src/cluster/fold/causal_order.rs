@@ -1,0 +1,91 @@
+//! Gives each step of an election its place in the list *What happened*.
+//!
+//! Events are listed by their times, but times alone can put an effect before its cause: the followers often notice a
+//! leader's end before the gateway does, and clocks can be wrong. The terms say what came first.
+
+use std::collections::VecDeque;
+
+use wiber_app::view::MAX_CLUSTER_EVENTS;
+use wiber_protocol::ids::ClusterId;
+
+/// A step that is moved keeps this distance from its neighbour, so that further steps fit in between.
+const GAP_US: i64 = 256;
+
+/// The steps of one term, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Asks,
+    Leads,
+    LeaderLost,
+}
+
+#[derive(Debug)]
+struct Placed {
+    cluster: Option<ClusterId>,
+    step: (u64, Step),
+    order_us: i64,
+}
+
+/// The places of the newest [`MAX_CLUSTER_EVENTS`] steps.
+#[derive(Debug, Default)]
+pub(super) struct CausalOrder(VecDeque<Placed>);
+
+impl CausalOrder {
+    /// Returns the sort key for a step of a term: `at_us`, unless that is before an earlier step or after a later one.
+    pub(super) fn place(&mut self, cluster: Option<ClusterId>, step: (u64, Step), at_us: i64) -> i64 {
+        let (mut after_us, mut before_us) = (i64::MIN, i64::MAX);
+        for placed in self.0.iter().filter(|placed| placed.cluster == cluster) {
+            match placed.step.cmp(&step) {
+                std::cmp::Ordering::Less => after_us = after_us.max(placed.order_us),
+                std::cmp::Ordering::Equal => {}
+                std::cmp::Ordering::Greater => before_us = before_us.min(placed.order_us),
+            }
+        }
+        let gap_us = GAP_US.min(before_us.saturating_sub(after_us) / 2);
+        let order_us = at_us
+            .max(after_us.saturating_add(gap_us))
+            .min(before_us.saturating_sub(gap_us));
+        if self.0.len() == MAX_CLUSTER_EVENTS {
+            self.0.pop_front();
+        }
+        self.0.push_back(Placed {
+            cluster,
+            step,
+            order_us,
+        });
+        order_us
+    }
+
+    /// Forgets all steps. Terms repeat after data folders were restored.
+    pub(super) fn forget(&mut self) {
+        self.0.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_are_ordered_whatever_their_times_and_their_arrival() {
+        let steps = [
+            ((2, Step::LeaderLost), 9_000),
+            ((3, Step::Asks), 8_000),
+            ((3, Step::Leads), 1_000),
+        ];
+        for arrival in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let (mut order, mut keys) = (CausalOrder::default(), [0; 3]);
+            for place in arrival {
+                keys[place] = order.place(None, steps[place].0, steps[place].1);
+            }
+            assert!(keys[0] < keys[1] && keys[1] < keys[2], "{arrival:?}: {keys:?}");
+        }
+    }
+
+    #[test]
+    fn the_terms_of_a_new_cluster_start_again() {
+        let mut order = CausalOrder::default();
+        order.place(Some(ClusterId(1)), (9, Step::Leads), 1_000);
+        assert_eq!(order.place(Some(ClusterId(2)), (1, Step::Asks), 5_000), 5_000);
+    }
+}

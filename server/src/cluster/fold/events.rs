@@ -1,0 +1,128 @@
+//! Adds entries to the list *What happened*.
+
+use wiber_app::view::{ClusterEvent, MAX_CLUSTER_EVENTS};
+use wiber_protocol::{
+    event::{EventKind, TraceEvent},
+    status::NodeStatus,
+};
+
+use super::{Fold, causal_order::Step};
+use crate::cluster::{
+    clock_news,
+    event_texts::{self, EventContext, EventText, GatewayAction},
+    pace::Urgency,
+};
+
+impl Fold {
+    /// Adds the cluster event for `action` and returns its text.
+    pub(crate) fn record_action(&mut self, node: usize, action: &GatewayAction, at_ms: i64) -> String {
+        let led_term = match action {
+            GatewayAction::Ended { .. } | GatewayAction::Silent { .. } => {
+                self.nodes[node].hearing.led_term.take()
+            }
+            _ => None,
+        };
+        let event_text = self.event_context().describe(node, action, led_term);
+        let text = event_text.text.clone();
+        self.add_step(
+            Some(node),
+            at_ms * 1_000,
+            event_text,
+            led_term.map(|_| Step::LeaderLost),
+        );
+        text
+    }
+
+    /// Lists the role events that are older than the node's buffered trace.
+    pub(crate) fn earlier_roles(&mut self, node: usize, events: &[TraceEvent]) {
+        for event in events {
+            if self.nodes[node].advance_trace(event) {
+                self.list_trace_event(node, event);
+            }
+        }
+    }
+
+    pub(super) fn list_trace_event(&mut self, node: usize, event: &TraceEvent) {
+        let Some(text) = event_texts::of_event(event) else {
+            return;
+        };
+        let step = match (event.kind, &event.detail) {
+            (EventKind::Role, Some(detail)) if detail.starts_with("asks") => Some(Step::Asks),
+            (EventKind::Role, Some(detail)) if detail.starts_with("leads") => Some(Step::Leads),
+            _ => None,
+        };
+        // The event is listed by cluster time, because the node's own clock may be wrong.
+        self.add_step(Some(node), event.corrected_us, text, step);
+    }
+
+    /// Lists what has changed between the node's previous status and `status`.
+    pub(super) fn list_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
+        let before = self.nodes[node].view.status.as_ref();
+        let others = self.other_live_statuses(node);
+        let texts = event_texts::of_status(before, status, &others);
+        let clock_events = clock_news::of_clock(before, status, &others);
+        let jump = clock_news::of_lamport_start(before, status);
+        if before.is_some_and(|before| before.term > status.term) {
+            self.causal_order.forget();
+        }
+        if let Some(text) = jump {
+            self.add_event(Some(node), at_ms.saturating_sub_unsigned(status.uptime_ms), text);
+        }
+        for text in texts {
+            self.add_event(Some(node), at_ms, text);
+        }
+        for (about, text) in clock_events {
+            let about = self.nodes.iter().position(|node| node.view.id == about);
+            self.add_event(about, at_ms, text);
+        }
+    }
+
+    /// Returns the newest status of every connected node except `node`.
+    fn other_live_statuses(&self, node: usize) -> Vec<&NodeStatus> {
+        let others = self.nodes.iter().enumerate().filter(|(place, _)| *place != node);
+        others
+            .filter(|(_, other)| other.view.live)
+            .filter_map(|(_, other)| other.view.status.as_ref())
+            .collect()
+    }
+
+    pub(super) fn event_context(&self) -> EventContext<'_> {
+        EventContext {
+            nodes: self.nodes.iter().map(|node| &node.view).collect(),
+        }
+    }
+
+    pub(super) fn add_event(&mut self, node: Option<usize>, at_ms: i64, event_text: EventText) {
+        self.add_step(node, at_ms.saturating_mul(1_000), event_text, None);
+    }
+
+    /// Adds an event. If it is a `step` of its term, it is listed after its causes and before its effects.
+    pub(super) fn add_step(
+        &mut self,
+        node: Option<usize>,
+        at_us: i64,
+        event_text: EventText,
+        step: Option<Step>,
+    ) {
+        let EventText { term, text, alarm } = event_text;
+        let node = node.map(|node| &self.nodes[node].view);
+        let cluster = node.and_then(|node| node.status.as_ref()?.cluster_id);
+        let event = ClusterEvent {
+            seq: self.next_event_seq,
+            at_ms: at_us.div_euclid(1_000),
+            order: step.map_or(at_us, |step| {
+                self.causal_order.place(cluster, (term, step), at_us)
+            }),
+            node: node.map(|node| node.id.clone()),
+            term,
+            text,
+            alarm,
+        };
+        self.next_event_seq += 1;
+        self.trace_throttle.raise(Urgency::Progress);
+        if self.cluster_events.len() == MAX_CLUSTER_EVENTS {
+            self.cluster_events.remove(0);
+        }
+        self.cluster_events.push(event);
+    }
+}

@@ -1,0 +1,138 @@
+//! Decides which reports still hold. A frozen process keeps its connections open, and a leader that is cut off keeps
+//! reporting that it leads.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::status::{Formation, NodeStatus, Role};
+
+use super::{Fold, NodeFold, causal_order::Step};
+use crate::cluster::pace::Urgency;
+
+/// Silence is counted in ticks of this length, so that a time in which the gateway did not run counts as one tick.
+pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
+/// A node is silent after this many ticks without a status: at least 1.5 s. A node reports at least once a second.
+pub(super) const SILENT_TICKS: u32 = 7;
+/// When a later term begins, a leader counts as silent if its last status is this old. This is longer than the beat of
+/// the reports, and shorter than the silence that causes an election.
+const OUTDATED_LEADER: Duration = Duration::from_millis(180);
+
+/// When the gateway last heard a node.
+#[derive(Debug, Default)]
+pub(super) struct Hearing {
+    /// The arrival of the last status. `None` while the event stream is closed.
+    last: Option<Instant>,
+    quiet_ticks: u32,
+    /// The process whose silence is listed as a cluster event.
+    silent_pid: Option<u32>,
+    /// The term that the node led at its last status. The event that lists the loss of the node takes it.
+    pub(super) led_term: Option<u64>,
+}
+
+impl Hearing {
+    pub(super) fn disconnect(&mut self) {
+        self.last = None;
+    }
+}
+
+/// Returns whether a member has not read its log yet. Its role, term and positions are then only placeholders.
+pub(super) fn is_opening(status: &NodeStatus) -> bool {
+    status.formation == Formation::Formed
+        && (status.role, status.term) == (Role::Learner, 0)
+        && status.members.is_empty()
+        && status.out_of_service.is_none()
+}
+
+fn leads_earlier_term(status: &NodeStatus, later: &NodeStatus) -> bool {
+    status.role == Role::Leader && status.cluster_id == later.cluster_id && status.term < later.term
+}
+
+impl NodeFold {
+    pub(super) fn set_live(&mut self, live: bool) {
+        if std::mem::replace(&mut self.view.live, live) != live {
+            self.throttle.raise(Urgency::Immediate);
+        }
+    }
+
+    pub(super) fn note_leadership(&mut self) {
+        let leads = self.view.live_role() == Some(Role::Leader);
+        self.hearing.led_term = self
+            .view
+            .status
+            .as_ref()
+            .filter(|_| leads)
+            .map(|status| status.term);
+    }
+}
+
+impl Fold {
+    /// Notes that the process `pid` has sent a status.
+    pub(super) fn note_answer(&mut self, node: usize, pid: u32, at_ms: i64, now: Instant) {
+        let hearing = &mut self.nodes[node].hearing;
+        (hearing.last, hearing.quiet_ticks) = (Some(now), 0);
+        if hearing.silent_pid.take() == Some(pid) {
+            let text = self.event_context().describe_return(node, at_ms);
+            self.add_event(Some(node), at_ms, text);
+        }
+    }
+
+    /// Counts one [`SILENCE_TICK`].
+    pub(crate) fn tick(&mut self) {
+        for node in 0..self.nodes.len() {
+            let NodeFold { hearing, view, .. } = &mut self.nodes[node];
+            hearing.quiet_ticks = hearing.quiet_ticks.saturating_add(1);
+            if hearing.quiet_ticks == SILENT_TICKS
+                && hearing.last.is_some()
+                && view.process.is_running()
+                && let (Some(status), Some(since_ms)) = (&view.status, view.status_at_ms)
+            {
+                hearing.silent_pid = Some(status.pid);
+                let led_term = hearing.led_term.take();
+                self.nodes[node].set_live(false);
+                let text = self.event_context().describe_silence(node, led_term);
+                let step = led_term.map(|_| Step::LeaderLost);
+                self.add_step(Some(node), since_ms * 1_000, text, step);
+                self.update_moment();
+            }
+        }
+    }
+
+    /// If `status` is the first one of a later term, stops waiting for a leader that has not reported lately.
+    pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
+        let before = self.nodes[node].view.status.as_ref();
+        if before.is_none_or(|before| before.term >= status.term) {
+            return;
+        }
+        for other in &mut self.nodes {
+            let is_outdated = other
+                .hearing
+                .last
+                .is_some_and(|last| now.duration_since(last) >= OUTDATED_LEADER);
+            if is_outdated
+                && other
+                    .view
+                    .status
+                    .as_ref()
+                    .is_some_and(|own| leads_earlier_term(own, status))
+            {
+                other.set_live(false);
+            }
+        }
+    }
+
+    /// Marks the leaders of terms that are over. A candidate alone ends no term, because it may be the one that is cut
+    /// off.
+    pub(super) fn mark_deposed(&mut self) {
+        for node in 0..self.nodes.len() {
+            let members = self.nodes.iter().filter(|other| other.view.takes_part());
+            let mut reports = members.filter_map(|other| other.view.status.as_ref());
+            let is_deposed = self.nodes[node].view.status.as_ref().is_some_and(|own| {
+                reports.any(|later| later.role != Role::Candidate && leads_earlier_term(own, later))
+            });
+            let fold = &mut self.nodes[node];
+            if std::mem::replace(&mut fold.view.deposed, is_deposed) != is_deposed {
+                fold.throttle.raise(Urgency::Immediate);
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Chooses one report of each node, so that all of them can describe the same moment: a consistent cut (Chandy and
+//! Lamport, "Distributed Snapshots", 1985).
+//!
+//! A busy log grows by hundreds of entries between two reports, so the newest reports contradict each other. The nodes
+//! report on a common beat, and the gateway shows the leader's newest report for which every follower has one that
+//! [`fits`]. Reports are only chosen, never changed.
+
+use std::{collections::VecDeque, time::Duration};
+
+use tokio::time::Instant;
+use wiber_app::view::NodeView;
+use wiber_protocol::status::{NodeStatus, Role};
+
+use super::{Fold, NodeFold};
+use crate::cluster::pace::{self, Urgency};
+
+/// If no reports fit together for this long, the newest ones are shown. So a real contradiction is not hidden, and nodes
+/// without a common beat still move.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+/// Maximum number of reports that are kept for one node. At this bound, too, the newest ones are shown.
+const MAX_REPORTS: usize = 64;
+
+#[derive(Debug)]
+struct Report {
+    status: NodeStatus,
+    at_ms: i64,
+    arrived: Instant,
+}
+
+/// The recent reports of one node, oldest first. The first one is shown.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    reports: VecDeque<Report>,
+    /// How urgently the browsers need the shown report.
+    urgency: Urgency,
+}
+
+impl Reports {
+    /// Adds a report. It is shown at once if it has a new role or term, or if the node was not live before.
+    pub(super) fn add(&mut self, status: NodeStatus, at_ms: i64, arrived: Instant, was_live: bool) {
+        let standing = |status: &NodeStatus| (status.pid, status.role, status.term);
+        let shown = self.reports.front().filter(|_| was_live);
+        if shown.is_none_or(|shown| standing(&shown.status) != standing(&status)) {
+            self.reports.clear();
+            self.urgency = Urgency::Immediate;
+        }
+        self.reports.push_back(Report {
+            status,
+            at_ms,
+            arrived,
+        });
+    }
+
+    fn newest(&self) -> usize {
+        self.reports.len().saturating_sub(1)
+    }
+
+    /// Shows the report at `place`, and drops the earlier ones.
+    fn show(&mut self, place: usize) {
+        if place > 0 {
+            let urgency = pace::of_status(Some(&self.reports[0].status), &self.reports[place].status);
+            self.urgency = self.urgency.max(urgency);
+            self.reports.drain(..place);
+        }
+    }
+
+    fn is_overdue(&self) -> bool {
+        let waiting = self.reports.get(1).zip(self.reports.back());
+        self.reports.len() >= MAX_REPORTS
+            || waiting.is_some_and(|(first, last)| last.arrived.duration_since(first.arrived) >= MAX_WAIT)
+    }
+}
+
+/// Returns whether both reports can be true at the same moment: neither node knows of something that the other has not
+/// done yet.
+fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
+    let peer = leader.peers.iter().find(|peer| peer.raft_id == other.raft_id);
+    let Some(peer) = peer.filter(|_| other.term <= leader.term) else {
+        return true;
+    };
+    // Entries of an earlier leader can reach beyond this leader's log, until they are truncated.
+    let ends_in_earlier_term = other.tail.last().is_some_and(|entry| entry.term < leader.term);
+    other.commit_index <= leader.commit_index
+        && (other.last_log_index <= leader.last_log_index || ends_in_earlier_term)
+        && peer
+            .match_index
+            .is_none_or(|matched| matched <= other.flushed_index)
+}
+
+/// Returns the place of the report to show for each node. A node that takes no part shows its newest report. If nothing
+/// fits, the others keep their shown reports.
+fn choose(nodes: &[NodeFold]) -> Vec<usize> {
+    let leads = |node: &NodeFold| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
+    let is_overdue = nodes.iter().any(|node| node.reports.is_overdue());
+    let Some(leader) = nodes.iter().position(leads).filter(|_| !is_overdue) else {
+        return nodes.iter().map(|node| node.reports.newest()).collect();
+    };
+    let cut_through = |(place, anchor): (usize, &Report)| {
+        let places = nodes.iter().enumerate().map(|(index, node)| {
+            if index == leader {
+                Some(place)
+            } else if node.view.takes_part() {
+                let mut reports = node.reports.reports.iter();
+                reports.rposition(|report| fits(&anchor.status, &report.status))
+            } else {
+                Some(node.reports.newest())
+            }
+        });
+        places.collect::<Option<Vec<usize>>>()
+    };
+    let kept = |node: &NodeFold| {
+        if node.view.takes_part() {
+            0
+        } else {
+            node.reports.newest()
+        }
+    };
+    let mut anchors = nodes[leader].reports.reports.iter().enumerate().rev();
+    anchors
+        .find_map(cut_through)
+        .unwrap_or_else(|| nodes.iter().map(kept).collect())
+}
+
+impl NodeFold {
+    /// Returns the node as the browsers get it.
+    pub(super) fn shown(&self) -> NodeView {
+        let mut view = self.view.clone();
+        if let Some(report) = self.reports.reports.front() {
+            view.status = Some(report.status.clone());
+            view.status_at_ms = Some(report.at_ms);
+        }
+        view
+    }
+}
+
+impl Fold {
+    /// Decides again which node leads, and which reports are shown.
+    pub(super) fn update_moment(&mut self) {
+        self.mark_deposed();
+        let places = choose(&self.nodes);
+        for (node, place) in self.nodes.iter_mut().zip(places) {
+            node.reports.show(place);
+            node.throttle.raise(std::mem::take(&mut node.reports.urgency));
+        }
+    }
+}

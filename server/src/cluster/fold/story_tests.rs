@@ -1,0 +1,145 @@
+//! What the view shows while a cluster of three is busy, loses its leader and restarts a node.
+
+use std::time::Duration;
+
+use wiber_app::ui::node_state::{ClusterSummary, NodeState};
+use wiber_protocol::{ids::RaftId, status::PeerStatus};
+
+use super::{liveness::SILENT_TICKS, *};
+
+struct Story {
+    fold: Fold,
+    now: Instant,
+}
+
+/// The status of a node whose positions, and those that it knows of its peers, are all `index`.
+fn status(node: usize, role: Role, term: u64, index: u64) -> NodeStatus {
+    let peer = |peer: usize| PeerStatus {
+        id: format!("n{peer}"),
+        raft_id: RaftId(peer as u64),
+        voter: true,
+        match_index: (role == Role::Leader).then_some(index),
+        ..PeerStatus::default()
+    };
+    NodeStatus {
+        id: format!("n{node}"),
+        raft_id: RaftId(node as u64),
+        pid: 9,
+        role,
+        term,
+        commit_index: index,
+        flushed_index: index,
+        last_log_index: index,
+        peers: (0..3).filter(|peer| *peer != node).map(peer).collect(),
+        ..NodeStatus::default()
+    }
+}
+
+impl Story {
+    /// n0 leads term 1, and all logs end at 10.
+    fn new() -> Self {
+        let specs = [0, 1, 2].map(|node| NodeSpec {
+            id: format!("n{node}"),
+            host: "127.0.0.1".into(),
+            port: 9101,
+        });
+        let mut story = Self {
+            fold: Fold::new(&specs, 0),
+            now: Instant::now(),
+        };
+        for node in 0..3 {
+            story.fold.process(
+                node,
+                ProcessState::Running {
+                    pid: 9,
+                    by_gateway: true,
+                },
+            );
+        }
+        story.beat([10; 3]);
+        story
+    }
+
+    fn report(&mut self, node: usize, role: Role, term: u64, index: u64) {
+        self.fold
+            .status(node, status(node, role, term, index), 0, self.now);
+        self.fold.take_due(self.now, 0);
+    }
+
+    /// Lets every node report, and returns the shown commit indexes.
+    fn beat(&mut self, indexes: [u64; 3]) -> [u64; 3] {
+        for (node, role) in [Role::Leader, Role::Follower, Role::Follower]
+            .into_iter()
+            .enumerate()
+        {
+            self.report(node, role, 1, indexes[node]);
+        }
+        self.now += Duration::from_millis(500);
+        self.fold.take_due(self.now, 0);
+        [0, 1, 2].map(|node| self.fold.view().nodes[node].status.as_ref().unwrap().commit_index)
+    }
+
+    fn state(&self, node: usize) -> NodeState {
+        NodeState::of(&self.fold.view().nodes[node])
+    }
+}
+
+#[test]
+fn only_reports_that_fit_together_are_shown() {
+    let mut story = Story::new();
+    assert_eq!(story.beat([20, 21, 20]), [10; 3], "committed beyond the leader");
+    assert_eq!(story.beat([30, 30, 29]), [10; 3], "the match is beyond the log");
+    assert_eq!(story.beat([40; 3]), [40; 3]);
+}
+
+#[test]
+fn a_lasting_contradiction_is_not_hidden() {
+    let mut story = Story::new();
+    assert!((0..8).any(|_| story.beat([20, 25, 20]) == [20, 25, 20]));
+}
+
+#[test]
+fn a_frozen_leader_is_silent_as_soon_as_a_later_term_begins() {
+    let mut story = Story::new();
+    story.report(1, Role::Candidate, 2, 10);
+    assert_eq!(story.state(0), NodeState::Unresponsive);
+    for _ in 0..2 * SILENT_TICKS {
+        story.fold.tick();
+        story.report(1, Role::Leader, 2, 11);
+        story.report(2, Role::Follower, 2, 11);
+    }
+    story.report(0, Role::Leader, 1, 10);
+    assert_eq!(story.state(0), NodeState::Deposed);
+    let events = &story.fold.view().cluster_events;
+    assert_eq!(events.len(), 2, "{events:?}");
+    assert!(events[0].text.starts_with("n0 fell silent while leading term 1."));
+    assert!(events[1].text.starts_with("n0 answers again"));
+}
+
+#[test]
+fn a_leader_that_is_cut_off_is_deposed_by_a_winner_and_not_by_a_candidate() {
+    let mut story = Story::new();
+    story.report(0, Role::Leader, 1, 10);
+    story.report(1, Role::Candidate, 2, 10);
+    assert_eq!(story.state(0), NodeState::Leader);
+    assert_eq!(ClusterSummary::of(story.fold.view()).term, 1);
+    story.report(1, Role::Leader, 2, 10);
+    assert_eq!(story.state(0), NodeState::Deposed);
+    assert_eq!(ClusterSummary::of(story.fold.view()).alive, ["n1", "n2"]);
+}
+
+#[test]
+fn a_restarted_node_is_starting_until_it_has_read_its_log() {
+    let mut story = Story::new();
+    story.fold.disconnected(2);
+    story.fold.process(
+        2,
+        ProcessState::Running {
+            pid: 10,
+            by_gateway: true,
+        },
+    );
+    story.report(2, Role::Learner, 0, 0);
+    assert_eq!(story.state(2), NodeState::Starting);
+    assert_eq!(story.fold.view().nodes[2].status.as_ref().unwrap().term, 1);
+}
