@@ -19,6 +19,7 @@ pub mod faults;
 pub(crate) mod fixture;
 pub mod group;
 pub mod head;
+pub mod injected;
 pub mod keys;
 pub mod lazy;
 pub mod live;

@@ -54,6 +54,8 @@ pub enum ActionDone {
     Restarted,
     Started,
     Stopped,
+    Frozen,
+    Resumed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +69,10 @@ pub enum NodeAction {
     Kill,
     /// Kills the node if it runs, then starts it.
     Restart,
+    /// SIGSTOP: the process stands still, and its connections stay open.
+    Freeze,
+    /// SIGCONT: a frozen process continues.
+    Resume,
 }
 
 /// A change of the cluster's members. It serialises to the body of a node's `POST /members`.

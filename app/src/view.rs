@@ -80,6 +80,9 @@ pub struct NodeView {
     /// Why the node refuses the gateway's login or certificate, as a sentence. The node's state is then unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub denial: Option<String>,
+    /// Whether the gateway has suspended the process with SIGSTOP. A frozen node is not `live`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub frozen: bool,
 }
 
 impl NodeView {

@@ -60,7 +60,7 @@ pub struct Args {
         allow_negative_numbers = true
     )]
     pub clock_drift_ppm: f64,
-    /// Allow clock faults to be injected through the admin port: `POST /faults/clock`
+    /// Allow faults of the network, the disk and the clock to be injected through the admin port
     #[arg(long)]
     pub allow_faults: bool,
     /// What to log, for example `debug` or `info,raft=debug` (default: `RUST_LOG`, else `info`)

@@ -1,6 +1,6 @@
 //! `wiber-node`: one node of a Wiber cluster.
 
-use std::{process::ExitCode, sync::Arc};
+use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc};
 
 use rand::Rng;
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,6 +27,7 @@ use wiber_node::{
     telemetry::logging::{self, ConsoleGuard},
     timings::Timings,
 };
+use wiber_protocol::lock::StartedBy;
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
     let name = start.own.name.clone();
     // `spawn` runs the node on a worker thread. On the main thread, the node would be slower, because every wake-up
     // would switch threads.
-    let ended = runtime.block_on(runtime.spawn(run(start, ports, limits, security)));
+    let ended = runtime.block_on(runtime.spawn(run(start, ports, limits, security, args.started_by)));
     match ended.map_err(anyhow::Error::from).flatten() {
         Ok(()) => {
             tracing::info!(target: "node", "{name} stopped");
@@ -85,6 +86,9 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
     if let Some(security) = &security {
         login::install(security.connector());
         machine.transport = Arc::new(TlsTransport::new(security.clone()));
+    }
+    if args.allow_faults {
+        machine.allow_faults();
     }
     let ports = Ports::bind(&own_entry)?;
     let (config, spec) = (file.cluster(), own_entry.spec());
@@ -176,14 +180,25 @@ async fn run(
     ports: Ports,
     limits: ConnectionLimits,
     security: Option<Arc<Security>>,
+    started_by: StartedBy,
 ) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut hangup = wiber_net::hangup::Hangup::new()?;
+    let parent = parent_id();
+    let hung_up = async move {
+        hangup.recv().await;
+        // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
+        // process group. The node must outlive the gateway.
+        if started_by == StartedBy::Gateway && parent_id() != parent {
+            tracing::warn!(target: "node", "ignored one SIGHUP, because the gateway that started this node has ended");
+            hangup.recv().await;
+        }
+    };
     tokio::spawn(async move {
         tokio::select! {
-            () = hangup.recv() => {}
+            () = hung_up => {}
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }

@@ -41,7 +41,10 @@ use crate::{
         rejoin,
     },
     peer::{self, handlers::Handlers, server::Server},
-    platform::{connection_limits::ConnectionLimits, machine::Machine, ports::Ports, runtime},
+    platform::{
+        connection_limits::ConnectionLimits, faults::FaultyProbes, machine::Machine, ports::Ports,
+        probe_socket::ProbeSocket, runtime,
+    },
     publish::Stamper,
     read::catch_up,
     replica::{Replica, ReplicaCell},
@@ -176,6 +179,7 @@ impl Node {
         let refused = Arc::default();
         let board = Arc::new(StatusBoard {
             warnings: start.warnings,
+            faults: start.machine.faults.clone(),
             configured: configured.clone(),
             local: local.clone(),
             links: links.clone(),
@@ -295,6 +299,7 @@ impl Node {
             listener,
             gate(limits.peers),
             self.server(),
+            self.machine.faults.clone(),
             ended.clone(),
         ));
         let listener = tokio::net::TcpListener::from_std(ports.client)?;
@@ -322,8 +327,12 @@ impl Node {
             ended.clone(),
         ));
         let probes = Arc::new(UdpProbes::new(ports.time)?);
-        self.machine.probes = Some(match security {
+        let probes: Arc<dyn ProbeSocket> = match security {
             Some(security) => Arc::new(SignedProbes::new(probes, security)),
+            None => probes,
+        };
+        self.machine.probes = Some(match self.machine.faults.clone() {
+            Some(faults) => Arc::new(FaultyProbes::new(probes, faults)),
             None => probes,
         });
         Ok(())

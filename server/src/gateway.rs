@@ -16,6 +16,7 @@ use wiber_telemetry::log::LogFormat;
 use crate::{
     cluster::Cluster,
     connection_limits::{self, max_connections},
+    faults::{Faults, Player},
     http::{self, leptos_options},
     messages::Messages,
     node_events::spawn_readers,
@@ -46,7 +47,7 @@ pub struct GatewayOptions {
     pub node_binary: Option<PathBuf>,
     /// The format of the nodes' logs.
     pub log_format: LogFormat,
-    /// Whether nodes are started with `--allow-faults`, which permits clock faults.
+    /// Whether nodes are started with `--allow-faults`.
     pub allow_faults: bool,
     /// How many files and connections this process may open.
     pub open_files: usize,
@@ -192,6 +193,11 @@ impl Gateway {
             wiber_net::login::connector(),
         );
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
+        let faults = Faults {
+            cluster: cluster.clone(),
+            supervisor: supervisor.clone(),
+        };
+        let player = Player::new(faults, client.clone());
         let messages = Messages::new(client, cluster.clone());
         let sockets = Sockets::new(max_connections, closing.clone());
         let service = Arc::new(Service {
@@ -200,6 +206,7 @@ impl Gateway {
             messages: messages.clone(),
         });
         let state = request::GatewayState {
+            player: player.clone(),
             service,
             cluster,
             supervisor: supervisor.clone(),
@@ -225,6 +232,7 @@ impl Gateway {
             let _ = tell.send(started);
         }
         closing.cancelled().await;
+        player.end().await;
         tokio::join!(supervisor.shutdown(), sockets.wait(), async {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP server task failed");

@@ -18,7 +18,7 @@
 //! | [`openapi`] | registers routes together with their description, and makes the API reference of them |
 //! | [`logging`] | the gateway's own log |
 //! | [`tail`] | follows the log file of a node |
-//! | [`faults`] | injects clock faults into a node |
+//! | [`faults`] | injects and heals faults, and plays scenarios |
 //! | [`members`] | changes the members of the cluster |
 
 // Leptos generates deeply nested types, which exceed the compiler's default limit.

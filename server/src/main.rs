@@ -49,7 +49,7 @@ struct Args {
         default_value_t
     )]
     log_format: LogFormat,
-    /// Start the nodes with --allow-faults, so that clock faults can be injected to test how the cluster detects them
+    /// Start the nodes with --allow-faults, so that the page Faults can cut links, slow disks and make clocks wrong
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
     #[command(flatten)]

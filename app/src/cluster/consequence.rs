@@ -25,6 +25,8 @@ pub fn word(action: NodeAction) -> &'static str {
         NodeAction::Stop => "stop",
         NodeAction::Kill => "kill",
         NodeAction::Restart => "restart",
+        NodeAction::Freeze => "freeze",
+        NodeAction::Resume => "resume",
     }
 }
 
@@ -35,6 +37,8 @@ pub fn doing(action: NodeAction) -> &'static str {
         NodeAction::Stop => "stopping",
         NodeAction::Kill => "killing",
         NodeAction::Restart => "restarting",
+        NodeAction::Freeze => "freezing",
+        NodeAction::Resume => "resuming",
     }
 }
 
@@ -65,6 +69,11 @@ pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary
             };
             format!("SIGKILL: {id} ends at once. {}{election}", leaves(id, summary))
         }
+        NodeAction::Freeze => format!(
+            "SIGSTOP: {id} stands still, with its connections open. {}",
+            leaves(id, summary)
+        ),
+        NodeAction::Resume => format!("SIGCONT: {id} continues where it stood, and catches up."),
         NodeAction::Restart => {
             format!("Kills {id} and starts it again. It then replays its log and catches up.")
         }

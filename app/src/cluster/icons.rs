@@ -15,6 +15,7 @@ pub fn state_icon(state: NodeState) -> impl IntoView {
         NodeState::Candidate => ("M6 1 11.2 10.6H.8Z", "dashed"),
         NodeState::Waiting | NodeState::Starting => ("M6 1.6a4.4 4.4 0 1 0 .01 0ZM6 3.4V6l2 1.2", "line"),
         NodeState::Unresponsive => ("M1.5 6h1.5M5.2 6h1.6M9 6h1.5", "line"),
+        NodeState::Frozen => ("M4 1.5v9M8 1.5v9", "line"),
         NodeState::Stopped => ("M2.2 2.2h7.6v7.6H2.2Z", "line"),
         NodeState::Failed | NodeState::NotMember | NodeState::OutOfService => {
             ("M1.5 1.5l9 9M10.5 1.5l-9 9", "line")
@@ -29,9 +30,10 @@ pub fn state_icon(state: NodeState) -> impl IntoView {
 
 pub fn action_icon(action: NodeAction) -> impl IntoView {
     let path = match action {
-        NodeAction::Start => "M2 1l6.5 4L2 9Z",
+        NodeAction::Start | NodeAction::Resume => "M2 1l6.5 4L2 9Z",
         NodeAction::Stop => "M1.5 1.5h7v7h-7Z",
         NodeAction::Restart => "M8.8 5A3.8 3.8 0 1 1 7.4 2M7.6 0v2.3H5.3",
+        NodeAction::Freeze => "M3 1v8M7 1v8",
         NodeAction::Kill => "M1 1l8 8M9 1 1 9",
     };
     view! {

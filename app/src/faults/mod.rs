@@ -1,8 +1,121 @@
-//! To be built.
+//! The fault studio: breaks nodes and links on purpose, says beforehand what will happen, and shows what does.
+
+pub mod api;
+mod arrows;
+mod diagram;
+mod forecast;
+mod lede;
+mod model;
+mod panel;
+mod playback;
+mod saved;
+mod scenario_list;
+mod scenarios;
+mod studio;
+#[cfg(test)]
+mod tests;
 
 use leptos::prelude::*;
 
+use self::studio::Studio;
+use crate::{
+    cluster::event_list::EventList,
+    prefix::prefixed,
+    reactive::{derived, memo},
+};
+
 #[component]
 pub fn FaultsPage() -> impl IntoView {
-    view! { <h1>"faults"</h1> }
+    let studio = Studio::new();
+    let is_allowed = memo(move || !studio.model.read().allowing.is_empty());
+    view! {
+        <div class="fault-studio">
+            {lede::lede(studio)}
+            <div class="two">
+                <div>
+                    {move || if is_allowed.get() { (stage(studio), scenario_list::scenarios(studio)).into_any() } else { how_to_allow(studio) }}
+                </div>
+                <div>
+                    <EventList />
+                </div>
+            </div>
+        </div>
+    }
+    .into_any()
+}
+
+fn stage(studio: Studio) -> AnyView {
+    let body = view! {
+        <div class="fault-stage">{diagram::diagram(studio)}{panel::panel(studio)}</div>
+        {playback::playback(studio)}
+    };
+    section(
+        "break",
+        "Break something",
+        "Choose a node, or an arrow: all that one node sends to another.",
+        body.into_any(),
+    )
+}
+
+fn how_to_allow(studio: Studio) -> AnyView {
+    let body = view! {
+        <div class="fault-help">
+            <p hidden=move || !studio.model.read().running.is_empty()>
+                "No node is running. "<a href=prefixed("/")>"Start the cluster"</a>" first."
+            </p>
+            <p>
+                "Here you can cut and delay links, lose packets, slow a disk, set a clock wrong and freeze a node. \
+                 Nodes accept these faults only if they were started with one of:"
+            </p>
+            <pre><code>"wiber up --allow-faults\n./dev run --allow-faults"</code></pre>
+            <p class="q">"No fault needs root, and each ends with its node’s process. The invariants are checked either way."</p>
+        </div>
+    };
+    section(
+        "break",
+        "Break something",
+        "Faults are off unless you allow them.",
+        body.into_any(),
+    )
+}
+
+fn section(id: &'static str, title: &'static str, hint: &'static str, body: AnyView) -> AnyView {
+    view! {
+        <section aria-labelledby=id>
+            <div class="title"><h2 id=id>{title}</h2><p>{hint}</p></div>
+            <div class="set">{body}</div>
+        </section>
+    }
+    .into_any()
+}
+
+/// A button that stays focusable while it is disabled. `object` completes its name for screen readers.
+fn button(
+    class: &str,
+    label: &'static str,
+    object: &str,
+    is_disabled: Signal<bool>,
+    act: Box<dyn Fn() + Send>,
+) -> AnyView {
+    view! {
+        <button
+            type="button"
+            class=format!("{class} needs-wasm")
+            aria-label=(!object.is_empty()).then(|| format!("{label}: {object}"))
+            aria-disabled=derived(move || is_disabled.get().to_string())
+            on:click=move |_| if !is_disabled.get_untracked() { act(); }
+        >
+            {label}
+        </button>
+    }
+    .into_any()
+}
+
+/// Moves the focus to the first match of `selector`, before the focused button is removed.
+fn focus(selector: &str) {
+    use leptos::{wasm_bindgen::JsCast as _, web_sys::HtmlElement};
+    if let Ok(Some(element)) = document().query_selector(selector) {
+        // If the element refuses the focus, the browser's default applies.
+        let _ = element.unchecked_into::<HtmlElement>().focus();
+    }
 }

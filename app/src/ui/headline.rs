@@ -63,6 +63,17 @@ pub fn unknown() -> Headline {
 /// Returns the headline for the case that processes run, but the gateway receives no events from any node.
 pub fn no_status(nodes: &[NodeView]) -> Headline {
     let starting = in_state(nodes, NodeState::Starting);
+    let frozen = in_state(nodes, NodeState::Frozen);
+    if !frozen.is_empty() {
+        return Headline {
+            clauses: vec![vec![
+                coloured("Frozen:", Colour::Alarm),
+                plain(format!(" {}", list(&frozen))),
+            ]],
+            explanation: "A frozen node does nothing until it is resumed.".into(),
+            ..Headline::default()
+        };
+    }
     if starting.is_empty() {
         return Headline {
             clauses: vec![vec![coloured("Not responding:", Colour::Alarm), plain(format!(" {}", list(&in_state(nodes, NodeState::Unresponsive))))]],

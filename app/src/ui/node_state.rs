@@ -53,6 +53,8 @@ pub enum NodeState {
     Starting,
     /// The process runs, but the gateway no longer receives its events.
     Unresponsive,
+    /// The gateway has suspended the process.
+    Frozen,
     /// The process does not run. It was stopped on request, or the gateway has never seen it run.
     Stopped,
     /// The process ended, and nobody asked the gateway to end it.
@@ -62,6 +64,7 @@ pub enum NodeState {
 impl NodeState {
     pub fn of(node: &NodeView) -> Self {
         match (&node.status, node.live) {
+            _ if node.frozen => Self::Frozen,
             (Some(status), true) => match (&status.formation, node.standing, status.role) {
                 (Formation::Waiting { .. }, ..) => Self::Waiting,
                 (Formation::Formed, Standing::NotMember, _) => Self::NotMember,
@@ -101,6 +104,7 @@ impl NodeState {
             Self::OutOfService => "out of service",
             Self::Starting => "starting",
             Self::Unresponsive => "not responding",
+            Self::Frozen => "frozen",
             Self::Stopped => "stopped",
             Self::Failed => "failed",
         }
@@ -112,7 +116,7 @@ impl NodeState {
             Self::Follower | Self::Joining | Self::Learner => Colour::Follower,
             Self::Candidate => Colour::Candidate,
             Self::Waiting | Self::Starting => Colour::Plain,
-            Self::Stopped => Colour::Quiet,
+            Self::Stopped | Self::Frozen => Colour::Quiet,
             Self::Deposed | Self::Unresponsive | Self::Failed | Self::NotMember | Self::OutOfService => {
                 Colour::Alarm
             }

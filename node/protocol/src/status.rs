@@ -5,6 +5,7 @@
 #[cfg(not(target_arch = "wasm32"))]
 mod capacity;
 mod clock;
+mod faults;
 mod members;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
 };
+pub use self::faults::{Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
 
 use crate::ids::{ClusterId, RaftId};
@@ -153,6 +155,9 @@ pub struct NodeStatus {
     pub record_count: u64,
     pub clock: ClockStatus,
     pub storage: StorageStatus,
+    /// Missing unless the node runs with `--allow-faults`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub faults: Option<FaultStatus>,
     /// The format of the log, 1 or 2. Like the next two fields, it is `null` until the node has opened its log, and for
     /// nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]

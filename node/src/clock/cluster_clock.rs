@@ -47,7 +47,7 @@ pub struct ClusterClock {
     latest_returned_ns: AtomicI64,
 }
 
-/// Why a clock fault was not injected.
+/// Why a fault was not injected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FaultError {
     #[error("fault injection is off: start the node with --allow-faults")]

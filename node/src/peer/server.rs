@@ -23,7 +23,10 @@ use wiber_protocol::{
 use super::appends;
 use crate::{
     peer::handlers,
-    platform::transport::{Connection, FramesIn, FramesOut, over_stream},
+    platform::{
+        faults::Faults,
+        transport::{Connection, FramesIn, FramesOut, over_stream},
+    },
     replica::ReplicaCell,
     rpc::{
         frames,
@@ -79,15 +82,22 @@ impl Answers {
 }
 
 /// Accepts the connections that `gate` admits, until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, gate: Arc<Gate>, server: Arc<Server>, stop: CancellationToken) {
+pub async fn serve(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    server: Arc<Server>,
+    faults: Option<Faults>,
+    stop: CancellationToken,
+) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
         let (gate, server, stop) = (gate.clone(), server.clone(), stop.clone());
+        let faults = faults.clone();
         crate::platform::runtime::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                reason = serve_stream(stream, &gate, server) => {
+                reason = serve_stream(stream, &gate, server, faults) => {
                     tracing::debug!(target: "rpc", "{peer} left: {reason}");
                 }
             }
@@ -105,14 +115,25 @@ fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>) -> String {
+async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, faults: Option<Faults>) -> String {
     if let Err(error) = keep_alive(&stream) {
         return error.to_string();
     }
-    match gate.admit_node(stream).await {
-        Some(stream) => serve_connection(over_stream(stream), server).await,
-        None => "not authenticated as a node".to_owned(),
+    let Some(mut connection) = gate.admit_node(stream).await.map(over_stream) else {
+        return "not authenticated as a node".to_owned();
+    };
+    if let Some(faults) = faults {
+        let names = server.names.clone();
+        connection = faults.accepted(connection, move |bytes| {
+            // `read_requests` reports an invalid frame.
+            let frame = Frame::decode(bytes.clone()).ok()?;
+            Some(match frame.body {
+                Body::Request(Request::Hello(hello)) => hello.member.name,
+                _ => names.of(frame.header.from),
+            })
+        });
     }
+    serve_connection(connection, server).await
 }
 
 /// Serves one peer's connection until it ends. Returns why it ended.

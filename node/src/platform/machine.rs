@@ -6,6 +6,7 @@ use wiber_storage::{Disk, Log, LogOptions, Observer, OpenError, RealDisk, Recove
 
 use crate::platform::{
     atomic_file::{AtomicFiles, DiskFiles},
+    faults::Faults,
     probe_socket::ProbeSocket,
     transport::{Tcp, Transport},
 };
@@ -19,6 +20,8 @@ pub struct Machine {
     pub drive: Option<Arc<dyn Fn(Writer) + Send + Sync>>,
     /// The socket for time probes. If it is `None`, the node does not measure the clocks of other nodes.
     pub probes: Option<Arc<dyn ProbeSocket>>,
+    /// The injected faults of `disk` and `transport`. `None` unless [`Self::allow_faults`] was called.
+    pub faults: Option<Faults>,
 }
 
 impl Machine {
@@ -29,6 +32,7 @@ impl Machine {
             transport: Arc::new(Tcp),
             drive: None,
             probes: None,
+            faults: None,
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod atomic_file;
 pub mod connection_limits;
 pub mod data_dir;
+pub mod faults;
 pub mod machine;
 pub mod mutant;
 pub mod ports;

@@ -9,6 +9,8 @@
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
+//! /faults/set    POST: likewise, a fault of a link or of the disk
+//! /faults/heal   POST: ends all injected faults
 //! ```
 //! All paths accept GET and change nothing, unless the list says otherwise. Web pages of other sites cannot read the
 //! answers, because the node sends no CORS header and refuses requests for a foreign host name.
@@ -38,7 +40,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use tokio::{net::TcpListener, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
-use wiber_protocol::status::{ClockFault, InjectedFault, NodeStatus, Role};
+use wiber_protocol::status::{ClockFault, Fault, InjectedFault, NodeStatus, Role};
 
 use self::events::Events;
 use crate::{
@@ -72,6 +74,10 @@ pub trait StatusSource: Send + Sync + 'static {
     fn trace(&self) -> Trace;
     fn counters(&self) -> &Counters;
     fn inject_clock(&self, fault: ClockFault) -> Result<InjectedFault, FaultError>;
+    /// Injects or heals a fault of a link or of the disk. Returns the faults that are then in effect.
+    fn set_fault(&self, _: Fault) -> Result<Vec<Fault>, FaultError> {
+        Err(FaultError::NotAllowed)
+    }
     /// Begins a backup. Returns an error if the node cannot make one now.
     fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, String>> + Send + '_>> {
         Box::pin(async { Err("this node makes no backups".to_owned()) })
@@ -121,6 +127,8 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/members", get(members::get).post(members::post))
         .route("/backup", get(backup::handle))
         .route("/faults/clock", post(faults::clock))
+        .route("/faults/set", post(faults::set))
+        .route("/faults/heal", post(faults::heal))
         .with_state(admin)
         .layer(axum::middleware::from_fn_with_state(
             Arc::<[String]>::from(host_names),

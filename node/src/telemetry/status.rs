@@ -1,6 +1,7 @@
 //! The `/status` document of the node.
 
 mod differences;
+mod faults;
 mod topics;
 
 use std::{
@@ -20,8 +21,8 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        CleaningStatus, ClockFault, ClockStatus, Formation, InjectedFault, NodeStatus, PeerStatus, Role,
-        STATUS_GROUPS, StorageStatus,
+        CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus, PeerStatus,
+        Role, STATUS_GROUPS, StorageStatus,
     },
 };
 
@@ -30,7 +31,7 @@ use crate::{
     backup,
     clock::FaultError,
     metrics::Counters,
-    platform::runtime,
+    platform::{faults::Faults, runtime},
     raft::RaftState,
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links, names::Names},
@@ -51,6 +52,7 @@ const FLUSH_AGE: Duration = Duration::from_mins(1);
 pub struct StatusBoard {
     /// Warnings from the start of the process.
     pub warnings: Vec<String>,
+    pub faults: Option<Faults>,
     pub configured: Vec<Member>,
     pub local: Arc<Local>,
     pub links: Arc<Links>,
@@ -247,6 +249,7 @@ impl StatusSource for StatusBoard {
                 ..local.cluster_clock.status()
             },
             warnings: [self.warnings.clone(), self.links.transport.warnings()].concat(),
+            faults: self.fault_status(),
             ..NodeStatus::default()
         };
         if let Some(replica) = self.replica.get() {
@@ -344,6 +347,10 @@ impl StatusSource for StatusBoard {
         }
         self.touch();
         Ok(injected)
+    }
+
+    fn set_fault(&self, fault: Fault) -> Result<Vec<Fault>, FaultError> {
+        self.change_fault(fault)
     }
 
     fn counters(&self) -> &Counters {

@@ -3,6 +3,7 @@
 
 mod causal_order;
 mod events;
+mod frozen;
 mod liveness;
 mod members;
 mod moment;
@@ -154,7 +155,7 @@ impl Fold {
         let fold = &mut self.nodes[node];
         fold.rate.note(now, status.record_count);
         fold.reports.add(status.clone(), at_ms, now, fold.view.live);
-        fold.set_live(fold.view.process.is_running());
+        fold.set_live(fold.view.process.is_running() && !fold.view.frozen);
         fold.view.status = Some(status);
         fold.view.status_at_ms = Some(at_ms);
         self.update_standings(at_ms);
@@ -207,6 +208,7 @@ impl Fold {
         }
         // A node whose process has ended counts as disconnected, even if data from its event stream still arrives.
         fold.view.live &= state.is_running();
+        fold.view.frozen &= state.is_running();
         fold.view.process = state;
         fold.throttle.raise(Urgency::Immediate);
         self.update_moment();

@@ -8,6 +8,7 @@
 
 mod clock_news;
 mod event_texts;
+mod fault_news;
 mod fold;
 mod pace;
 mod rate;
@@ -196,6 +197,12 @@ impl Cluster {
             fold.disconnected(node);
             replace(&self.inner.topology, fold.topology());
         });
+    }
+
+    /// Marks a node as frozen or as resumed, and logs the change.
+    pub(crate) fn set_frozen(&self, node: usize, frozen: bool) {
+        let text = self.fold(|fold| fold.set_frozen(node, frozen, now_ms()));
+        tracing::info!("{text}");
     }
 
     /// Updates the view with a new state of a node's process.

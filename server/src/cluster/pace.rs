@@ -100,6 +100,7 @@ pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Urge
     };
     if standing(before) != standing(after)
         || leadership(before) != leadership(after)
+        || before.faults != after.faults
         || !clocks_stand_alike(&before.clock, &after.clock)
     {
         return Urgency::Immediate;

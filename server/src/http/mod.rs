@@ -8,6 +8,7 @@ mod access;
 mod batch;
 mod body;
 mod error_codes;
+mod faults;
 mod headers;
 mod keys;
 mod listing;
@@ -47,6 +48,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
     let api = records::routes()
         .merge(batch::routes())
         .merge(trace::routes())
+        .merge(faults::routes())
         .merge(keys::routes())
         .merge(listing::routes())
         .merge(topics::routes())

@@ -114,8 +114,12 @@ async fn act(
         "stop" => NodeAction::Stop,
         "kill" => NodeAction::Kill,
         "restart" => NodeAction::Restart,
+        "freeze" => NodeAction::Freeze,
+        "resume" => NodeAction::Resume,
         other => {
-            let detail = format!("Unknown action `{other}`: expected `start`, `stop`, `kill` or `restart`.");
+            let detail = format!(
+                "Unknown action `{other}`: expected `start`, `stop`, `kill`, `restart`, `freeze` or `resume`."
+            );
             return Err(ApiError::new(StatusCode::NOT_FOUND, detail));
         }
     };

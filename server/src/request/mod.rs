@@ -18,7 +18,7 @@ pub(crate) use self::{
     extract::{PathOf, QueryOf},
     params::{FromParams, NoParams, Params},
 };
-use crate::{cluster::Cluster, messages::Messages, supervisor::Supervisor};
+use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Supervisor};
 
 /// The state that the handlers of all routes share.
 #[derive(Clone)]
@@ -27,6 +27,7 @@ pub(crate) struct GatewayState {
     pub(crate) cluster: Cluster,
     pub(crate) supervisor: Supervisor,
     pub(crate) messages: Messages,
+    pub(crate) player: Arc<Player>,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,
     pub(crate) page_files: Arc<PageFiles>,

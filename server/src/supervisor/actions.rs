@@ -1,4 +1,4 @@
-//! The actions on nodes: start, stop, kill and restart. Also stops all nodes when the gateway shuts down.
+//! The actions on nodes: start, stop, kill, restart, freeze and resume. Also stops all nodes when the gateway shuts down.
 //!
 //! Each action runs in its own task, so it is completed even if the client disconnects. Only one action on a node runs
 //! at a time.
@@ -96,8 +96,11 @@ impl Supervisor {
     /// Stops the nodes that this gateway or an earlier one started, and waits until all of them have ended.
     pub(crate) async fn shutdown(&self) {
         self.inner.closing.send_replace(true);
-        let stops = self.slots().into_iter().map(|(_, slot)| async move {
+        let stops = self.slots().into_iter().map(|(index, slot)| async move {
             let _guard = slot.action.lock().await;
+            if let Err(error) = self.resume_if_frozen(index).await {
+                tracing::error!("{error}");
+            }
             let ours = {
                 let mut current = slot.current.lock();
                 current.requested = StopRequest::Shutdown;
@@ -150,7 +153,16 @@ impl Supervisor {
                 kill(slot, &self.running(index)?, StopRequest::Kill).await?;
                 Ok(ActionDone::Killed)
             }
+            NodeAction::Freeze => {
+                self.set_frozen(index, &self.running(index)?, true).await?;
+                Ok(ActionDone::Frozen)
+            }
+            NodeAction::Resume => {
+                self.set_frozen(index, &self.running(index)?, false).await?;
+                Ok(ActionDone::Resumed)
+            }
             NodeAction::Stop => {
+                self.resume_if_frozen(index).await?;
                 stop(slot, &self.running(index)?, StopRequest::Stop).await?;
                 Ok(ActionDone::Stopped)
             }

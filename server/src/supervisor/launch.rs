@@ -29,7 +29,7 @@ pub(crate) struct Launcher {
     /// The absolute path of the directory that contains the data directory of each node.
     pub(crate) data_root: PathBuf,
     pub(crate) log_format: LogFormat,
-    /// Whether nodes are started with `--allow-faults`, which permits clock faults.
+    /// Whether nodes are started with `--allow-faults`.
     pub(crate) allow_faults: bool,
 }
 

@@ -12,6 +12,7 @@
 
 mod actions;
 mod first_start;
+mod freeze;
 mod handle;
 mod identify;
 mod launch;
@@ -219,6 +220,7 @@ impl Supervisor {
             // adopted as the process of an earlier gateway.
             if let Ok(_no_action) = slot.action.try_lock() {
                 self.adopt_by_lock(index);
+                self.check_frozen(index);
             }
         }
     }
@@ -280,6 +282,7 @@ impl Supervisor {
                 process: Some(process.clone()),
                 by_gateway,
                 requested: StopRequest::None,
+                is_frozen: false,
             };
         }
         self.set_state(index, ProcessState::Starting { pid });

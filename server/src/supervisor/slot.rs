@@ -57,6 +57,8 @@ pub(super) struct Current {
     /// True if a gateway started the process, either this one or an earlier one.
     pub(super) by_gateway: bool,
     pub(super) requested: StopRequest,
+    /// Whether SIGSTOP has suspended the process.
+    pub(super) is_frozen: bool,
 }
 
 /// A node and its process.

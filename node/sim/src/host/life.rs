@@ -65,6 +65,7 @@ impl Host {
         let folder = PathBuf::from("/").join(&self.name);
         disk.create_dir_all(&folder)?;
         let machine = Machine {
+            faults: None,
             disk: disk.clone(),
             transport: self.network.endpoint(self.index),
             drive: Some(self.drive(&running)),

@@ -1,41 +1,79 @@
-//! `POST /faults/clock`: injects a clock fault at run time. The body is a JSON [`ClockFault`].
+//! Injects faults at run time: `POST /faults/clock` with a [`ClockFault`], `POST /faults/set` with a [`Fault`] of a link
+//! or the disk. `POST /faults/heal` ends all of them.
 
 use axum::{
     Json,
     body::Body,
     extract::State,
     http::{HeaderMap, StatusCode},
-    response::{IntoResponse, Response},
 };
-use wiber_protocol::status::ClockFault;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use wiber_protocol::status::{ClockFault, Fault, InjectedFault};
 
 use super::{Admin, post::json_body};
 use crate::clock::FaultError;
 
-const EXAMPLE: &str = r#"send JSON such as {"skew_ms": 250, "drift_ppm": 30}"#;
+const CLOCK_EXAMPLE: &str = r#"send JSON such as {"skew_ms": 250, "drift_ppm": 30}"#;
+const SET_EXAMPLE: &str = r#"send JSON such as {"kind": "delay", "node": "n1", "to": "n2", "amount": 40}"#;
 
-pub(super) async fn clock(State(admin): State<Admin>, headers: HeaderMap, body: Body) -> Response {
-    let bytes = match json_body(&headers, body, EXAMPLE).await {
-        Ok(bytes) => bytes,
-        Err((status, reason)) => return refuse(status, &reason),
-    };
-    if bytes.trim_ascii_start().first() != Some(&b'{') {
-        return refuse(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            &format!("the body is not a JSON object: {EXAMPLE}"),
-        );
-    }
-    let fault: ClockFault = match serde_json::from_slice(&bytes) {
-        Ok(fault) => fault,
-        Err(error) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &format!("{error}: {EXAMPLE}")),
-    };
-    match admin.source.inject_clock(fault) {
-        Ok(injected) => Json(injected).into_response(),
-        Err(error @ FaultError::NotAllowed) => refuse(StatusCode::FORBIDDEN, &error.to_string()),
-        Err(error @ FaultError::Invalid(_)) => refuse(StatusCode::UNPROCESSABLE_ENTITY, &error.to_string()),
-    }
+type Refusal = (StatusCode, String);
+
+pub(super) async fn clock(
+    State(admin): State<Admin>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<InjectedFault>, Refusal> {
+    let fault = read(&headers, body, CLOCK_EXAMPLE).await?;
+    Ok(Json(admin.source.inject_clock(fault)?))
 }
 
-fn refuse(status: StatusCode, reason: &str) -> Response {
-    (status, format!("{reason}\n")).into_response()
+/// Answers with the faults that are now in effect.
+pub(super) async fn set(
+    State(admin): State<Admin>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Vec<Fault>>, Refusal> {
+    let fault = read(&headers, body, SET_EXAMPLE).await?;
+    Ok(Json(admin.source.set_fault(fault)?))
+}
+
+pub(super) async fn heal(
+    State(admin): State<Admin>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Vec<Fault>>, Refusal> {
+    read::<IgnoredAny>(&headers, body, "send {}").await?;
+    let status = admin.source.status();
+    let mut left = Vec::new();
+    for fault in status.faults.ok_or(FaultError::NotAllowed)?.injected {
+        left = admin.source.set_fault(fault.healed())?;
+    }
+    if status.clock.injected.is_some() {
+        admin.source.inject_clock(ClockFault {
+            skew_ms: Some(0.0),
+            drift_ppm: Some(0.0),
+        })?;
+    }
+    Ok(Json(left))
+}
+
+async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body, example: &str) -> Result<T, Refusal> {
+    let bytes = json_body(headers, body, example)
+        .await
+        .map_err(|(status, reason)| (status, format!("{reason}\n")))?;
+    let invalid = |reason: &str| (StatusCode::UNPROCESSABLE_ENTITY, format!("{reason}: {example}\n"));
+    if bytes.trim_ascii_start().first() != Some(&b'{') {
+        return Err(invalid("the body is not a JSON object"));
+    }
+    serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))
+}
+
+impl From<FaultError> for Refusal {
+    fn from(error: FaultError) -> Self {
+        let status = match error {
+            FaultError::NotAllowed => StatusCode::FORBIDDEN,
+            FaultError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        (status, format!("{error}\n"))
+    }
 }

@@ -10,6 +10,7 @@ use super::{Fold, causal_order::Step};
 use crate::cluster::{
     clock_news,
     event_texts::{self, EventContext, EventText, GatewayAction},
+    fault_news,
     pace::Urgency,
 };
 
@@ -59,6 +60,7 @@ impl Fold {
     pub(super) fn list_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
         let before = self.nodes[node].view.status.as_ref();
         let others = self.other_live_statuses(node);
+        let faults = fault_news::of_status(before, status);
         let texts = event_texts::of_status(before, status, &others);
         let clock_events = clock_news::of_clock(before, status, &others);
         let jump = clock_news::of_lamport_start(before, status);
@@ -68,7 +70,7 @@ impl Fold {
         if let Some(text) = jump {
             self.add_event(Some(node), at_ms.saturating_sub_unsigned(status.uptime_ms), text);
         }
-        for text in texts {
+        for text in faults.into_iter().chain(texts) {
             self.add_event(Some(node), at_ms, text);
         }
         for (about, text) in clock_events {

@@ -84,6 +84,7 @@ impl Fold {
             if hearing.quiet_ticks == SILENT_TICKS
                 && hearing.last.is_some()
                 && view.process.is_running()
+                && !view.frozen
                 && let (Some(status), Some(since_ms)) = (&view.status, view.status_at_ms)
             {
                 hearing.silent_pid = Some(status.pid);

@@ -16,6 +16,7 @@ const LOOK: &[(&str, &str)] = &[
     ("GET", "/timeline/message"),
     ("GET", "/timeline/election"),
     ("GET", "/faults"),
+    ("GET", "/api/faults"),
     ("GET", "/nodes/{id}"),
     ("GET", "/dm/{convo}"),
     ("GET", "/cluster/nodes"),

@@ -1,0 +1,66 @@
+//! The JSON of the routes under `/api/faults`.
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::status::Fault;
+
+/// The topic to which a scenario publishes.
+pub const TOPIC: &str = "fault-studio";
+pub const PUBLISH_INTERVAL_MS: u64 = 500;
+/// The number of publishes after a scenario's faults are healed, for comparison.
+pub const PUBLISHES_AFTER_HEALING: usize = 4;
+/// The bounds of a scenario. A scenario beyond them is refused.
+pub const MAX_SECONDS: u64 = 60;
+pub const MAX_FAULTS: usize = 256;
+pub const MAX_TEXT_CHARS: usize = 1_000;
+
+/// Faults that begin together and are healed together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct Scenario {
+    pub title: String,
+    /// What to watch for. The dashboard shows this text.
+    pub watch: Option<String>,
+    /// The time until the faults are healed, from 1 to 60.
+    pub seconds: u64,
+    pub faults: Vec<Fault>,
+}
+
+/// The progress of a scenario.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct Playback {
+    pub scenario: Scenario,
+    /// One publish for every 500 ms.
+    pub publishes: Vec<TimedPublish>,
+    /// The number of publishes that began before the healing. `null` until the healing.
+    pub healed_after: Option<usize>,
+    /// A sentence for each failure to heal.
+    pub not_healed: Vec<String>,
+    /// Whether the last publish has ended.
+    pub is_over: bool,
+}
+
+/// A publish of a scenario. Both fields are `null` while it waits.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct TimedPublish {
+    /// The time until the acknowledgement, including retries.
+    pub took_ms: Option<f64>,
+    pub error: Option<String>,
+}
+
+/// The faults that the nodes have last reported, and the newest scenario.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct FaultsReport {
+    pub faults: Vec<Fault>,
+    pub playback: Option<Playback>,
+}
+
+/// The result of healing everything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct HealReport {
+    /// A sentence for each node that may still have faults.
+    pub not_healed: Vec<String>,
+}

@@ -1,0 +1,100 @@
+//! The diagram of the nodes and their links. Nodes are links; the keyboard reaches the arrows through the panel.
+
+use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
+use leptos_router::{NavigateOptions, hooks::use_navigate};
+use wiber_protocol::status::FaultKind;
+
+use super::{
+    arrows::{self, HEIGHT, WIDTH},
+    model::Model,
+    studio::{Studio, address},
+};
+use crate::{
+    cluster::icons::state_icon,
+    reactive::{derived, each_name, memo},
+    ui::{node_state::NodeState, percent},
+    view::NodeView,
+    words::{NBSP, ahead_or_behind},
+};
+
+pub(super) fn diagram(studio: Studio) -> AnyView {
+    let ids = memo(move || studio.model.read().nodes.clone());
+    let svg = memo(move || arrows::svg(&studio.model.get(), &studio.selection.get()));
+    let navigate = use_navigate();
+    let select = move |event: MouseEvent| {
+        let ids = ids.get_untracked();
+        let link = event_target::<Element>(&event)
+            .get_attribute("data-link")
+            .unwrap_or_default();
+        let mut ends = link
+            .split(' ')
+            .filter_map(|place| ids.get(place.parse::<usize>().ok()?));
+        if let (Some(from), Some(to)) = (ends.next(), ends.next()) {
+            navigate(
+                &address(from, to),
+                NavigateOptions {
+                    resolve: false,
+                    scroll: false,
+                    ..NavigateOptions::default()
+                },
+            );
+        }
+    };
+    view! {
+        <div class="fault-diagram" role="group" aria-label="Nodes">
+            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=move || svg.get()></div>
+            {each_name(ids, move |id| node(studio, ids, id))}
+        </div>
+    }
+    .into_any()
+}
+
+fn node(studio: Studio, ids: Memo<Vec<String>>, id: String) -> AnyView {
+    let href = address(&id, &id);
+    let name = StoredValue::new(id.clone());
+    let shown = move || studio.live.node(&name.get_value());
+    let state = memo(move || NodeState::of(&shown()));
+    let note = memo(move || note(&shown(), &studio.model.read()));
+    let centre = move || {
+        let ids = ids.get();
+        arrows::centre(
+            ids.iter().position(|id| *id == name.get_value()).unwrap_or(0),
+            ids.len(),
+        )
+    };
+    view! {
+        <a
+            href=href
+            data-noscroll=""
+            class=derived(move || format!("fault-node {}", state.get().colour().class()))
+            aria-current=derived(move || (studio.selection.read().node == name.get_value()).to_string())
+            style:left=derived(move || percent(centre().0 / WIDTH * 100.0))
+            style:top=derived(move || percent(centre().1 / HEIGHT * 100.0))
+        >
+            <span>{id}</span>
+            <small>
+                <b>{move || state_icon(state.get())}{derived(move || state.get().word().to_owned())}</b>
+                <i>{note}</i>
+            </small>
+        </a>
+    }
+    .into_any()
+}
+
+/// Returns the lines below a node's role: its own faults, or else its term.
+fn note(node: &NodeView, model: &Model) -> String {
+    let [disk, clock] = [FaultKind::Disk, FaultKind::Clock].map(|kind| model.amount(kind, &node.id, None));
+    let mut lines = Vec::new();
+    if disk != 0 {
+        lines.push(format!("disk +{disk}{NBSP}ms"));
+    }
+    if clock != 0 {
+        lines.push(ahead_or_behind(clock.into()));
+    }
+    match node.status.as_ref().filter(|_| node.live) {
+        Some(status) if status.leader.is_none() => lines.push("hears no leader".to_owned()),
+        Some(status) if lines.is_empty() => lines.push(format!("term {}", status.term)),
+        _ => {}
+    }
+    lines.join("\n")
+}

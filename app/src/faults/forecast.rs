@@ -1,0 +1,106 @@
+//! Says in words what a fault will do, given the faults that are already in effect.
+
+use wiber_protocol::status::{Fault, FaultKind};
+
+use super::model::{Model, Outlook};
+use crate::{
+    injected::describe,
+    words::{NBSP, list},
+};
+
+/// The forecast promises that a clock is outvoted only from this error on, which is far beyond the tolerance.
+const CLEARLY_FALSE_MS: i32 = 2_000;
+
+/// Returns why `fault` cannot be set now.
+pub(super) fn obstacle(model: &Model, fault: &Fault) -> Option<String> {
+    let why = if fault.kind == FaultKind::Freeze && fault.amount == 0 {
+        return None;
+    } else if !model.running.contains(&fault.node) {
+        "is not running, or takes no part in the cluster"
+    } else if !model.is_up(&fault.node) {
+        "is frozen: resume it first"
+    } else if !model.allowing.contains(&fault.node) {
+        "runs without --allow-faults, or is an older version"
+    } else {
+        return None;
+    };
+    Some(format!("{} {why}.", fault.node))
+}
+
+/// Describes the direct effect of `fault`, and then its effect on publishing.
+pub(super) fn of_fault(model: &Model, fault: &Fault) -> String {
+    let after = model.with(fault);
+    let (node, to) = (&fault.node, fault.to.as_deref().unwrap_or_default());
+    let direct = match fault.kind {
+        _ if fault.amount == 0 => format!("After healing, {}.", describe(fault)),
+        FaultKind::Clock => return of_clock(&after, fault),
+        FaultKind::Cut if model.leads(node) => format!("{to} no longer hears the leader."),
+        FaultKind::Cut if model.leads(to) => format!("The leader gets no answers from {node}."),
+        FaultKind::Cut => format!("{node} and {to} cannot elect each other."),
+        FaultKind::Delay => "Everything arrives later.".to_owned(),
+        FaultKind::Loss => "TCP sends lost packets again.".to_owned(),
+        FaultKind::Disk => format!("{node} confirms entries later."),
+        FaultKind::Freeze => format!("{node} stands still, with its connections open."),
+    };
+    match after.outlook() {
+        same @ Outlook::Continues { .. }
+            if same == model.outlook() && fault.amount != 0 && fault.kind != FaultKind::Loss =>
+        {
+            format!("{direct} Publishing does not wait for this, and goes on as it is.")
+        }
+        _ => format!("{direct} {}", of_publishing(&after)),
+    }
+}
+
+fn of_clock(after: &Model, fault: &Fault) -> String {
+    let node = &fault.node;
+    let mut right = after.reached_by(node);
+    right.retain(|voter| after.amount(FaultKind::Clock, voter, None) == 0);
+    let verdict = if right.len() < after.majority() {
+        format!("{node} reaches no majority of right clocks to outvote it.")
+    } else if fault.amount.abs() < CLEARLY_FALSE_MS {
+        "The others measure the error, and may tolerate it.".to_owned()
+    } else {
+        format!("The others outvote {node}’s clock within seconds.")
+    };
+    format!("{verdict} The order of messages depends on no clock.")
+}
+
+/// Describes what the model's faults do to publishing.
+pub(super) fn of_publishing(model: &Model) -> String {
+    match model.outlook() {
+        Outlook::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
+        Outlook::Unstable => {
+            "Answers come too late for the leader: publishes can stall, and the leader may change.".to_owned()
+        }
+        Outlook::Election { candidates, is_late } => {
+            let when = if is_late || model.heartbeat_ms >= 1_000 {
+                "after some seconds"
+            } else {
+                "in about a second"
+            };
+            let who = match candidates[..] {
+                [only] => format!("Only {only} reaches a majority, and can lead if its log is complete"),
+                _ => format!("{} can elect a leader {when}", list(&candidates)),
+            };
+            format!("{who}. Publishes wait until then.")
+        }
+        Outlook::Continues {
+            through,
+            added_ms,
+            is_lossy,
+        } => {
+            let mut parts = vec!["Publishing goes on".to_owned()];
+            if through.len() < model.voters.len() {
+                parts.push(format!(" through {}", list(&through)));
+            }
+            if added_ms > 0 {
+                parts.push(format!(", at least {added_ms}{NBSP}ms slower"));
+            }
+            if is_lossy {
+                parts.push(format!("; now and then a publish waits 200{NBSP}ms or more"));
+            }
+            parts.concat() + "."
+        }
+    }
+}

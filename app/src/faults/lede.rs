@@ -1,0 +1,118 @@
+//! The headline of the fault studio, the list of faults, and the button that heals them all.
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+
+use super::{
+    button, focus, forecast,
+    model::{Model, Outlook},
+    studio::Studio,
+};
+use crate::{
+    injected::describe,
+    live::Connection,
+    reactive::{derived, each_name, memo},
+    ui::{
+        ErrorNote,
+        headline::{Clauses, Headline, coloured, plain},
+        node_state::{ClusterSummary, Colour},
+        title_text,
+    },
+    words::count_word_capital,
+};
+
+/// Maximum number of faults below the headline. The diagram shows all of them.
+const LISTED_FAULTS: usize = 4;
+
+fn headline(model: &Model, term: u64) -> Headline {
+    let broken = match model.faults.len() {
+        0 => "No fault is injected".to_owned(),
+        1 => "One thing is broken".to_owned(),
+        count => format!("{} things are broken", count_word_capital(count)),
+    };
+    let leadership = match &model.leader {
+        _ if model.running.is_empty() => vec![plain("no node runs")],
+        _ if model.outlook() == Outlook::Stops => vec![coloured("no quorum", Colour::Alarm)],
+        Some(leader) => vec![
+            coloured(leader, Colour::Leader),
+            plain(format!(" leads term {term}")),
+        ],
+        None => vec![coloured("no leader", Colour::Candidate)],
+    };
+    Headline {
+        clauses: vec![vec![plain(broken)], leadership],
+        ..Headline::default()
+    }
+}
+
+fn explanation(model: &Model) -> String {
+    match model.faults.len() {
+        0 => "Whatever you break here, no acknowledged message may be lost.".to_owned(),
+        1..=LISTED_FAULTS => forecast::of_publishing(model),
+        count => format!(
+            "And {} more. {}",
+            count - LISTED_FAULTS,
+            forecast::of_publishing(model)
+        ),
+    }
+}
+
+pub(super) fn lede(studio: Studio) -> AnyView {
+    let Studio { live, model, .. } = studio;
+    let headline = memo(move || {
+        let mut headline = headline(&model.read(), ClusterSummary::of_nodes(&live.nodes()).term);
+        if live.connection() == Connection::Lost {
+            headline.clauses = vec![vec![coloured("No connection to the gateway", Colour::Alarm)]];
+        }
+        headline
+    });
+    let listed = memo(move || {
+        model
+            .read()
+            .faults
+            .iter()
+            .take(LISTED_FAULTS)
+            .map(describe)
+            .collect()
+    });
+    let is_idle = derived(move || studio.is_locked() || model.read().faults.is_empty());
+    view! {
+        <Title text=title_text(move || format!("{} · Faults · Wiber", headline.read().plain_text())) />
+        <div class="lede">
+            <h1><Clauses headline /></h1>
+            <div class="actions">
+                {button("btn primary", "Heal everything", "", is_idle, Box::new(move || studio.heal_everything()))}
+            </div>
+            <p class="gloss">
+                {each_name(listed, move |text| listed_fault(studio, text))}
+                <span>{derived(move || studio.lock.get().map_or_else(|| explanation(&model.read()), str::to_owned))}</span>
+            </p>
+            <p class="vh" role="status">{derived(move || headline.read().plain_text())}</p>
+            <ErrorNote error=derived(move || studio.error.get().or_else(|| studio.report.error.get())) />
+        </div>
+    }
+    .into_any()
+}
+
+fn listed_fault(studio: Studio, text: String) -> AnyView {
+    let fault = studio
+        .model
+        .get_untracked()
+        .faults
+        .into_iter()
+        .find(|fault| describe(fault) == text);
+    let heal = move || {
+        if let Some(fault) = &fault {
+            focus(".fault-studio .actions button");
+            studio.set(&fault.healed());
+        }
+    };
+    let heal = button(
+        "word",
+        "heal",
+        &text,
+        derived(move || studio.is_locked()),
+        Box::new(heal),
+    );
+    view! { <span class="fault-item">{text}{heal}</span> }.into_any()
+}

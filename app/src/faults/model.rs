@@ -1,0 +1,149 @@
+//! A model of the cluster, which works out what a set of faults does to publishing.
+//!
+//! A leader needs requests and answers to pass between itself and a majority of the voters. A publish takes as long as
+//! the slowest member of the fastest majority. A heartbeat counts only if it is answered within one heartbeat interval.
+
+use wiber_protocol::status::{Fault, FaultKind};
+
+use crate::{injected, sort::sort_by_key, ui::node_state::ClusterSummary, view::NodeView};
+
+/// From this loss on a round trip, in percent, a leader regularly misses the answers for a whole lease.
+const HEAVY_LOSS: i32 = 15;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Model {
+    pub(super) nodes: Vec<String>,
+    pub(super) voters: Vec<String>,
+    /// The nodes that take part in the cluster, or would if they were not frozen.
+    pub(super) running: Vec<String>,
+    /// The nodes that accept faults.
+    pub(super) allowing: Vec<String>,
+    pub(super) leader: Option<String>,
+    pub(super) heartbeat_ms: i32,
+    pub(super) faults: Vec<Fault>,
+}
+
+/// What happens to publishing.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outlook<'a> {
+    /// The leader reaches the voters `through`, which include itself. `is_lossy` if every majority loses packets.
+    Continues {
+        through: Vec<&'a str>,
+        added_ms: i32,
+        is_lossy: bool,
+    },
+    /// The answers of a majority arrive, but too late for the leader's timeouts.
+    Unstable,
+    /// Only the `candidates` reach a majority. `is_late` if one of them still hears the old leader.
+    Election { candidates: Vec<&'a str>, is_late: bool },
+    /// No node reaches a majority.
+    Stops,
+}
+
+impl Model {
+    pub(super) fn of(nodes: &[NodeView]) -> Self {
+        let summary = ClusterSummary::of_nodes(nodes);
+        let names = |keep: &dyn Fn(&NodeView) -> bool| {
+            nodes
+                .iter()
+                .filter(|node| keep(node))
+                .map(|node| node.id.clone())
+                .collect()
+        };
+        let heartbeat_ms = nodes.iter().find_map(|node| {
+            node.status
+                .as_ref()?
+                .faults
+                .as_ref()?
+                .heartbeat_ms
+                .try_into()
+                .ok()
+        });
+        Self {
+            nodes: names(&|_| true),
+            voters: names(&|node| summary.alive.contains(&node.id) || summary.lost.contains(&node.id)),
+            running: names(&|node| node.takes_part() || node.frozen),
+            allowing: names(&injected::is_allowed),
+            leader: summary.leader,
+            heartbeat_ms: heartbeat_ms.unwrap_or(i32::MAX),
+            faults: nodes.iter().flat_map(injected::faults_of).collect(),
+        }
+    }
+
+    /// Returns the model after `fault` is injected or healed.
+    pub(super) fn with(&self, fault: &Fault) -> Self {
+        let mut after = self.clone();
+        fault.clone().apply_to(&mut after.faults);
+        after
+    }
+
+    pub(super) fn amount(&self, kind: FaultKind, node: &str, to: Option<&str>) -> i32 {
+        let found = self
+            .faults
+            .iter()
+            .find(|fault| fault.kind == kind && fault.node == node && fault.to.as_deref() == to);
+        found.map_or(0, |fault| fault.amount)
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    pub(super) fn leads(&self, node: &str) -> bool {
+        self.leader.as_deref() == Some(node)
+    }
+
+    pub(super) fn is_up(&self, node: &str) -> bool {
+        self.running.iter().any(|id| id == node) && self.amount(FaultKind::Freeze, node, None) == 0
+    }
+
+    fn passes(&self, from: &str, to: &str) -> bool {
+        self.is_up(from) && self.is_up(to) && self.amount(FaultKind::Cut, from, Some(to)) == 0
+    }
+
+    /// Returns the voters that answer `node`, including itself.
+    pub(super) fn reached_by(&self, node: &str) -> Vec<&str> {
+        let voters = self.voters.iter().map(String::as_str);
+        voters
+            .filter(|voter| self.passes(node, voter) && self.passes(voter, node))
+            .collect()
+    }
+
+    pub(super) fn outlook(&self) -> Outlook<'_> {
+        let leader = self.leader.as_deref().unwrap_or_default();
+        let through = self.reached_by(leader);
+        if through.len() < self.majority() {
+            let voters = self.voters.iter().map(String::as_str);
+            let candidates: Vec<_> = voters
+                .filter(|voter| self.reached_by(voter).len() >= self.majority())
+                .collect();
+            if candidates.is_empty() {
+                return Outlook::Stops;
+            }
+            let is_late = candidates.iter().any(|candidate| self.passes(leader, candidate));
+            return Outlook::Election { candidates, is_late };
+        }
+        let both_ways = |kind, voter: &str| {
+            self.amount(kind, leader, Some(voter)) + self.amount(kind, voter, Some(leader))
+        };
+        let of_best_majority = |cost: &dyn Fn(&str) -> i32| {
+            let mut costs: Vec<i32> = through.iter().map(|voter| cost(voter)).collect();
+            sort_by_key(&mut costs, |cost| *cost);
+            costs[self.majority() - 1]
+        };
+        let is_late = |voter: &str| {
+            both_ways(FaultKind::Delay, voter) >= self.heartbeat_ms
+                || both_ways(FaultKind::Loss, voter) >= HEAVY_LOSS
+        };
+        if of_best_majority(&|voter| is_late(voter).into()) > 0 {
+            return Outlook::Unstable;
+        }
+        Outlook::Continues {
+            added_ms: of_best_majority(&|voter| {
+                both_ways(FaultKind::Delay, voter) + self.amount(FaultKind::Disk, voter, None)
+            }),
+            is_lossy: of_best_majority(&|voter| both_ways(FaultKind::Loss, voter)) > 0,
+            through,
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The faults of the selected node or link, each with what it would do.
+
+use leptos::{ev::SubmitEvent, prelude::*};
+use wiber_protocol::status::{Fault, FaultKind};
+
+use super::{
+    forecast,
+    scenarios::SLOW_DISK_MS,
+    studio::{Selection, Studio, address},
+};
+use crate::reactive::{derived, each_name, memo};
+
+/// The words and the default amount of a fault's form. A fault without a unit has no field.
+struct Form {
+    kind: FaultKind,
+    inject: &'static str,
+    heal: &'static str,
+    unit: &'static str,
+    default: i32,
+}
+
+static FORMS: [Form; 6] = [
+    Form {
+        kind: FaultKind::Cut,
+        inject: "cut",
+        heal: "heal the cut",
+        unit: "",
+        default: 1,
+    },
+    Form {
+        kind: FaultKind::Delay,
+        inject: "delay",
+        heal: "heal the delay",
+        unit: "ms",
+        default: 50,
+    },
+    Form {
+        kind: FaultKind::Loss,
+        inject: "lose",
+        heal: "heal the loss",
+        unit: "% of the packets",
+        default: 10,
+    },
+    Form {
+        kind: FaultKind::Freeze,
+        inject: "freeze",
+        heal: "resume",
+        unit: "",
+        default: 1,
+    },
+    Form {
+        kind: FaultKind::Disk,
+        inject: "slow the disk",
+        heal: "heal the disk",
+        unit: "ms a flush",
+        default: SLOW_DISK_MS,
+    },
+    Form {
+        kind: FaultKind::Clock,
+        inject: "set the clock",
+        heal: "heal the clock",
+        unit: "ms ahead",
+        default: 5_000,
+    },
+];
+
+pub(super) fn panel(studio: Studio) -> AnyView {
+    let others = memo(move || {
+        let (mut ids, selected) = (studio.model.get().nodes, studio.selection.get().node);
+        ids.retain(|id| *id != selected);
+        ids.insert(0, selected);
+        ids
+    });
+    let forms = move || {
+        let selection = studio.selection.get();
+        let fitting = FORMS
+            .iter()
+            .filter(|form| form.kind.is_of_link() == selection.to.is_some());
+        fitting
+            .map(|words| form(studio, words, &selection))
+            .collect_view()
+    };
+    view! {
+        <div class="fault-panel">
+            <nav aria-label="The node or one of its links">{each_name(others, move |id| choice(studio, id))}</nav>
+            {forms}
+        </div>
+    }
+    .into_any()
+}
+
+fn choice(studio: Studio, id: String) -> AnyView {
+    let id = StoredValue::new(id);
+    let label = derived(move || {
+        let (node, id) = (studio.selection.get().node, id.get_value());
+        if node == id {
+            node
+        } else {
+            format!("{node} → {id}")
+        }
+    });
+    let is_current = derived(move || {
+        let Selection { node, to } = studio.selection.get();
+        (to.unwrap_or(node) == id.get_value()).to_string()
+    });
+    let href = derived(move || address(&studio.selection.read().node, &id.get_value()));
+    view! { <a href=href data-noscroll="" aria-current=is_current>{label}</a> }.into_any()
+}
+
+fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView {
+    let kind = words.kind;
+    let target = StoredValue::new(Fault::new(kind, &selection.node, selection.to.as_deref(), 0));
+    let active = memo(move || {
+        target.with_value(|fault| studio.model.read().amount(kind, &fault.node, fault.to.as_deref()))
+    });
+    let typed = RwSignal::new(None::<String>);
+    let text = derived(move || {
+        typed.get().unwrap_or_else(|| {
+            if active.get() == 0 {
+                words.default
+            } else {
+                active.get()
+            }
+            .to_string()
+        })
+    });
+    // The button heals the fault while the field shows the amount that is in effect.
+    let request = memo(move || {
+        let (least, most) = kind.amounts().into_inner();
+        let amount = text
+            .get()
+            .trim()
+            .parse()
+            .ok()
+            .filter(|amount| kind.amounts().contains(amount));
+        let amount = amount.ok_or_else(|| format!("Enter a whole number from {least} to {most}."))?;
+        let fault = Fault {
+            amount: if amount == active.get() { 0 } else { amount },
+            ..target.get_value()
+        };
+        forecast::obstacle(&studio.model.read(), &fault).map_or(Ok(fault), Err)
+    });
+    let heals = move || request.get().is_ok_and(|fault| fault.amount == 0);
+    let submit = move |event: SubmitEvent| {
+        event.prevent_default();
+        if let Ok(fault) = request.get_untracked() {
+            studio.set(&fault);
+        }
+    };
+    let forecast_id = format!("forecast-{}", kind as u8);
+    view! {
+        <form aria-label=words.inject class:faulty=move || active.get() != 0 on:submit=submit>
+            <button
+                class="btn needs-wasm"
+                aria-describedby=forecast_id.clone()
+                aria-disabled=derived(move || (studio.is_locked() || request.read().is_err()).to_string())
+            >
+                {derived(move || if heals() { words.heal } else { words.inject }.to_owned())}
+            </button>
+            {(!words.unit.is_empty()).then(|| field(words.unit, text, typed))}
+            <p id=forecast_id.clone()>
+                {derived(move || request.get().map_or_else(|why| why, |fault| forecast::of_fault(&studio.model.read(), &fault)))}
+            </p>
+        </form>
+    }
+    .into_any()
+}
+
+fn field(unit: &'static str, text: Signal<String>, typed: RwSignal<Option<String>>) -> AnyView {
+    view! {
+        <label>
+            <input class="m" autocomplete="off" value=text on:input=move |event| typed.set(Some(event_target_value(&event))) />
+            {unit}
+        </label>
+    }
+    .into_any()
+}

@@ -1,0 +1,37 @@
+//! The user's own scenarios, in the browser's local storage.
+
+use super::api::Scenario;
+
+/// Maximum number of saved scenarios. Saving a further one is refused.
+pub(super) const MAX_SAVED: usize = 20;
+#[cfg(feature = "hydrate")]
+const KEY: &str = "wiber-scenarios";
+
+/// Returns the saved scenarios, or `None` if there are none that can be read.
+#[cfg(feature = "hydrate")]
+pub(super) fn load() -> Option<Vec<Scenario>> {
+    serde_json::from_str(&storage()?.get_item(KEY).ok()??).ok()
+}
+
+/// Replaces the saved scenarios. Returns `None` if the browser refuses.
+#[cfg(feature = "hydrate")]
+pub(super) fn store(scenarios: &[Scenario]) -> Option<()> {
+    storage()?
+        .set_item(KEY, &serde_json::to_string(scenarios).ok()?)
+        .ok()
+}
+
+#[cfg(feature = "hydrate")]
+fn storage() -> Option<web_sys::Storage> {
+    web_sys::window()?.local_storage().ok()?
+}
+
+#[cfg(not(feature = "hydrate"))]
+pub(super) fn load() -> Option<Vec<Scenario>> {
+    None
+}
+
+#[cfg(not(feature = "hydrate"))]
+pub(super) fn store(_: &[Scenario]) -> Option<()> {
+    None
+}

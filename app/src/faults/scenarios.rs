@@ -1,0 +1,156 @@
+//! The built-in scenarios, fitted to the cluster's size and its current leader.
+
+use wiber_protocol::status::{
+    Fault,
+    FaultKind::{Clock, Cut, Delay, Disk, Freeze, Loss},
+};
+
+use super::{api::Scenario, forecast, model::Model};
+use crate::{
+    injected::describe,
+    words::{NBSP, counted, list},
+};
+
+/// The length of a scenario.
+pub(super) const SECONDS: u64 = 12;
+/// Slow enough to see, and fast enough that a node does not warn about its disk.
+pub(super) const SLOW_DISK_MS: i32 = 120;
+
+/// A scenario, and what it breaks in words.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Offer {
+    pub(super) scenario: Scenario,
+    pub(super) breaks: String,
+}
+
+fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> Offer {
+    let scenario = Scenario {
+        title: title.to_owned(),
+        watch: Some(watch.to_owned()),
+        seconds: SECONDS,
+        faults,
+    };
+    Offer { scenario, breaks }
+}
+
+/// Offers any faults, with the forecast as what to watch for.
+pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> Offer {
+    let breaks = match &faults[..] {
+        [first, rest @ ..] if rest.len() > 2 => format!(
+            "{} and {}",
+            describe(first),
+            counted(rest.len() as u64, "more fault", "more faults")
+        ),
+        all => list(&all.iter().map(describe).collect::<Vec<_>>()),
+    };
+    let after = Model {
+        faults,
+        ..model.clone()
+    };
+    let watch = forecast::of_publishing(&after);
+    offer(title, after.faults, breaks, &watch)
+}
+
+pub(super) fn built_in(model: &Model) -> Vec<Offer> {
+    let mut voters: Vec<&str> = model
+        .voters
+        .iter()
+        .filter(|id| model.running.contains(id))
+        .map(String::as_str)
+        .collect();
+    let Some(leader) = model.leader.as_deref().or(voters.first().copied()) else {
+        return Vec::new();
+    };
+    voters.retain(|voter| *voter != leader);
+    if voters.len() >= model.majority() {
+        return with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
+    }
+    // Every running node is needed for a majority.
+    let of_one =
+        |title, kind, node, amount| with_forecast(model, title, vec![Fault::new(kind, node, None, amount)]);
+    vec![
+        of_one("Freeze the leader", Freeze, leader, 1),
+        of_one(
+            "One slow disk",
+            Disk,
+            voters.first().copied().unwrap_or(leader),
+            SLOW_DISK_MS,
+        ),
+    ]
+}
+
+/// The scenarios for a cluster that tolerates a failure. Without `too_many` followers, it has no majority.
+fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<Offer> {
+    let (one, many) = (followers[0], &followers[..too_many]);
+    let each = |kind, nodes: &[&str], amount| {
+        nodes
+            .iter()
+            .map(|node| Fault::new(kind, node, None, amount))
+            .collect()
+    };
+    let around_leader = |kind, amount| {
+        let ends = followers
+            .iter()
+            .flat_map(|other| [(leader, *other), (*other, leader)]);
+        ends.map(|(from, to)| Fault::new(kind, from, Some(to), amount))
+            .collect()
+    };
+    vec![
+        offer(
+            "Freeze the leader",
+            each(Freeze, &[leader], 1),
+            format!("{leader} stands still"),
+            &format!("The others elect a new leader. {leader} wakes up, sees the later term, and follows."),
+        ),
+        offer(
+            "Cut off the leader",
+            around_leader(Cut, 1),
+            format!("nothing passes to or from {leader}"),
+            &format!(
+                "{leader} still believes that it leads, but commits nothing. The others elect a leader."
+            ),
+        ),
+        offer(
+            "Half a conversation",
+            vec![Fault::new(Cut, leader, Some(one), 1)],
+            format!("{one} does not hear {leader}"),
+            &format!("{one} falls behind, but gets no votes: the term stays, and publishing goes on."),
+        ),
+        offer(
+            "One slow disk",
+            each(Disk, &[one], SLOW_DISK_MS),
+            format!("{one} flushes {SLOW_DISK_MS}{NBSP}ms slower"),
+            "Publishing stays fast, because a majority of the disks is enough.",
+        ),
+        offer(
+            "Too many slow disks",
+            each(Disk, many, SLOW_DISK_MS),
+            format!("{} flush {SLOW_DISK_MS}{NBSP}ms slower", list(many)),
+            "Now every publish waits for a slow disk. None is refused.",
+        ),
+        offer(
+            "A distant leader",
+            around_leader(Delay, 25),
+            format!("25{NBSP}ms to and from {leader}"),
+            "Every publish takes one round trip longer: 50\u{a0}ms.",
+        ),
+        offer(
+            "A bad line",
+            around_leader(Loss, 20),
+            format!("the links of {leader} lose 20{NBSP}%"),
+            "Some publishes are late, and the leader may change. None is lost.",
+        ),
+        offer(
+            "A false clock",
+            each(Clock, &[one], 5_000),
+            format!("{one} is 5{NBSP}s ahead"),
+            &format!("The others outvote {one}’s clock within seconds. Publishing goes on."),
+        ),
+        offer(
+            "No majority",
+            each(Freeze, many, 1),
+            format!("{} stand still", list(many)),
+            "No publish is acknowledged until they wake up. Then all of them are.",
+        ),
+    ]
+}

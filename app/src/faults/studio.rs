@@ -1,0 +1,160 @@
+//! The state that the parts of the page share, and their requests to the gateway.
+
+use std::pin::Pin;
+
+use leptos::prelude::*;
+use leptos_router::hooks::use_query_map;
+use serde::de::IgnoredAny;
+use wiber_protocol::status::Fault;
+
+use super::{
+    api::{FaultsReport, HealReport, Playback, Scenario},
+    model::Model,
+};
+use crate::{
+    api::ApiError,
+    live::{Connection, Live, use_live},
+    prefix::prefixed,
+    reactive::memo,
+    rest::{self, Body, Loaded, Refresh, encoded},
+    role::{UserRole, may},
+};
+
+/// A node, or its link to another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Selection {
+    pub(super) node: String,
+    pub(super) to: Option<String>,
+}
+
+/// Returns the address that selects the link from `node` to `to`, or the node itself if both are the same.
+pub(super) fn address(node: &str, to: &str) -> String {
+    let path = prefixed(&format!("/faults?node={}", encoded(node)));
+    if node == to {
+        path
+    } else {
+        format!("{path}&to={}", encoded(to))
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Studio {
+    pub(super) live: Live,
+    pub(super) model: Memo<Model>,
+    pub(super) selection: Memo<Selection>,
+    pub(super) playback: Memo<Option<Playback>>,
+    pub(super) is_playing: Memo<bool>,
+    /// Why the user can change nothing now.
+    pub(super) lock: Memo<Option<&'static str>>,
+    /// The error of the newest request.
+    pub(super) error: RwSignal<Option<ApiError>>,
+    pub(super) report: Loaded<FaultsReport>,
+}
+
+impl Studio {
+    pub(super) fn new() -> Self {
+        let live = use_live();
+        let model = memo(move || Model::of(&live.nodes()));
+        let report = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
+        let playback = memo(move || report.value.get()?.playback);
+        let is_playing = memo(move || playback.read().as_ref().is_some_and(|playback| !playback.is_over));
+        // A change of the model may be a scenario that somebody else has started.
+        Effect::new(move |before: Option<()>| {
+            model.track();
+            if is_playing.get() {
+                live.seconds_shown();
+            }
+            if before.is_some() {
+                report.reload();
+            }
+        });
+        let may_operate = may(UserRole::Operate);
+        let lock = memo(move || {
+            if !may_operate {
+                Some("Injecting and healing faults needs the role operate.")
+            } else if live.connection() == Connection::Lost {
+                Some("The gateway does not answer. This is the last known state.")
+            } else {
+                live.paused()
+                    .then_some("The page is paused. Resume it to inject or heal faults.")
+            }
+        });
+        Self {
+            live,
+            model,
+            selection: selection(model),
+            playback,
+            is_playing,
+            lock,
+            error: RwSignal::new(None),
+            report,
+        }
+    }
+
+    pub(super) fn is_locked(self) -> bool {
+        self.lock.get().is_some()
+    }
+
+    pub(super) fn set(self, fault: &Fault) {
+        self.request(Box::pin(post("/api/faults", Body::json(fault))));
+    }
+
+    pub(super) fn heal_everything(self) {
+        self.request(Box::pin(heal()));
+    }
+
+    /// Plays a scenario. If it has faults, heals all others first, because they would change what happens.
+    pub(super) fn play(self, scenario: &Scenario) {
+        let heals_first = !scenario.faults.is_empty() && !self.model.read_untracked().faults.is_empty();
+        let body = Body::json(scenario);
+        self.request(Box::pin(async move {
+            if heals_first {
+                heal().await?;
+            }
+            post("/api/faults/scenario", body).await
+        }));
+    }
+
+    fn request(self, request: Pin<Box<dyn Future<Output = Result<(), ApiError>>>>) {
+        if self.lock.get_untracked().is_none() {
+            leptos::task::spawn_local(async move {
+                self.error.try_set(request.await.err());
+                self.report.reload();
+            });
+        }
+    }
+}
+
+/// Reads the selection from the URL. The default is the leader when the page opens, so that an election does not change
+/// what a button does.
+fn selection(model: Memo<Model>) -> Memo<Selection> {
+    let query = use_query_map();
+    let first_leader = model.read_untracked().leader.clone();
+    memo(move || {
+        let (query, model) = (query.get(), model.get());
+        let named = |key| query.get(key).filter(|id| model.nodes.contains(id));
+        let node = named("node")
+            .or(first_leader.clone())
+            .or(model.nodes.first().cloned())
+            .unwrap_or_default();
+        Selection {
+            to: named("to").filter(|to| *to != node),
+            node,
+        }
+    })
+}
+
+async fn post(path: &'static str, body: Body) -> Result<(), ApiError> {
+    rest::send::<IgnoredAny>("POST", path, Some(body)).await.map(drop)
+}
+
+async fn heal() -> Result<(), ApiError> {
+    let HealReport { not_healed } = rest::send("POST", "/api/faults/heal", None).await?;
+    if not_healed.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError {
+        detail: format!("Not everything is healed. {}", not_healed.join(" ")),
+        status: None,
+    })
+}

@@ -1,0 +1,99 @@
+use wiber_protocol::status::{
+    Fault,
+    FaultKind::{self, Cut, Delay, Disk, Freeze},
+};
+
+use super::{
+    arrows, forecast,
+    model::{Model, Outlook},
+    scenarios,
+};
+
+/// Returns an intact cluster that n1 leads.
+fn cluster(size: usize) -> Model {
+    let nodes: Vec<_> = (1..=size).map(|number| format!("n{number}")).collect();
+    Model {
+        voters: nodes.clone(),
+        running: nodes.clone(),
+        allowing: nodes.clone(),
+        nodes,
+        leader: Some("n1".into()),
+        heartbeat_ms: 100,
+        faults: Vec::new(),
+    }
+}
+
+fn link(kind: FaultKind, from: &str, to: &str, amount: i32) -> Fault {
+    Fault::new(kind, from, Some(to), amount)
+}
+
+#[test]
+fn the_forecast_depends_on_what_is_broken_already() {
+    let (intact, broken) = (cluster(3), cluster(3).with(&link(Cut, "n1", "n3", 1)));
+    for (fault, if_intact, if_broken) in [
+        (
+            link(Cut, "n1", "n2", 1),
+            "through n1 and n3",
+            "n2 and n3 can elect a leader in about",
+        ),
+        (
+            link(Cut, "n2", "n1", 1),
+            "through n1 and n3",
+            "after some seconds",
+        ),
+        (link(Delay, "n2", "n1", 50), "as it is", "at least 50"),
+        (link(Delay, "n2", "n1", 100), "as it is", "too late"),
+        (Fault::new(Disk, "n2", None, 120), "as it is", "at least 120"),
+        (
+            Fault::new(Freeze, "n2", None, 1),
+            "through n1 and n3",
+            "No node reaches a majority",
+        ),
+    ] {
+        for (model, expected) in [(&intact, if_intact), (&broken, if_broken)] {
+            let said = forecast::of_fault(model, &fault);
+            assert!(said.contains(expected), "{fault:?}: {said}");
+        }
+    }
+}
+
+#[test]
+fn scenarios_do_what_their_titles_say_at_every_size() {
+    for size in 1..=7 {
+        for offer in scenarios::built_in(&cluster(size)) {
+            assert!(offer.scenario.faults.iter().all(|fault| fault.check().is_ok()));
+            let model = Model {
+                faults: offer.scenario.faults,
+                ..cluster(size)
+            };
+            let outlook = model.outlook();
+            let is_true = match offer.scenario.title.as_str() {
+                _ if size < 3 => offer.scenario.watch == Some(forecast::of_publishing(&model)),
+                "Freeze the leader" | "Cut off the leader" => matches!(outlook, Outlook::Election { .. }),
+                "Too many slow disks" | "A distant leader" => {
+                    matches!(outlook, Outlook::Continues { added_ms: 50.., .. })
+                }
+                "A bad line" => outlook == Outlook::Unstable,
+                "No majority" => outlook == Outlook::Stops,
+                _ => matches!(outlook, Outlook::Continues { added_ms: 0, .. }),
+            };
+            assert!(is_true, "{} with {size} nodes: {outlook:?}", offer.scenario.title);
+        }
+    }
+}
+
+#[test]
+fn neighbours_in_the_diagram_leave_room_for_an_arrow() {
+    for count in 2..=7 {
+        for place in 0..count {
+            let (one, next) = (
+                arrows::centre(place, count),
+                arrows::centre((place + 1) % count, count),
+            );
+            assert!(
+                (one.0 - next.0).hypot(one.1 - next.1) > 90.0,
+                "{place} of {count}"
+            );
+        }
+    }
+}

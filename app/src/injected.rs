@@ -1,0 +1,57 @@
+//! The injected faults of a node, and their descriptions. The Cluster page, the fault studio and the gateway use them.
+
+use wiber_protocol::status::{Fault, FaultKind};
+
+use crate::{
+    view::{NodeView, ProcessState},
+    words::{NBSP, ahead_or_behind},
+};
+
+/// Returns whether the node's last status says that it accepts faults of links and disk.
+pub fn is_allowed(node: &NodeView) -> bool {
+    node.status.as_ref().is_some_and(|status| status.faults.is_some())
+}
+
+/// Returns all faults of the node. They end with its process.
+pub fn faults_of(node: &NodeView) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    if node.frozen {
+        faults.push(Fault::new(FaultKind::Freeze, &node.id, None, 1));
+    }
+    if let (Some(status), ProcessState::Running { pid, .. }) = (&node.status, &node.process)
+        && status.pid == *pid
+    {
+        if let Some(status) = &status.faults {
+            faults.extend_from_slice(&status.injected);
+        }
+        if let Some(clock) = status.clock.injected {
+            #[allow(clippy::cast_possible_truncation, reason = "ten days of milliseconds fit")]
+            let amount = clock.offset_ms.abs().ceil().copysign(clock.offset_ms) as i32;
+            Fault::new(FaultKind::Clock, &node.id, None, amount).apply_to(&mut faults);
+        }
+    }
+    faults
+}
+
+/// Describes a fault or its end as a clause: `n2 → n3 is cut`.
+pub fn describe(fault: &Fault) -> String {
+    let amount = fault.amount;
+    let state = match (fault.kind, amount) {
+        (FaultKind::Cut, 0) => " is no longer cut",
+        (FaultKind::Cut, _) => " is cut",
+        (FaultKind::Delay, 0) => " is no longer delayed",
+        (FaultKind::Delay, _) => &format!(" is delayed by {amount}{NBSP}ms"),
+        (FaultKind::Loss, 0) => " no longer loses packets",
+        (FaultKind::Loss, _) => &format!(" loses {amount}{NBSP}% of its packets"),
+        (FaultKind::Disk, 0) => "’s disk is no longer slowed",
+        (FaultKind::Disk, _) => &format!("’s flushes take {amount}{NBSP}ms longer"),
+        (FaultKind::Clock, 0) => "’s clock is right again",
+        (FaultKind::Clock, _) => &format!("’s clock is {}", ahead_or_behind(amount.into())),
+        (FaultKind::Freeze, 0) => " runs again",
+        (FaultKind::Freeze, _) => " is frozen",
+    };
+    match &fault.to {
+        Some(to) => format!("{}{NBSP}→{NBSP}{to}{state}", fault.node),
+        None => format!("{}{state}", fault.node),
+    }
+}

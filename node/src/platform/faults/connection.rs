@@ -1,0 +1,145 @@
+//! Faults of a connection, as TCP shows them to a program: frames arrive late, but in order and without gaps.
+//!
+//! Sent frames wait in a queue, each with the time of its sending, so that delays overlap. A cut holds the queue until
+//! it is healed or a node closes the connection. A lost frame waits for its retransmission, and so do the frames behind
+//! it. The queue is above TLS.
+
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{SinkExt as _, TryStreamExt as _, sink};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::Instant,
+};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_protocol::{membership::Member, probe::name_crc};
+
+use super::{Faults, LinkFaults, Peer};
+use crate::platform::{
+    runtime,
+    transport::{Connecting, Connection, FramesOut, Transport},
+};
+
+/// The bounds of a connection's queue. At either bound the sender waits, as with a full TCP window.
+const WINDOW_FRAMES: usize = 4_096;
+pub(super) const WINDOW_BYTES: u32 = 8 << 20;
+/// The shortest retransmission timeout of Linux. It doubles with each further loss of the same frame.
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+/// A frame is lost at most this many times.
+const MAX_LOSSES: u32 = 6;
+
+struct QueuedFrame {
+    bytes: Bytes,
+    sent: Instant,
+    _window: OwnedSemaphorePermit,
+}
+
+/// Opens connections that are subject to the faults.
+pub(super) struct FaultyTransport {
+    pub(super) inner: Arc<dyn Transport>,
+    pub(super) faults: Faults,
+}
+
+impl Transport for FaultyTransport {
+    fn connect<'a>(&'a self, member: &'a Member) -> Connecting<'a> {
+        Box::pin(async move {
+            let peer = name_crc(&member.name);
+            // Behind a cut, a connection is neither accepted nor refused.
+            self.faults.await_arrival(peer, Instant::now()).await;
+            let mut connection = self.inner.connect(member).await?;
+            connection.frames_out = self.faults.queued(connection.frames_out, Arc::new(peer.into()));
+            Ok(connection)
+        })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.inner.warnings()
+    }
+}
+
+impl Faults {
+    /// Subjects the answers on an accepted connection to the faults. `sender` finds the peer's name in a received frame.
+    pub(crate) fn accepted(
+        &self,
+        connection: Connection,
+        sender: impl Fn(&Bytes) -> Option<String> + Send + 'static,
+    ) -> Connection {
+        let peer = Arc::new(OnceLock::new());
+        Connection {
+            frames_out: self.queued(connection.frames_out, peer.clone()),
+            frames_in: Box::pin(connection.frames_in.inspect_ok(move |frame| {
+                if peer.get().is_none()
+                    && let Some(name) = sender(frame)
+                {
+                    peer.get_or_init(|| name_crc(&name));
+                }
+            })),
+        }
+    }
+
+    /// Puts a queue in front of `out`. Dropping the result closes `out` and discards the queue.
+    pub(super) fn queued(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
+        let (queue, queued) = mpsc::channel(WINDOW_FRAMES);
+        let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+        let task = AbortOnDropHandle::new(runtime::spawn(self.clone().deliver(queued, out, peer)));
+        Box::pin(sink::unfold(
+            (queue, window, task),
+            |(queue, window, task), bytes: Bytes| async move {
+                let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX).min(WINDOW_BYTES);
+                let permit = window
+                    .clone()
+                    .acquire_many_owned(size)
+                    .await
+                    .map_err(io::Error::other)?;
+                let frame = QueuedFrame {
+                    bytes,
+                    sent: Instant::now(),
+                    _window: permit,
+                };
+                if queue.send(frame).await.is_err() {
+                    task.await??;
+                    return Err(io::Error::from(io::ErrorKind::BrokenPipe));
+                }
+                Ok((queue, window, task))
+            },
+        ))
+    }
+
+    async fn deliver(
+        self,
+        mut queue: mpsc::Receiver<QueuedFrame>,
+        mut out: FramesOut,
+        peer: Arc<OnceLock<Peer>>,
+    ) -> io::Result<()> {
+        while let Some(frame) = queue.recv().await {
+            if let Some(&peer) = peer.get()
+                && self.link(peer) != LinkFaults::default()
+            {
+                out.flush().await?;
+                self.await_arrival(peer, frame.sent).await;
+            }
+            out.feed(frame.bytes).await?;
+            if queue.is_empty() {
+                out.flush().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a packet that was first sent at `sent` has passed the link.
+    async fn await_arrival(&self, peer: Peer, sent: Instant) {
+        let link = self.link(peer);
+        let losses = (0..MAX_LOSSES).take_while(|_| link.loses_packet());
+        let last_sent = sent + losses.map(|loss| RETRANSMISSION * (1 << loss)).sum::<Duration>();
+        self.wait(peer, |link| {
+            let sent = if link.loss_percent > 0 { last_sent } else { sent };
+            (!link.is_cut).then_some(sent + link.delay)
+        })
+        .await;
+    }
+}

@@ -1,0 +1,43 @@
+//! Reports and changes the injected faults of the links and the disk.
+
+use wiber_protocol::status::{Fault, FaultStatus};
+
+use super::{StatusBoard, millis};
+use crate::clock::FaultError;
+
+impl StatusBoard {
+    pub(super) fn fault_status(&self) -> Option<FaultStatus> {
+        Some(FaultStatus {
+            injected: self.faults.as_ref()?.injected(),
+            heartbeat_ms: millis(self.local.timings.heartbeat),
+        })
+    }
+
+    pub(super) fn change_fault(&self, fault: Fault) -> Result<Vec<Fault>, FaultError> {
+        let faults = self.faults.as_ref().ok_or(FaultError::NotAllowed)?;
+        let own = &self.local.member.name;
+        if fault.node != *own {
+            return Err(FaultError::Invalid(format!(
+                "`node` must be {own}, the name of this node"
+            )));
+        }
+        let (_, members) = self.voters();
+        let mut known = members.iter().map(|(member, _)| member).chain(&self.configured);
+        // The link to a removed member can still be healed.
+        if let Some(to) = &fault.to
+            && fault.amount != 0
+            && !known.any(|member| member.name == *to)
+        {
+            return Err(FaultError::Invalid(format!("this node knows no node {to:?}")));
+        }
+        faults.set(fault.clone()).map_err(FaultError::Invalid)?;
+        let Fault { kind, to, amount, .. } = fault;
+        if amount == 0 {
+            tracing::info!(target: "node", ?kind, to, "healed an injected fault");
+        } else {
+            tracing::warn!(target: "node", ?kind, to, amount, "injected a fault");
+        }
+        self.touch();
+        Ok(faults.injected())
+    }
+}

@@ -1,0 +1,119 @@
+//! Injects and heals faults. The nodes keep their faults themselves and report them in their status, so a restarted
+//! gateway knows them. Only freezing is done by the gateway.
+
+mod admin;
+mod player;
+
+use futures_util::future::join_all;
+use wiber_app::{
+    injected,
+    service::{NodeAction, ServiceError},
+    view::NodeView,
+};
+use wiber_protocol::status::{ClockFault, Fault, FaultKind};
+
+pub(crate) use self::{admin::inject, player::Player};
+use crate::{cluster::Cluster, supervisor::Supervisor};
+
+/// Access to the faults of all nodes.
+#[derive(Clone)]
+pub(crate) struct Faults {
+    pub(crate) cluster: Cluster,
+    pub(crate) supervisor: Supervisor,
+}
+
+impl Faults {
+    /// Injects, changes or heals one fault.
+    pub(crate) async fn set(&self, fault: &Fault) -> Result<(), ServiceError> {
+        let id = &fault.node;
+        let spec = self.supervisor.running_spec(id)?;
+        let node = self.cluster.view().node(id).cloned().unwrap_or_default();
+        match fault.kind {
+            FaultKind::Freeze if fault.amount == 0 => {
+                self.supervisor.act(node.id, NodeAction::Resume).await.map(drop)
+            }
+            FaultKind::Freeze if !injected::is_allowed(&node) => Err(admin::not_allowed(id)),
+            FaultKind::Freeze => self.supervisor.act(node.id, NodeAction::Freeze).await.map(drop),
+            _ if node.frozen => Err(ServiceError::WrongState(format!(
+                "{id} is frozen: resume it first."
+            ))),
+            FaultKind::Clock => {
+                let clock = ClockFault {
+                    skew_ms: Some(fault.amount.into()),
+                    drift_ppm: Some(0.0),
+                };
+                inject(&spec, &clock).await.map(drop)
+            }
+            _ => admin::set(&spec, fault).await,
+        }
+    }
+
+    /// Sets all `faults`, and returns the errors. Resumes first and freezes last, because a frozen node does not answer.
+    async fn set_all(&self, faults: &[Fault]) -> Vec<ServiceError> {
+        let step_of = |fault: &Fault| match (fault.kind, fault.amount) {
+            (FaultKind::Freeze, 0) => 0,
+            (FaultKind::Freeze, _) => 2,
+            _ => 1,
+        };
+        let mut errors = Vec::new();
+        for step in 0..3 {
+            let requests: Vec<_> = faults
+                .iter()
+                .filter(|fault| step_of(fault) == step)
+                .map(|fault| self.set(fault))
+                .collect();
+            errors.extend(join_all(requests).await.into_iter().filter_map(Result::err));
+        }
+        errors
+    }
+
+    /// Heals `faults`, and returns a sentence for each failure. The faults of an ended process need no healing.
+    async fn heal(&self, faults: &[Fault]) -> Vec<String> {
+        let mut healed: Vec<_> = faults.iter().map(Fault::healed).collect();
+        healed.retain(|fault| self.supervisor.running_spec(&fault.node).is_ok());
+        let mut problems: Vec<_> = self
+            .set_all(&healed)
+            .await
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        problems.dedup();
+        problems
+    }
+
+    /// Heals every fault of every node, and returns a sentence for each node that may still have faults.
+    async fn heal_all(&self) -> Vec<String> {
+        let nodes = self.cluster.view().nodes;
+        let results = join_all(nodes.iter().map(|node| self.heal_node(node))).await;
+        results
+            .into_iter()
+            .filter_map(Result::err)
+            .map(|error| error.to_string())
+            .collect()
+    }
+
+    async fn heal_node(&self, node: &NodeView) -> Result<(), ServiceError> {
+        let index = self.supervisor.index_of(&node.id)?;
+        // A node on another machine may only be out of reach.
+        if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::is_allowed(node)) {
+            return Ok(());
+        }
+        if node.frozen {
+            self.supervisor.act(node.id.clone(), NodeAction::Resume).await?;
+        }
+        let spec = self.supervisor.spec(index);
+        match &node.status {
+            Some(status) if status.faults.is_some() => admin::heal(&spec).await,
+            // An older version knows only clock faults.
+            Some(status) if status.clock.injected.is_some() => {
+                self.set(&Fault::new(FaultKind::Clock, &node.id, None, 0)).await
+            }
+            Some(_) => Ok(()),
+            // The node was already frozen when this gateway started, so its options are unknown.
+            None => match admin::heal(&spec).await {
+                Err(error) if error == admin::not_allowed(&node.id) => Ok(()),
+                result => result,
+            },
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Plays a scenario: injects its faults, times publishes meanwhile, and heals the faults. One scenario plays at a time.
+//! Everything runs in tasks of the gateway, so a client that disconnects leaves nothing broken.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    task::{JoinHandle, JoinSet},
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use wiber_app::{
+    faults::api::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC, TimedPublish},
+    injected,
+    service::ServiceError,
+};
+use wiber_client::Client;
+
+use super::Faults;
+
+/// A publish may wait for the length of its scenario plus this time.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+type SharedPlayback = Arc<Mutex<Playback>>;
+
+pub(crate) struct Player {
+    pub(crate) faults: Faults,
+    client: Client,
+    /// The task that heals the current scenario, and the token that makes it heal early.
+    healer: tokio::sync::Mutex<Option<(JoinHandle<()>, CancellationToken)>>,
+    /// The newest scenario and its publishing task.
+    newest: Mutex<Option<(SharedPlayback, AbortOnDropHandle<()>)>>,
+}
+
+impl Player {
+    pub(crate) fn new(faults: Faults, client: Client) -> Arc<Self> {
+        Arc::new(Self {
+            faults,
+            client,
+            healer: tokio::sync::Mutex::default(),
+            newest: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn playback(&self) -> Option<Playback> {
+        self.newest
+            .lock()
+            .as_ref()
+            .map(|(playback, _)| playback.lock().clone())
+    }
+
+    /// Ends the current scenario and begins `scenario`. If one of its faults is refused, heals the others.
+    pub(crate) async fn play(self: Arc<Self>, scenario: Scenario) -> Result<Playback, ServiceError> {
+        if !self.faults.cluster.view().nodes.iter().any(injected::is_allowed) {
+            return Err(ServiceError::Forbidden(
+                "No node runs with --allow-faults.".to_owned(),
+            ));
+        }
+        completed(async move { self.begin(scenario).await }).await?
+    }
+
+    /// Ends the current scenario and heals every fault. Returns a sentence for each node that may still have faults.
+    pub(crate) async fn heal_everything(self: Arc<Self>) -> Result<Vec<String>, ServiceError> {
+        completed(async move {
+            self.end().await;
+            self.faults.heal_all().await
+        })
+        .await
+    }
+
+    /// Heals the faults of the current scenario now.
+    pub(crate) async fn end(&self) {
+        heal_early(self.healer.lock().await.take()).await;
+    }
+
+    async fn begin(&self, scenario: Scenario) -> Result<Playback, ServiceError> {
+        let mut healer = self.healer.lock().await;
+        heal_early(healer.take()).await;
+        if let Some(error) = self.faults.set_all(&scenario.faults).await.into_iter().next() {
+            heal(&self.faults, &scenario).await;
+            return Err(error);
+        }
+        let length = Duration::from_secs(scenario.seconds);
+        let begun = Playback {
+            scenario: scenario.clone(),
+            ..Playback::default()
+        };
+        let playback = Arc::new(Mutex::new(begun.clone()));
+        let publisher = tokio::spawn(publish(
+            self.client.clone(),
+            playback.clone(),
+            length + RECOVERY_TIMEOUT,
+        ));
+        *self.newest.lock() = Some((playback.clone(), AbortOnDropHandle::new(publisher)));
+        let (faults, early) = (self.faults.clone(), CancellationToken::new());
+        let over = timeout(length, early.clone().cancelled_owned());
+        let task = tokio::spawn(async move {
+            // The timeout is the regular end.
+            let _ = over.await;
+            let problems = heal(&faults, &scenario).await;
+            let mut playback = playback.lock();
+            playback.healed_after = Some(playback.publishes.len());
+            playback.not_healed = problems;
+        });
+        *healer = Some((task, early));
+        Ok(begun)
+    }
+}
+
+/// Runs `work` to its end, even if the caller is dropped.
+async fn completed<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ServiceError> {
+    tokio::spawn(work)
+        .await
+        .map_err(|_| ServiceError::Unavailable("The request was interrupted.".to_owned()))
+}
+
+async fn heal(faults: &Faults, scenario: &Scenario) -> Vec<String> {
+    let problems = faults.heal(&scenario.faults).await;
+    for problem in &problems {
+        tracing::warn!("cannot heal a fault of a scenario: {problem}");
+    }
+    problems
+}
+
+async fn heal_early(healer: Option<(JoinHandle<()>, CancellationToken)>) {
+    let Some((task, early)) = healer else { return };
+    early.cancel();
+    if let Err(error) = task.await {
+        tracing::error!(%error, "the task that heals a scenario failed");
+    }
+}
+
+/// Publishes at a fixed interval until shortly after the healing. No publish waits for an earlier one.
+async fn publish(client: Client, playback: SharedPlayback, longest: Duration) {
+    let mut running = JoinSet::new();
+    for number in 0.. {
+        {
+            let mut playback = playback.lock();
+            if playback
+                .healed_after
+                .is_some_and(|healed| number >= healed + PUBLISHES_AFTER_HEALING)
+            {
+                break;
+            }
+            playback.publishes.push(TimedPublish::default());
+        }
+        let (client, playback) = (client.clone(), playback.clone());
+        running.spawn(async move {
+            let (text, began) = (format!("test message {}", number + 1), Instant::now());
+            let result = client.publish(TOPIC, &text, None, longest).await;
+            playback.lock().publishes[number] = TimedPublish {
+                took_ms: result.is_ok().then(|| began.elapsed().as_secs_f64() * 1e3),
+                error: result.err().map(|error| error.to_string()),
+            };
+        });
+        sleep(Duration::from_millis(PUBLISH_INTERVAL_MS)).await;
+    }
+    running.join_all().await;
+    playback.lock().is_over = true;
+}
