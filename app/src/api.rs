@@ -90,17 +90,20 @@ pub async fn clock_fault(
 }
 
 /// Publishes one message to a conversation. A retry with the same `message_id` does not publish the message twice.
+/// With `exact`, the message keeps its lines and its white space.
 #[server(prefix = "/api/fn", endpoint = "publish", protocol = Http<JsonOrForm, Json>)]
 pub async fn publish(
     convo: String,
     message: String,
     #[server(default)] sender: Option<String>,
     #[server(default)] message_id: Option<String>,
+    #[server(default)] exact: Option<bool>,
 ) -> Result<PublishReport, ApiError> {
     let request = crate::service::PublishRequest {
         message,
         sender,
         message_id,
+        exact: exact.unwrap_or(false),
     };
     answer(on_server::service()?.publish(convo, request).await)
 }

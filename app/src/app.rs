@@ -20,6 +20,10 @@ use crate::{
     rest::share_answers,
     role::{RoleNote, share_role},
     theme::BEFORE_PAINT,
+    ui::{
+        glossary,
+        stale::{Cause, window_title},
+    },
 };
 
 /// The fonts that the browser preloads, because the visible part of the page needs them at once.
@@ -80,6 +84,7 @@ pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<>
             </head>
             <body>
                 <App />
+                {glossary::definitions()}
             </body>
         </html>
     }
@@ -92,7 +97,7 @@ pub fn App() -> impl IntoView {
     let prefix = share_prefix();
     share_role();
     share_answers();
-    provide_live();
+    let live = provide_live();
     provide_keys();
     // Sets an attribute that tells CSS that wasm is running. Until then, CSS hides the controls that need wasm.
     #[cfg(feature = "hydrate")]
@@ -102,12 +107,12 @@ pub fn App() -> impl IntoView {
         }
     });
     view! {
-        <Title text="Wiber" />
+        <Title text="Wiber" formatter=move |title| window_title(live, title) />
         <a class="skip" href="#main">"Skip to content"</a>
         <Router base=prefix>
             <Head />
             <RoleNote />
-            <main id="main" tabindex="-1">
+            <main id="main" tabindex="-1" data-stale=derived(move || Cause::of(live).map(Cause::name))>
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />

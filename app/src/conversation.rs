@@ -5,7 +5,9 @@
 //! form.
 
 pub mod delivery;
+mod forms;
 pub mod line;
+mod open;
 pub mod people;
 pub mod state;
 
@@ -16,10 +18,9 @@ mod link;
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
 use leptos_meta::Title;
-#[cfg(feature = "hydrate")]
-use leptos_router::hooks::{use_location, use_navigate};
 use leptos_router::hooks::{use_params_map, use_query_map};
-use people::{in_path, participants};
+pub use open::OpenConversation;
+use people::participants;
 use state::Transcript;
 
 use crate::{
@@ -27,9 +28,10 @@ use crate::{
     live::{Live, use_live},
     prefix::prefixed,
     reconnect::Link,
+    rest::encoded,
     role::UserRole,
     service::{Consistency, HistoryPage},
-    ui::title_text,
+    ui::{stale::held, title_text},
     view::NodeView,
 };
 
@@ -139,7 +141,6 @@ fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> im
 /// The signals that the components of one conversation share.
 #[derive(Clone, Copy)]
 struct Context {
-    #[cfg(feature = "hydrate")]
     live: Live,
     convo: StoredValue<String>,
     transcript: RwSignal<Transcript>,
@@ -176,7 +177,6 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
         Err(error) => (Transcript::default(), None, Some(error.detail)),
     };
     let context = Context {
-        #[cfg(feature = "hydrate")]
         live: use_live(),
         convo: StoredValue::new(convo.clone()),
         transcript: RwSignal::new(transcript),
@@ -191,19 +191,20 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
     };
     #[cfg(feature = "hydrate")]
     link::keep_current(context);
+    OpenConversation::register(context);
     view! {
         <div class="title">
             <h2 id="conversation" class:vh=by_itself>
-                <a href=prefixed(&format!("/dm/{}", in_path(&convo)))>{convo.clone()}</a>
+                <a href=prefixed(&format!("/dm/{}", encoded(&convo)))>{convo.clone()}</a>
             </h2>
-            {(!by_itself).then(|| view! { <p>"A topic, shown as a conversation."</p> })}
+            {(!by_itself).then(|| view! { <p>"Select an offset to follow its message."</p> })}
             <ConnectionState context />
         </div>
         <div class="set">
             <Messages context read_error />
-            <WriteBox context />
+            {forms::write_box(context)}
         </div>
-        <OtherConversation convo />
+        {forms::other_conversation(convo)}
     }
 }
 
@@ -211,6 +212,7 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
 #[component]
 fn ConnectionState(context: Context) -> impl IntoView {
     let words = move || match (context.link.get(), context.stalled.get()) {
+        _ if context.live.paused() => "paused".to_owned(),
         (Link::Live, Some(_)) => "no node answers".to_owned(),
         (link, _) => link.words(),
     };
@@ -232,7 +234,7 @@ fn ConnectionState(context: Context) -> impl IntoView {
 
 #[component]
 fn Messages(context: Context, read_error: Option<String>) -> impl IntoView {
-    let lines = Memo::new(move |_| context.transcript.with(Transcript::lines));
+    let lines = held(context.live, move || context.transcript.with(Transcript::lines));
     let list = NodeRef::<html::Div>::new();
     #[cfg(feature = "hydrate")]
     scroll_to_newest(list, lines);
@@ -287,104 +289,4 @@ fn scroll_to_newest(list: NodeRef<html::Div>, lines: Memo<Vec<state::Line>>) {
             }
         });
     });
-}
-
-/// The form that sends a message.
-#[component]
-fn WriteBox(context: Context) -> impl IntoView {
-    let submit = move |event: leptos::ev::SubmitEvent| {
-        event.prevent_default();
-        #[cfg(feature = "hydrate")]
-        link::send_draft(context);
-    };
-    let convo = context.convo.get_value();
-    let names = participants(&convo)
-        .into_iter()
-        .map(str::to_owned)
-        .collect::<Vec<_>>();
-    let placeholder = move || {
-        let sender = context.sender.get();
-        let others: Vec<&String> = names.iter().filter(|name| **name != sender).collect();
-        match others.as_slice() {
-            [] => "Write a message".to_owned(),
-            [other] => format!("Write to {other}"),
-            _ => "Write to everyone".to_owned(),
-        }
-    };
-    view! {
-        <form class="say" method="post" action=prefixed(Publish::url()) on:submit=submit>
-            <input type="hidden" name="convo" value=convo />
-            <label class="vh" for="say-sender">
-                "Sender"
-            </label>
-            <input
-                id="say-sender"
-                class="sender"
-                name="sender"
-                autocomplete="off"
-                maxlength="64"
-                placeholder="sender"
-                value=context.sender.get_untracked()
-                prop:value=context.sender
-                on:input=move |event| context.sender.set(event_target_value(&event))
-            />
-            <label class="vh" for="say-message">
-                "Message"
-            </label>
-            <input
-                id="say-message"
-                class="message"
-                name="message"
-                data-focus="publish"
-                autocomplete="off"
-                required
-                maxlength="4000"
-                placeholder=placeholder
-                prop:value=context.draft
-                on:input=move |event| context.draft.set(event_target_value(&event))
-            />
-            <button class="btn">"Publish"</button>
-        </form>
-        <p class="error-note alarm small" role="alert" hidden=move || context.send_error.with(Option::is_none)>
-            {move || context.send_error.get()}
-        </p>
-    }
-}
-
-/// The form that opens another conversation, with or without wasm. It is a plain `<form>` because the router's `Form`
-/// component would add kilobytes to the wasm file.
-#[component]
-fn OtherConversation(convo: String) -> impl IntoView {
-    let other = NodeRef::<html::Input>::new();
-    #[cfg(feature = "hydrate")]
-    let (navigate, here) = (use_navigate(), use_location().pathname);
-    let open = move |event: leptos::ev::SubmitEvent| {
-        event.prevent_default();
-        #[cfg(feature = "hydrate")]
-        if let Some(other) = other.get_untracked() {
-            let address = format!("{}?convo={}", here.get_untracked(), in_path(&other.value()));
-            // The address already contains the path prefix.
-            let options = leptos_router::NavigateOptions {
-                resolve: false,
-                ..Default::default()
-            };
-            navigate(&address, options);
-        }
-    };
-    view! {
-        <form class="other small" method="get" action="" on:submit=open>
-            <label for="other-convo">"other conversation"</label>
-            <input
-                id="other-convo"
-                name="convo"
-                class="m"
-                autocomplete="off"
-                spellcheck="false"
-                required
-                value=convo
-                node_ref=other
-            />
-            <button class="word">"open"</button>
-        </form>
-    }
 }

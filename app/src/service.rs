@@ -113,6 +113,9 @@ pub struct PublishRequest {
     /// A message is stored once per id.
     #[serde(default)]
     pub message_id: Option<String>,
+    /// Keeps the lines and the white space of `message`. Only the page sets this.
+    #[serde(skip)]
+    pub exact: bool,
 }
 
 /// The answer to [`PublishRequest`].
@@ -143,6 +146,12 @@ pub struct MessageView {
     pub text: String,
     /// The message with its time, in the form `[<timestamp, 3 decimals>] <text>`.
     pub display: String,
+    /// The header `sender` of the record, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
+    /// The size of the message in bytes. Only present if the message is not text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary_bytes: Option<u64>,
 }
 
 /// The newest messages of a conversation, and whether they come from a strong or a local read.

@@ -31,7 +31,7 @@ test('a node can be stopped, started, killed and restarted from the page', async
   await dashboard.act(id, 'stop');
   await dashboard.expectStanding(id, 'stopped');
   await expect(dashboard.headline).toContainText('2 of 3 alive');
-  await expect(dashboard.control(id, 'kill')).toHaveCount(0);
+  await expect(dashboard.control(id, 'kill')).toBeDisabled();
 
   await dashboard.act(id, 'start');
   await dashboard.expectStanding(id, 'follower');

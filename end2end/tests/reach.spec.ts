@@ -77,8 +77,8 @@ test('a user logs in, learns what the role forbids, and logs out', async ({ clus
   await dashboard.expectLive();
   await expect(page.getByText('Your role is look')).toBeVisible();
   await expect(page.getByText('Messages are hidden')).toBeVisible();
-  await dashboard.startCluster();
-  await expect(page.getByRole('alert')).toContainText('The role look may not do this');
+  await expect(page.getByRole('button', { name: 'Start the cluster' })).toBeDisabled();
+  await expect(dashboard.control('n1', 'start')).toBeDisabled();
 
   await page.getByRole('link', { name: 'Change role or log out' }).click();
   await page.getByRole('button', { name: 'Log out' }).click();

@@ -1,5 +1,7 @@
 //! Publishes, reads and follows messages through the cluster's client library.
 
+mod text;
+
 use std::time::Duration;
 
 use async_stream::stream;
@@ -11,9 +13,10 @@ use wiber_app::{
 };
 use wiber_client::{
     Client, Consistency, Detailed, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
-    ReadPage, RecordLine, Refusal, Subscribe, Subscription, SubscriptionEvent,
+    ReadPage, Refusal, Subscribe, Subscription, SubscriptionEvent,
 };
 
+use self::text::{exact_publish, message_view, stored_text};
 use crate::cluster::Cluster;
 
 /// Timeout for publishing a message or changing a consumer group. A failover takes less time, so the request can still
@@ -76,7 +79,7 @@ impl Messages {
         Self { client, cluster }
     }
 
-    /// Publishes one line of text to a conversation.
+    /// Publishes a message to a conversation.
     pub(crate) async fn publish(
         &self,
         convo: &str,
@@ -84,14 +87,20 @@ impl Messages {
     ) -> Result<PublishReport, PublishFailure> {
         let text = stored_text(&request)?;
         self.check_any_node_runs()?;
-        let given_id = request.message_id.filter(|id| !id.is_empty());
+        let given_id = request.message_id.clone().filter(|id| !id.is_empty());
         let is_new_id = given_id.is_none();
         // Choose the id here, so that the error answer can contain it if the result is unknown.
         let id = given_id.unwrap_or_else(|| self.client.make_id());
-        let published = self
-            .client
-            .publish(convo, &text, Some(id.clone()), CHANGE_TIMEOUT)
-            .await;
+        let published = if request.exact {
+            let publish = exact_publish(convo, &text, &request)
+                .id(&id)
+                .deadline(CHANGE_TIMEOUT);
+            self.client.send(&publish).await
+        } else {
+            self.client
+                .publish(convo, &text, Some(id.clone()), CHANGE_TIMEOUT)
+                .await
+        };
         let published = published.map_err(|error| publish_error(error, id))?;
         // If the gateway created the id, the duplicate comes from a retry by the client library. The user need not
         // know.
@@ -285,26 +294,6 @@ fn follow_event(event: Detailed<SubscriptionEvent>) -> Option<FollowEvent> {
     })
 }
 
-/// Returns the text that is stored for a message: `<sender>: <message>`, or the message alone if it has no sender.
-fn stored_text(request: &PublishRequest) -> Result<String, ServiceError> {
-    let message = request.message.trim();
-    if message.is_empty() {
-        return Err(ServiceError::Invalid("The message is empty.".to_owned()));
-    }
-    let sender = request
-        .sender
-        .as_deref()
-        .map(str::trim)
-        .filter(|sender| !sender.is_empty());
-    let text = sender.map_or_else(|| message.to_owned(), |sender| format!("{sender}: {message}"));
-    if text.contains('\n') {
-        return Err(ServiceError::Invalid(
-            "The message contains a line break: it must be a single line.".to_owned(),
-        ));
-    }
-    Ok(text)
-}
-
 /// Returns the error text for a publish when it is unknown whether the message was stored.
 pub(crate) fn outcome_unknown(reason: &str, id: &str) -> String {
     format!(
@@ -340,22 +329,6 @@ fn invalid(reason: &str) -> ServiceError {
         return denied;
     }
     ServiceError::Invalid(reason.strip_prefix("ERR usage: ").unwrap_or(reason).to_owned())
-}
-
-fn message_view(kind: &str, record: RecordLine) -> MessageView {
-    let timestamp = record.ts_secs();
-    MessageView {
-        kind: kind.to_owned(),
-        offset: record.offset,
-        timestamp,
-        corrected_ts: record.corrected_secs(),
-        logical_time: record.logical_time,
-        display: format!("[{timestamp:.3}] {}", record.text),
-        topic: record.topic,
-        message_id: record.id,
-        clock_type: record.clock_type,
-        text: record.text,
-    }
 }
 
 #[cfg(test)]

@@ -9,13 +9,27 @@ use crate::{
     words::{count_word, list},
 };
 
-/// Returns the actions that the page offers for `node` in its current state.
-pub fn offered(node: &NodeView) -> &'static [NodeAction] {
-    if node.live || node.process.is_running() {
-        &[NodeAction::Stop, NodeAction::Restart, NodeAction::Kill]
-    } else {
-        &[NodeAction::Start]
-    }
+fn runs(node: &NodeView) -> bool {
+    node.live || node.process.is_running()
+}
+
+/// The buttons of a node, each as the action that it offers in the node's current state. No button is ever removed, so
+/// the focus stays where it is.
+pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
+    |node| {
+        if runs(node) {
+            NodeAction::Stop
+        } else {
+            NodeAction::Start
+        }
+    },
+    |_| NodeAction::Restart,
+    |_| NodeAction::Kill,
+];
+
+/// Returns false if `action` needs a process and the node has none.
+pub fn is_possible(action: NodeAction, node: &NodeView) -> bool {
+    runs(node) || matches!(action, NodeAction::Start | NodeAction::Restart)
 }
 
 /// Returns the label of the button for `action`.
@@ -49,7 +63,9 @@ pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary
         return refusal.clone();
     }
     match action {
+        _ if !is_possible(action, node) => format!("{id} does not run."),
         NodeAction::Start => after_start(id, summary),
+        NodeAction::Restart if !runs(node) => after_start(id, summary),
         NodeAction::Stop => {
             let hands_over =
                 NodeState::of(node) == NodeState::Leader && left_without(id, summary) >= summary.majority();
@@ -210,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_running_node_is_not_offered_a_start() {
-        assert_eq!(offered(&gone("n1", true)), [NodeAction::Start]);
-        assert!(!offered(&live("n1", Role::Follower, 1)).contains(&NodeAction::Start));
+        assert_eq!(BUTTONS[0](&gone("n1", true)), NodeAction::Start);
+        assert_eq!(BUTTONS[0](&live("n1", Role::Follower, 1)), NodeAction::Stop);
+        assert!(!is_possible(NodeAction::Kill, &gone("n1", true)));
     }
 }

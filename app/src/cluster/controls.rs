@@ -4,7 +4,9 @@
 use leptos::{prelude::*, server_fn::ServerFn};
 
 use super::{
-    consequence::{consequence, consequence_of_start_all, consequence_of_stop_all, doing, offered, word},
+    consequence::{
+        BUTTONS, consequence, consequence_of_start_all, consequence_of_stop_all, doing, is_possible, word,
+    },
     facts::Facts,
     icons::action_icon,
 };
@@ -15,58 +17,63 @@ use crate::{
     },
     prefix::prefixed,
     reactive::{Call, call, derived, memo},
+    role::{UserRole, may},
     service::{NodeAction, StartReport},
     ui::ErrorNote,
     view::NodeView,
     words::list,
 };
 
+const FORBIDDEN: &str = "This needs the role operate.";
+
 #[component]
 pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts) -> impl IntoView {
     let asked = StoredValue::new(NodeAction::Start);
     let act = call(move || node_action(id.get_value(), asked.get_value()));
-    let actions = memo(move || node.with(offered));
+    let forbidden = !may(UserRole::Operate);
     let under_way = move || act.pending().get().then(|| asked.get_value());
     let error = move || act.value().get().and_then(Result::err);
+    let button = move |offered: fn(&NodeView) -> NodeAction| {
+        let action = memo(move || node.with(offered));
+        let name = derived(move || word(action.get()));
+        let tip = memo(move || {
+            if forbidden {
+                FORBIDDEN.to_owned()
+            } else {
+                consequence(action.get(), &node.read(), &facts.summary.read())
+            }
+        });
+        let is_busy = move || under_way() == Some(action.get());
+        let is_off = memo(move || under_way().is_some() || !is_possible(action.get(), &node.read()));
+        let press = move |event: leptos::ev::MouseEvent| {
+            event.prevent_default();
+            if !is_off.get_untracked() {
+                asked.set_value(action.get_untracked());
+                act.dispatch(());
+            }
+        };
+        view! {
+            <button
+                class=derived(move || format!("word {}", name.get()))
+                name="action"
+                value=name
+                disabled=forbidden
+                data-tip=tip
+                aria-label=derived(move || format!("{} {}. {}", name.get(), id.get_value(), tip.get()))
+                aria-busy=derived(move || is_busy().to_string())
+                aria-disabled=derived(move || is_off.get().then_some("true"))
+                on:click=press
+            >
+                {move || action_icon(action.get())}
+                <span>{derived(move || if is_busy() { doing(action.get()) } else { name.get() })}</span>
+            </button>
+        }
+        .into_any()
+    };
     view! {
         <form class="controls" method="post" action=prefixed(ActOnNode::url()) aria-label=move || format!("Control {}", id.get_value())>
             <input type="hidden" name="node" value=id.get_value() />
-            {move || {
-                actions
-                    .get()
-                    .iter()
-                    .map(|action| {
-                        let action = *action;
-                        let tip = memo(move || {
-                            node.with(|node| facts.summary.with(|summary| consequence(action, node, summary)))
-                        });
-                        let label = derived(move || {
-                            if under_way() == Some(action) { doing(action) } else { word(action) }
-                        });
-                        view! {
-                            <button
-                                class=format!("word {}", word(action))
-                                name="action"
-                                value=word(action)
-                                data-tip=move || tip.get()
-                                aria-label=move || format!("{} {}. {}", word(action), id.get_value(), tip.get())
-                                aria-busy=move || (under_way() == Some(action)).to_string()
-                                aria-disabled=move || under_way().is_some().then_some("true")
-                                on:click=move |event| {
-                                    event.prevent_default();
-                                    if under_way().is_none() {
-                                        asked.set_value(action);
-                                        act.dispatch(());
-                                    }
-                                }
-                            >
-                                {action_icon(action)}
-                                <span>{label}</span>
-                            </button>
-                        }
-                    })
-                    .collect_view()
-            }}
+            {BUTTONS.iter().copied().map(button).collect_view()}
             <ErrorNote error=derived(error) />
         </form>
     }
@@ -93,6 +100,7 @@ fn without_failures(report: &StartReport) -> Result<(), ApiError> {
 pub fn ClusterControls(facts: Facts) -> impl IntoView {
     let start = call(|| async { without_failures(&start_cluster().await?) });
     let stop = call(stop_cluster);
+    let forbidden = !may(UserRole::Operate);
     let summary = facts.summary;
     let nothing_to_start = move || summary.with(|summary| summary.startable.is_empty());
     let nothing_to_stop = move || summary.with(|summary| summary.running.is_empty());
@@ -116,9 +124,10 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
         <div class="actions">
             <form method="post" action=prefixed(StartCluster::url())>
                 <button
-                    class="btn"
+                    class="btn start-all"
+                    disabled=forbidden
                     class:primary=urgent
-                    data-tip=move || summary.with(consequence_of_start_all)
+                    data-tip=move || if forbidden { FORBIDDEN.to_owned() } else { summary.with(consequence_of_start_all) }
                     aria-disabled=move || (nothing_to_start() || start.pending().get()).then_some("true")
                     aria-busy=move || start.pending().get().to_string()
                     on:click=move |event| {
@@ -134,10 +143,13 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
             <form method="post" action=prefixed(StopCluster::url())>
                 <button
                     class="btn"
+                    disabled=forbidden
                     data-tip=move || {
                         summary
                             .with(|summary| {
-                                if summary.running.is_empty() {
+                                if forbidden {
+                                    FORBIDDEN.to_owned()
+                                } else if summary.running.is_empty() {
                                     "Nothing is running.".to_owned()
                                 } else {
                                     consequence_of_stop_all(summary)

@@ -4,13 +4,13 @@ use leptos::prelude::*;
 use wiber_protocol::status::MemberList;
 
 use super::{
-    figure::axis::{Axis, STEP},
-    headline::headline,
+    figure::axis::{Axis, STEP, signed},
+    headline::{gateway_lost, headline},
+    trouble::{slow_disks, wrong_clocks},
 };
 use crate::{
-    live::Live,
+    live::{Connection, Live},
     reactive::memo,
-    time::clocks::Clocks,
     ui::{headline::Headline, node_state::ClusterSummary},
     view::newest_members,
 };
@@ -26,6 +26,8 @@ pub struct Facts {
     pub headline: Memo<Headline>,
     /// Names of the nodes whose clocks disagree with the majority of clocks.
     pub outvoted: Memo<Vec<String>>,
+    /// Names of the nodes whose disks are much slower than the fastest one.
+    pub slow_disks: Memo<Vec<String>>,
     /// True if the bars in the log figures should jump instead of sliding, because the logs grow too fast for an
     /// animation.
     pub moves_too_fast: Memo<bool>,
@@ -36,35 +38,42 @@ const MIN_ANIMATED_INTERVAL_MS: i64 = 1_000;
 
 /// Returns true if the bars should jump instead of sliding: they moved only a short time ago, at `since_ms`, or they
 /// must move far.
-fn is_too_fast(lo_before: i64, since_ms: i64, lo: i64, now_ms: i64) -> bool {
-    now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (lo - lo_before).abs() > STEP
+fn is_too_fast(last_before: i64, since_ms: i64, last: i64, now_ms: i64) -> bool {
+    now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (last - last_before).abs() > STEP
 }
 
 impl Facts {
     pub fn of(live: Live) -> Self {
-        let axis = memo(move || Axis::of(&live.nodes()));
-        // The log index just before the bars, when it last changed, and whether the bars jumped then.
+        // All values share one copy of the nodes.
+        let nodes = memo(move || live.nodes());
+        let summary = memo(move || ClusterSummary::of_nodes(&nodes.read()));
+        let axis = memo(move || Axis::of(&nodes.read()));
+        // The last log index, when it last changed, and whether the bars jumped then.
         let moved = Memo::new(move |before: Option<&(i64, i64, bool)>| {
-            let lo = axis.with(|axis| axis.as_ref().map_or(0, |axis| axis.lo));
+            let last = axis.with(|axis| axis.as_ref().map_or(0, |axis| signed(axis.last)));
             let now_ms = live.heard_at_untracked();
             match before {
-                Some(same) if same.0 == lo => *same,
-                Some((lo_before, since_ms, _)) => {
-                    (lo, now_ms, is_too_fast(*lo_before, *since_ms, lo, now_ms))
+                Some(same) if same.0 == last => *same,
+                Some((last_before, since_ms, _)) => {
+                    (last, now_ms, is_too_fast(*last_before, *since_ms, last, now_ms))
                 }
-                None => (lo, now_ms, false),
+                None => (last, now_ms, false),
             }
         });
         Self {
-            summary: memo(move || ClusterSummary::of_nodes(&live.nodes())),
-            members: memo(move || newest_members(live.nodes().iter()).unwrap_or_default()),
+            summary,
+            members: memo(move || newest_members(nodes.read().iter()).unwrap_or_default()),
             axis,
-            outvoted: memo(move || {
-                let outvoted = Clocks::of(&live.nodes()).outvoted;
-                outvoted.into_iter().map(|clock| clock.id).collect()
-            }),
+            outvoted: memo(move || wrong_clocks(&nodes.read())),
+            slow_disks: memo(move || slow_disks(&nodes.read())),
             moves_too_fast: memo(move || moved.with(|moved| moved.2)),
-            headline: memo(move || headline(&live.nodes(), live.records_per_s())),
+            headline: memo(move || {
+                if live.connection() == Connection::Lost {
+                    summary.with(gateway_lost)
+                } else {
+                    headline(&nodes.read(), live.records_per_s())
+                }
+            }),
         }
     }
 }

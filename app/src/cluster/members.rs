@@ -8,6 +8,7 @@ use crate::{
     api::{AddMember, RemoveMember, add_member, error_of_form, remove_member},
     prefix::prefixed,
     reactive::{call, derived, each_name, memo},
+    role::{UserRole, may},
     ui::{ErrorNote, node_state::ClusterSummary},
     words::{address, count_word, count_word_capital},
 };
@@ -112,7 +113,7 @@ fn MemberLine(id: String, facts: Facts) -> impl IntoView {
                 <form method="post" action=prefixed(RemoveMember::url()) aria-label=format!("Remove {id}") on:submit=submit>
                     <input type="hidden" name="id" value=id.clone() />
                     <p>{consequence}</p>
-                    <button class="btn" aria-busy=move || remove.pending().get().to_string()>
+                    <button class="btn" disabled=!may(UserRole::Operate) aria-busy=move || remove.pending().get().to_string()>
                         {format!("Remove {id}")}
                     </button>
                 </form>
@@ -179,7 +180,7 @@ fn AddForm(names: Memo<Vec<String>>, facts: Facts) -> impl IntoView {
                     {each_name(names, |id| view! { <option value=id.clone()>{id.clone()}</option> }.into_any())}
                 </select>
             </label>
-            <button class="btn" aria-busy=move || busy().to_string()>
+            <button class="btn" disabled=!may(UserRole::Operate) aria-busy=move || busy().to_string()>
                 {derived(move || if busy() { "Adding" } else { "Add" })}
             </button>
             <button type="button" class="word" hidden=move || !busy() on:click=cancel>

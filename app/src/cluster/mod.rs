@@ -3,6 +3,7 @@
 
 pub mod consequence;
 pub mod controls;
+mod dock;
 pub mod event_list;
 pub mod facts;
 pub mod figure;
@@ -12,33 +13,37 @@ pub mod members;
 pub mod row;
 pub mod scales;
 pub mod spark;
+pub mod trouble;
 
 use controls::ClusterControls;
+use dock::dock;
 use event_list::EventList;
 use facts::Facts;
 use figure::{FigureAxis, how_to_read};
 use leptos::prelude::*;
 use leptos_meta::Title;
+use leptos_router::hooks::use_query_map;
 use members::Members;
 use row::NodeRow;
 use scales::{ClockAxis, LatencyAxis};
 use spark::Spark;
 
 use crate::{
-    conversation::Conversation,
+    conversation::{Conversation, OpenConversation},
+    lazy,
     live::use_live,
+    pages,
+    prefix::prefixed,
     reactive::{each_name, memo},
-    terminal::Terminals,
-    timeline::Timeline,
     ui::headline::{Clauses, Headline, separator},
 };
 
 #[component]
 pub fn ClusterPage() -> impl IntoView {
-    let live = use_live();
-    let facts = Facts::of(live);
-    let ids = memo(move || live.node_ids());
-    let how = memo(move || facts.axis.with(|axis| how_to_read(axis.as_ref())));
+    let facts = Facts::of(use_live());
+    provide_context(OpenConversation::default());
+    let query = use_query_map();
+    let on_tour = memo(move || query.with(|query| query.get_str("tour").is_some()));
     let title = memo(move || {
         facts
             .headline
@@ -46,11 +51,44 @@ pub fn ClusterPage() -> impl IntoView {
     });
     view! {
         <Title text=crate::ui::title_text(move || title.get()) />
-        <Lede facts />
+        <div class="cluster-page" class:on-tour=on_tour>
+            <div class="cluster-stage">
+                <Lede facts />
+                {tour(on_tour)}
+                <TheLog facts />
+                <div class="two">
+                    <EventList />
+                    {view! { <Conversation /> }.into_any()}
+                </div>
+            </div>
+        </div>
+        {dock("timeline", |near| lazy::when(lazy::DockedTimeline, near))}
+        {dock("terminals", |near| lazy::when(lazy::DockedTerminals, near))}
+    }
+    .into_any()
+}
+
+/// The place of the tour. The server renders it empty, so that nothing moves when the tour arrives.
+fn tour(on_tour: Memo<bool>) -> AnyView {
+    view! {
+        <section class="tour" aria-label="The tour">
+            <p class="tour-head"><i>"The tour"</i><a class="word" href=prefixed("/")>"leave"</a></p>
+            <p class="tour-unavailable">"The tour needs JavaScript."</p>
+            {lazy::when(lazy::Tour, on_tour)}
+        </section>
+    }
+    .into_any()
+}
+
+#[component]
+fn TheLog(facts: Facts) -> impl IntoView {
+    let live = use_live();
+    let ids = memo(move || live.node_ids());
+    view! {
         <section class="the-log" aria-labelledby="the-log">
             <div class="title">
                 <h2 id="the-log">"The log"</h2>
-                <p>{how}</p>
+                {how_to_read(facts.axis)}
             </div>
             <div class="set figure" class:hurried=move || facts.moves_too_fast.get()>
                 <div class="row axis-row">
@@ -60,19 +98,12 @@ pub fn ClusterPage() -> impl IntoView {
                     </div>
                     <ClockAxis />
                     <LatencyAxis />
-                    <div></div>
                 </div>
                 {each_name(ids, move |id| view! { <NodeRow id facts /> }.into_any())}
             </div>
             <Warnings facts />
             <Members facts />
         </section>
-        <div class="two">
-            <EventList />
-            {view! { <Conversation /> }.into_any()}
-        </div>
-        {view! { <Timeline docked=true /> }.into_any()}
-        {view! { <Terminals docked=true /> }.into_any()}
     }
     .into_any()
 }
@@ -95,11 +126,20 @@ fn Lede(facts: Facts) -> impl IntoView {
                 </span>
             </h1>
             <ClusterControls facts />
-            <p class="gloss">{explanation}</p>
+            <p class="gloss">
+                {each_name(facts.slow_disks, |id| trouble(pages::node(&id), format!("{id}’s disk is slow.")))}
+                {each_name(facts.outvoted, |id| trouble(prefixed("/time"), format!("{id}’s clock is wrong.")))}
+                {explanation}
+            </p>
+            <p class="tour-invite needs-wasm"><i>"New here? "</i><a href=prefixed("/?tour=1")>"Take the tour"</a></p>
             <p class="vh" role="status">{spoken}</p>
         </div>
     }
     .into_any()
+}
+
+fn trouble(href: String, text: String) -> AnyView {
+    view! { <a class="alarm" href=href>{text}</a> }.into_any()
 }
 
 /// Why running nodes take no part in the cluster, and then the warnings of the live members: differences between the

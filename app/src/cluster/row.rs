@@ -15,8 +15,13 @@ use super::{
 };
 use crate::{
     live::use_live,
-    reactive::{derived, memo},
-    ui::node_state::{Colour, NodeState},
+    pages,
+    reactive::{derived, each_name, memo},
+    ui::{
+        glossary::{Word, explained},
+        node_state::NodeState,
+        stale::held,
+    },
     view::{NodeView, ProcessState},
     words::{address, counted, duration, list},
 };
@@ -28,16 +33,15 @@ pub fn NodeRow(#[prop(into)] id: String, facts: Facts) -> impl IntoView {
     let node = memo(move || live.node(&id.get_value()));
     let state = memo(move || node.with(NodeState::of));
     let details = memo(move || node.with(|node| facts.axis.with(|axis| details(node, axis.as_ref()))));
-    // The age of the last status, rounded down to whole seconds, so that the text on the page changes only once a
-    // second.
-    let age = memo(move || {
-        node.with(|node| {
-            let heard_at_ms = node
-                .status_at_ms
-                .filter(|_| !node.live && node.status.is_some())?;
-            u64::try_from((live.now_ms() - heard_at_ms).max(0))
-                .ok()
-                .map(|ms| ms / 1_000 * 1_000)
+    let names =
+        memo(move || details.with(|details| details.iter().map(|(name, _)| (*name).to_owned()).collect()));
+    let age = held(live, move || {
+        let heard_at_ms = node.with(|node| node.status_at_ms.filter(|_| !node.live && node.status.is_some()));
+        heard_at_ms.map_or_else(String::new, |at_ms| {
+            format!(
+                "as of {} ago",
+                coarse(u64::try_from(live.now_ms() - at_ms).unwrap_or(0))
+            )
         })
     });
     let no_log = memo(move || {
@@ -54,40 +58,29 @@ pub fn NodeRow(#[prop(into)] id: String, facts: Facts) -> impl IntoView {
         >
             <div class="who">
                 <h3>
-                    <span class=move || format!("name {}", state.get().colour().class())>{id.get_value()}</span>
+                    <a class=move || format!("name {}", state.get().colour().class()) href=pages::node(&id.get_value())>
+                        {id.get_value()}
+                    </a>
                     " "
                     <span class=move || format!("role {}", state.get().colour().class())>
                         {move || state_icon(state.get())}
                         {derived(move || state.get().word())}
                     </span>
                 </h3>
-                <dl>
-                    {move || {
-                        details.get()
-                            .into_iter()
-                            .map(|detail| {
-                                view! {
-                                    <div class=detail.name>
-                                        <dt>{detail.name}</dt>
-                                        <dd class=detail.colour.class()>{detail.text}</dd>
-                                    </div>
-                                }
-                            })
-                            .collect_view()
-                    }}
-                </dl>
+                <dl>{each_name(names, move |name| detail(name, details))}</dl>
             </div>
             <div class="figure-cell">
                 <LogFigure node axis=facts.axis />
-                <p class="as-of" hidden=move || age.get().is_none()>
-                    {derived(move || age.get().map(|ms| format!("as of {} ago", duration(ms))))}
-                </p>
                 <p class="no-log" hidden=move || no_log.get().is_none()>
                     {no_log}
                 </p>
             </div>
             <ClockCell node outvoted=facts.outvoted />
-            <LatencyCell node />
+            <LatencyCell node slow_disks=facts.slow_disks />
+            <p class="last-known small">
+                <span class=derived(move || state.get().colour().class())>{memo(move || node.with(exit))}</span>
+                <i>{age}</i>
+            </p>
             <NodeControls id node facts />
         </article>
     }
@@ -95,27 +88,35 @@ pub fn NodeRow(#[prop(into)] id: String, facts: Facts) -> impl IntoView {
 }
 
 /// A name and a value in the list beside a node's name, for example the node's address.
-#[derive(Clone, Debug, PartialEq)]
-struct Detail {
-    name: &'static str,
-    text: String,
-    colour: Colour,
+type Detail = (&'static str, String);
+
+fn detail(name: String, details: Memo<Vec<Detail>>) -> AnyView {
+    let label = if name == "term" {
+        explained(Word::Term, &name)
+    } else {
+        name.clone().into_any()
+    };
+    let text =
+        memo(move || details.with(|details| Some(details.iter().find(|detail| detail.0 == name)?.1.clone())));
+    view! { <div><dt>{label}</dt><dd>{text}</dd></div> }.into_any()
+}
+
+/// Formats a duration. From one minute on it has no seconds, so that an idle page rarely changes.
+fn coarse(ms: u64) -> String {
+    match ms / 60_000 {
+        minutes @ 1..60 => counted(minutes, "min", "min"),
+        _ => duration(ms),
+    }
 }
 
 /// Returns the list of values beside a node's name.
 fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
-    let plain = |name, text: String| Detail {
-        name,
-        text,
-        colour: Colour::Plain,
-    };
     let mut details = Vec::new();
     if !node.live && node.standing == Standing::NotMember {
-        details.push(plain("member", "no".to_owned()));
+        details.push(("member", "no".to_owned()));
     }
     let Some(status) = &node.status else {
-        details.push(plain("at", address(&node.host, node.port)));
-        details.extend(exit(node));
+        details.push(("at", address(&node.host, node.port)));
         return details;
     };
     match &status.formation {
@@ -125,39 +126,34 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
             } else {
                 list(missing)
             };
-            details.push(plain("waits", format!("for {missing}")));
+            details.push(("waits", format!("for {missing}")));
         }
-        Formation::Joining if node.live => details.push(plain("waits", "to join the cluster".into())),
+        Formation::Joining if node.live => details.push(("waits", "to join the cluster".into())),
         _ => {
-            details.push(plain("term", status.term.to_string()));
+            details.push(("term", status.term.to_string()));
             let voted_for = match &status.voted_for {
                 Some(id) if *id == node.id => "for itself".to_owned(),
                 Some(id) => format!("for {id}"),
                 None => "for nobody".to_owned(),
             };
-            details.push(plain("voted", voted_for));
+            details.push(("voted", voted_for));
         }
     }
     if let (Some(axis), Some(log), true) = (axis, formed(node), node.takes_part())
         && NodeState::of(node) != NodeState::Leader
     {
         let behind = axis.last.saturating_sub(log.last_log_index);
-        details.push(plain("behind", counted(behind, "entry", "entries")));
+        details.push(("behind", counted(behind, "entry", "entries")));
     }
     if node.live {
-        details.push(plain("up", duration(status.uptime_ms)));
+        details.push(("up", coarse(status.uptime_ms)));
     }
-    details.extend(exit(node));
     details
 }
 
-fn exit(node: &NodeView) -> Option<Detail> {
+fn exit(node: &NodeView) -> Option<String> {
     match &node.process {
-        ProcessState::Exited { how, expected, .. } => Some(Detail {
-            name: "exit",
-            text: how.clone(),
-            colour: if *expected { Colour::Plain } else { Colour::Alarm },
-        }),
+        ProcessState::Exited { how, .. } => Some(how.clone()),
         ProcessState::Stopped | ProcessState::Starting { .. } | ProcessState::Running { .. } => None,
     }
 }
@@ -179,21 +175,14 @@ mod tests {
     use super::*;
     use crate::fixture::{at_positions, blank, gone, live};
 
-    fn shown(node: &NodeView, axis: Option<&Axis>) -> Vec<(&'static str, String)> {
-        details(node, axis)
-            .into_iter()
-            .map(|detail| (detail.name, detail.text))
-            .collect()
-    }
-
     #[test]
     fn a_follower_shows_its_lag_and_a_leader_does_not() {
         let leader = at_positions(live("n2", Role::Leader, 7), [100; 4]);
         let follower = at_positions(live("n1", Role::Follower, 7), [89; 4]);
         let axis = Axis::of(&[leader.clone(), follower.clone()]);
-        assert!(shown(&follower, axis.as_ref()).contains(&("behind", "11\u{a0}entries".into())));
+        assert!(details(&follower, axis.as_ref()).contains(&("behind", "11\u{a0}entries".into())));
         assert!(
-            shown(&leader, axis.as_ref())
+            details(&leader, axis.as_ref())
                 .iter()
                 .all(|(name, _)| *name != "behind")
         );
@@ -201,14 +190,14 @@ mod tests {
 
     #[test]
     fn a_dead_node_shows_its_exit_and_no_uptime() {
-        let shown = shown(&gone("n3", false), None);
-        assert!(shown.contains(&("exit", "killed (SIGKILL)".into())));
+        let shown = details(&gone("n3", false), None);
+        assert_eq!(exit(&gone("n3", false)).as_deref(), Some("killed (SIGKILL)"));
         assert!(shown.iter().all(|(name, _)| *name != "up" && *name != "behind"));
     }
 
     #[test]
     fn a_node_without_a_status_shows_its_address() {
-        assert_eq!(shown(&blank("n1"), None), [("at", "127.0.0.1:7001".to_owned())]);
+        assert_eq!(details(&blank("n1"), None), [("at", "127.0.0.1:7001".to_owned())]);
     }
 
     #[test]
@@ -219,7 +208,7 @@ mod tests {
                 missing: vec!["n3".into()],
             };
         }
-        let shown = shown(&node, None);
+        let shown = details(&node, None);
         assert_eq!(shown[0], ("waits", "for n3".to_owned()));
         assert!(shown.iter().all(|(name, _)| *name != "term"));
     }

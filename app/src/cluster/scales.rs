@@ -6,11 +6,10 @@ use wiber_protocol::status::{ClockState, ClockStatus, Role};
 use crate::{
     prefix::prefixed,
     reactive::{derived, memo},
-    time::{
-        clocks::Agreement,
-        icons::{agreement_colour, agreement_shape, icon},
+    ui::{
+        glossary::{Word, explained_text},
+        percent,
     },
-    ui::percent,
     view::NodeView,
     words::{apart, grouped, millis, offset_and_bound, signed, within},
 };
@@ -54,20 +53,20 @@ pub fn clock_words(clock: &ClockStatus) -> Option<String> {
     })
 }
 
-fn clock_agreement(clock: &ClockStatus, is_outvoted: bool) -> Agreement {
+fn clock_agreement(clock: &ClockStatus, is_outvoted: bool) -> &'static str {
     match clock.state {
-        _ if is_outvoted => Agreement::Outvoted,
-        ClockState::Synchronised => Agreement::Agrees,
-        ClockState::Unsynchronised => Agreement::Unsynchronised,
+        _ if is_outvoted => "outvoted",
+        ClockState::Synchronised => "agrees",
+        ClockState::Unsynchronised => "not synchronised",
     }
 }
 
 #[component]
 pub fn ClockAxis() -> impl IntoView {
     view! {
-        <div class="scale-axis clock-axis" aria-hidden="true">
-            <span class="axis-name">"Lamport time, clock"</span>
-            <div class="clock-ticks">
+        <div class="scale-axis clock-axis">
+            <span class="axis-name">{explained_text("[Lamport time], [clock]", &[Word::Lamport, Word::ClusterTime])}</span>
+            <div class="clock-ticks" aria-hidden="true">
                 {[(-1_000.0, "−1 s"), (-1.0, ""), (0.0, "0"), (1.0, ""), (1_000.0, "+1 s")]
                     .map(|(ms, text)| {
                         view! {
@@ -89,9 +88,11 @@ pub fn ClockAxis() -> impl IntoView {
 #[component]
 pub fn LatencyAxis() -> impl IntoView {
     view! {
-        <div class="scale-axis latency-axis" aria-hidden="true">
-            <span class="axis-name">"fsync p50 to p99, round trips, ms"</span>
-            <div class="latency-ticks">
+        <div class="scale-axis latency-axis">
+            <span class="axis-name">
+                {explained_text("[fsync] [p50 to p99], round trips, ms; [suspicion φ]", &[Word::Flush, Word::Percentile, Word::Phi])}
+            </span>
+            <div class="latency-ticks" aria-hidden="true">
                 {[(0.01, "0.01"), (0.1, ""), (1.0, "1"), (10.0, ""), (100.0, "100")]
                     .map(|(ms, text)| {
                         view! {
@@ -118,7 +119,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
         })
     });
     let interval = memo(move || {
-        clock.get().and_then(|clock| {
+        clock.read().as_ref().and_then(|clock| {
             let (offset, bound) = (clock.offset_ms?, clock.error_bound_ms.unwrap_or(0.0));
             Some((clock_x(offset), clock_x(offset - bound), clock_x(offset + bound)))
         })
@@ -128,21 +129,17 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
         clock.with(|clock| {
             clock
                 .as_ref()
-                .map_or(Agreement::Offline, |clock| clock_agreement(clock, is_outvoted))
+                .map_or("offline", |clock| clock_agreement(clock, is_outvoted))
         })
     });
-    let word = derived(move || {
-        match agreement.get() {
-            Agreement::Offline => "no data",
-            Agreement::Agrees => "agrees",
-            other => other.word(),
-        }
-        .to_owned()
+    let word = derived(move || match agreement.get() {
+        "outvoted" => "! wrong clock, outvoted",
+        other => other,
     });
     view! {
-        <div class="cell clock" data-clock-state=derived(move || agreement.get().word().to_owned())>
+        <div class="cell clock" data-clock-state=agreement>
             <span class="lab">"Lamport"</span>
-            <span class="num lamport" hidden=move || clock.get().is_none()>{derived(move || clock.get().map(|clock| grouped(clock.lamport)))}</span>
+            <span class="num lamport" hidden=move || clock.read().is_none()>{derived(move || clock.read().as_ref().map(|clock| grouped(clock.lamport)))}</span>
             <span class="track" hidden=move || interval.get().is_none() aria-hidden="true">
                 <i class="track-zero"></i>
                 <i
@@ -152,14 +149,11 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 ></i>
                 <i class="track-dot" style:left=move || percent(interval.get().map_or(0.0, |interval| interval.0))></i>
             </span>
-            <a class="clock-words" class:silent=move || clock.get().is_none() href=prefixed("/time")>
+            <a class="clock-words" href=prefixed("/time")>
                 <span class="num">
                     {derived(move || clock.with(|clock| clock.as_ref().and_then(clock_words)).unwrap_or_default())}
                 </span>
-                <span class=derived(move || format!("clock-stands small {}", agreement_colour(agreement.get()).class()))>
-                    {icon(derived(move || agreement_shape(agreement.get()).to_owned()))}
-                    {word}
-                </span>
+                <span class="clock-verdict small">{word}</span>
             </a>
         </div>
     }
@@ -178,6 +172,8 @@ struct Latency {
     /// The text that is shown if there is no measured latency.
     instead: &'static str,
     alarm: bool,
+    /// How strongly the peer is suspected to have failed.
+    phi: Option<f64>,
 }
 
 fn latencies(node: &NodeView) -> Vec<Latency> {
@@ -191,11 +187,13 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
         to_ms: ms(status.storage.fsync_p99_us),
         instead: "none yet",
         alarm: false,
+        phi: None,
     };
     let peers = status.peers.iter().map(|peer| Latency {
         name: format!("to {}", peer.id),
         from_ms: peer.rtt_ms.filter(|_| peer.connected),
         to_ms: None,
+        phi: peer.suspicion,
         instead: if peer.connected {
             "not measured"
         } else {
@@ -209,13 +207,15 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
 
 /// The cell that shows the round trip to each peer, and the flush latency (median and 99th percentile).
 #[component]
-pub fn LatencyCell(node: Memo<NodeView>) -> impl IntoView {
+pub fn LatencyCell(node: Memo<NodeView>, slow_disks: Memo<Vec<String>>) -> impl IntoView {
+    let is_slow = memo(move || slow_disks.read().contains(&node.read().id));
     let lines = memo(move || node.with(latencies));
     let count = memo(move || lines.with(Vec::len));
     let line = move |place: usize| memo(move || lines.with(|lines| lines.get(place).cloned()));
     view! {
-        <div class="cell latency" class:absent=move || count.get() == 0>
+        <div class="cell latency" class:slow-disk=is_slow>
             {move || (0..count.get()).map(|place| view! { <LatencyLine line=line(place) /> }).collect_view()}
+            <b class="disk-verdict alarm">{derived(move || if is_slow.get() { "! slow disk" } else { "" })}</b>
         </div>
     }
     .into_any()
@@ -228,7 +228,10 @@ fn LatencyLine(line: Memo<Option<Latency>>) -> impl IntoView {
     let number = derived(move || {
         line.get().map(|line| match (line.from_ms, line.to_ms) {
             (Some(from), Some(to)) => format!("{} to {}", millis(from), millis(to)),
-            (Some(from), None) => millis(from),
+            (Some(from), None) => line.phi.map_or_else(
+                || millis(from),
+                |phi| format!("{:<5} φ {:.1}", millis(from), phi.abs()),
+            ),
             (None, _) => line.instead.to_owned(),
         })
     });
@@ -269,7 +272,7 @@ mod tests {
     fn a_clock_has_an_offset_only_once_measured() {
         let clock = ClockStatus::default();
         assert_eq!(clock_words(&clock), None);
-        assert_eq!(clock_agreement(&clock, false), Agreement::Unsynchronised);
+        assert_eq!(clock_agreement(&clock, false), "not synchronised");
         let clock = ClockStatus {
             offset_ms: Some(-0.04),
             error_bound_ms: Some(0.28),
@@ -285,8 +288,8 @@ mod tests {
             clock_words(&far).as_deref(),
             Some("−5.000\u{a0}s ±\u{a0}280\u{a0}µs")
         );
-        assert_eq!(clock_agreement(&clock, false), Agreement::Agrees);
-        assert_eq!(clock_agreement(&clock, true), Agreement::Outvoted);
+        assert_eq!(clock_agreement(&clock, false), "agrees");
+        assert_eq!(clock_agreement(&clock, true), "outvoted");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use leptos::prelude::*;
 
 use crate::{
     live::{RATE_SAMPLES, use_live},
-    reactive::memo,
+    ui::stale::held,
     words::per_second,
 };
 
@@ -33,8 +33,8 @@ fn path(rates: impl ExactSizeIterator<Item = f64> + Clone) -> String {
 #[component]
 pub fn Spark() -> impl IntoView {
     let live = use_live();
-    let drawn = memo(move || path(live.rates().iter().copied()));
-    let label = memo(move || {
+    let drawn = held(live, move || path(live.rates().iter().copied()));
+    let label = held(live, move || {
         let rates = live.rates();
         format!(
             "commit rate over the last minute, maximum {}",

@@ -9,8 +9,13 @@ use super::{
 };
 use crate::{
     live::use_live,
-    words::{NBSP, grouped, millis},
+    pages,
+    service::MessageView,
+    words::{NBSP, counted, grouped, millis},
 };
+
+/// A conversation shows this much of a message, and a link to the whole message.
+const SHOWN_CHARS: usize = 5_000;
 
 /// The delivery progress of a message that this page sends. The page draws the progress as up to three filled squares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +68,11 @@ pub struct StatusText {
 
 pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
     let (step, words, why) = match &outgoing.delivery {
-        Delivery::Waiting => (Step::Written, "waiting for the previous one".to_owned(), None),
+        Delivery::Waiting => (
+            Step::Written,
+            "held until the previous one is stored".to_owned(),
+            None,
+        ),
         Delivery::Sending => (Step::Sent, "sending".to_owned(), None),
         Delivery::Unknown { sent, why } => {
             let times = if *sent == 1 {
@@ -71,10 +80,14 @@ pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
             } else {
                 format!("sent {sent} times with the same id")
             };
-            (Step::Sent, format!("not confirmed yet, {times}"), Some(why))
+            (
+                Step::Sent,
+                format!("not confirmed yet, {times}"),
+                Some(attempt_failure(why)),
+            )
         }
         Delivery::Acknowledged(receipt) => (Step::Stored, stored_words(receipt), None),
-        Delivery::Refused { why } => (Step::Refused, "refused".to_owned(), Some(why)),
+        Delivery::Refused { why } => (Step::Refused, "refused".to_owned(), Some(why.clone())),
     };
     let place = match &outgoing.delivery {
         Delivery::Acknowledged(receipt) => place(receipt.offset, receipt.logical_time),
@@ -84,9 +97,34 @@ pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
         step: Some(step),
         words,
         alarm: why.is_some(),
-        why: why.cloned().unwrap_or_default(),
+        why: why.unwrap_or_default(),
         place,
     }
+}
+
+/// Rewords the error of one attempt. "Not published" is true only of that attempt: an earlier one may have succeeded.
+fn attempt_failure(error: &str) -> String {
+    let error = error.split(" To retry ").next().unwrap_or(error);
+    error.replacen("Not published:", "Last attempt:", 1)
+}
+
+/// Returns the part of `text` that a conversation shows, with an ellipsis; `None` if it shows all of it.
+fn excerpt(text: &str) -> Option<String> {
+    let (end, _) = text.char_indices().nth(SHOWN_CHARS)?;
+    Some(format!("{}… ", &text[..end]))
+}
+
+/// Shows the text of a record. A binary or long record gets a link to the topic's page.
+fn body(record: &MessageView, text: &str) -> AnyView {
+    let (shown, link) = match (record.binary_bytes, excerpt(text)) {
+        (Some(bytes), _) => (None, format!("binary, {}", counted(bytes, "byte", "bytes"))),
+        (None, Some(start)) => (
+            Some(start),
+            format!("show all {} characters", grouped(text.chars().count() as u64)),
+        ),
+        (None, None) => return text.to_owned().into_any(),
+    };
+    view! { {shown}<a href=pages::record(&record.topic, record.offset)>{link}</a> }.into_any()
 }
 
 pub fn stored_status(stored: &Stored) -> StatusText {
@@ -111,7 +149,7 @@ pub fn stored_status(stored: &Stored) -> StatusText {
 /// Returns the text for an acknowledged message. "Stored" means stored on the disks of a majority of nodes.
 fn stored_words(receipt: &Receipt) -> String {
     if receipt.duplicate {
-        return "stored once, by an earlier attempt".to_owned();
+        return "duplicate: stored once, by an earlier attempt".to_owned();
     }
     format!("stored after {}", took(receipt.took_us))
 }
@@ -167,7 +205,7 @@ fn stored_view(stored: &Stored, convo: &str) -> AnyView {
     let live = use_live();
     let status = stored_status(stored);
     let view = &stored.view;
-    let (sender, message) = split_sender(&view.text, convo);
+    let (sender, message) = split_sender(&view.text, convo, view.sender.as_deref());
     let at_ms = seconds_to_ms(view.timestamp);
     view! {
         <li
@@ -179,10 +217,10 @@ fn stored_view(stored: &Stored, convo: &str) -> AnyView {
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
             <span class="from">{sender.unwrap_or_default().to_owned()}</span>
-            <span class="text">{message.to_owned()}</span>
+            <span class="text">{body(view, message)}</span>
             <span class="state">
                 {status.step.map(squares)}
-                <span class="place">{status.place}</span>
+                <a class="place" href=pages::message(convo, view.offset)>{status.place}</a>
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
                         {move || live.time_of_day(at_ms).get(..8).map(str::to_owned)}
@@ -215,7 +253,7 @@ fn outgoing_view(outgoing: Outgoing, transcript: RwSignal<Transcript>, draft: Rw
     view! {
         <li class="message own" data-message-id=outgoing.message_id data-state=step>
             <span class="from">{outgoing.sender}</span>
-            <span class="text">{outgoing.text}</span>
+            <span class="text">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
             <span class="state" class:alarm=status.alarm>
                 {status.step.map(squares)}
                 {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}
@@ -274,6 +312,15 @@ mod tests {
     }
 
     #[test]
+    fn an_unconfirmed_message_is_never_called_not_published() {
+        let why = "Not published: no leader is known.".into();
+        assert_eq!(
+            outgoing(Delivery::Unknown { sent: 2, why }).why,
+            "Last attempt: no leader is known."
+        );
+    }
+
+    #[test]
     fn every_delivery_state_has_a_description_and_a_step() {
         assert_eq!(outgoing(Delivery::Sending).words, "sending");
         let unknown = outgoing(Delivery::Unknown {
@@ -296,7 +343,7 @@ mod tests {
             duplicate: true,
             ..receipt
         }));
-        assert_eq!(again.words, "stored once, by an earlier attempt");
+        assert_eq!(again.words, "duplicate: stored once, by an earlier attempt");
         let refused = outgoing(Delivery::Refused { why: "no".into() });
         assert_eq!((refused.step, refused.why.as_str()), (Some(Step::Refused), "no"));
     }

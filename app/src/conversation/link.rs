@@ -14,13 +14,13 @@ use super::{
     Context,
     delivery::ToSend,
     keep::persist_outbox,
-    people::in_path,
     state::{Arrival, Connected, QueueError, Transcript},
     unavailable_reason,
 };
 use crate::{
     api,
     reconnect::{Backoff, Link, open},
+    rest::encoded,
     service::MessageView,
 };
 
@@ -85,16 +85,22 @@ enum NextStep {
     ReloadHistory,
 }
 
-/// Keeps the conversation connected to the gateway while the conversation is on the page.
+/// Keeps the conversation connected to the gateway while the conversation is on a visible page. A new socket continues
+/// at the next offset.
 pub(super) fn keep_current(context: Context) {
     Effect::new(move |_| {
         // Add the unconfirmed messages after hydration, because the server's HTML does not contain them.
         if persist_outbox(context) {
             send_all(context);
         }
+    });
+    Effect::new(move |_| {
+        if context.live.hidden() {
+            return;
+        }
         let (task, handle) = abortable(stay_connected(context));
         spawn_local(async move {
-            // An error only means that the conversation was removed from the page.
+            // An error only means that the conversation was hidden or removed from the page.
             let _ = task.await;
         });
         on_cleanup(move || handle.abort());
@@ -103,7 +109,7 @@ pub(super) fn keep_current(context: Context) {
 
 async fn stay_connected(context: Context) {
     let mut backoff = Backoff::default();
-    let path = in_path(&context.convo.get_value());
+    let path = encoded(&context.convo.get_value());
     context.link.set(Link::Opening);
     loop {
         match ensure_history(context).await {
@@ -213,6 +219,10 @@ pub(super) fn send_draft(context: Context) {
         Some(Ok(())) => {
             context.draft.set(String::new());
             context.send_error.set(None);
+            // A paused page would not show the message.
+            if context.live.paused_untracked() {
+                context.live.set_paused(false);
+            }
             send_all(context);
         }
         Some(Err(QueueError::Empty)) | None => {}
@@ -261,6 +271,7 @@ async fn send(message: ToSend, context: Context) {
         message.text,
         Some(message.sender),
         Some(message.message_id),
+        Some(true),
     );
     let answer = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await;
     // If the conversation is no longer on the page, the answer is dropped.

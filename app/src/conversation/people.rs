@@ -1,10 +1,7 @@
 //! The participants of a conversation and the sender of each message.
 //!
-//! A record has no sender field, so its text has the form `<sender>: <message>`. The text before the colon is a name if
-//! it is a single word or if the conversation's id contains it. Otherwise, the whole text is the message.
-
-/// Maximum length of a sender's name in characters, unless the conversation's id contains the name.
-const NAME_CHARS: usize = 32;
+//! A record has no sender field, so its text has the form `<sender>: <message>`. The text before the colon is a name only
+//! if the conversation's id or the record's header `sender` says so. Otherwise, the whole text is the message.
 
 /// Returns the participants that a conversation's id names: `alice` and `bob` for `dm:alice:bob`.
 pub fn participants(convo: &str) -> Vec<&str> {
@@ -14,35 +11,14 @@ pub fn participants(convo: &str) -> Vec<&str> {
     }
 }
 
-/// Splits a record's text into the sender and the message. The sender is `None` if the text names none.
-pub fn split_sender<'a>(text: &'a str, convo: &str) -> (Option<&'a str>, &'a str) {
-    let Some((name, message)) = text.split_once(": ") else {
-        return (None, text);
-    };
-    let is_word = !name.is_empty()
-        && name.chars().count() <= NAME_CHARS
-        && !name.contains(|char: char| char.is_whitespace() || matches!(char, ':' | '/'));
-    if is_word || participants(convo).contains(&name) {
-        (Some(name), message)
-    } else {
-        (None, text)
+/// Splits a record's text into the sender and the message. `declared` is the record's header `sender`.
+pub fn split_sender<'a>(text: &'a str, convo: &str, declared: Option<&str>) -> (Option<&'a str>, &'a str) {
+    match text.split_once(": ") {
+        Some((name, message)) if declared == Some(name) || participants(convo).contains(&name) => {
+            (Some(name), message)
+        }
+        _ => (None, text),
     }
-}
-
-/// Percent-encodes a conversation's id as one URL path segment (RFC 3986 §2.1).
-pub fn in_path(convo: &str) -> String {
-    use std::fmt::Write as _;
-    convo
-        .bytes()
-        .fold(String::with_capacity(convo.len()), |mut path, byte| {
-            if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b':') {
-                path.push(char::from(byte));
-            } else {
-                // Writing to a string cannot fail.
-                let _ = write!(path, "%{byte:02X}");
-            }
-            path
-        })
 }
 
 #[cfg(test)]
@@ -56,26 +32,11 @@ mod tests {
     }
 
     #[test]
-    fn a_colon_separates_the_sender_only_after_a_participant_or_a_single_word() {
-        assert_eq!(
-            split_sender("alice: hello: you", "dm:alice:bob"),
-            (Some("alice"), "hello: you")
-        );
-        assert_eq!(
-            split_sender("note to self: buy milk", "dm:alice:bob"),
-            (None, "note to self: buy milk")
-        );
-        assert_eq!(
-            split_sender("Mary Ann: hi", "dm:Mary Ann:bob"),
-            (Some("Mary Ann"), "hi")
-        );
-        assert_eq!(split_sender("https://x: y", "orders"), (None, "https://x: y"));
-        assert_eq!(split_sender("plain", "orders"), (None, "plain"));
-    }
-
-    #[test]
-    fn an_encoded_id_is_a_single_path_segment() {
-        assert_eq!(in_path("dm:alice:bob"), "dm:alice:bob");
-        assert_eq!(in_path("a/b?c#d é"), "a%2Fb%3Fc%23d%20%C3%A9");
+    fn only_a_participant_or_a_declared_name_is_a_sender() {
+        let split = |text, declared| split_sender(text, "dm:alice:bob", declared);
+        assert_eq!(split("alice: hello: you", None), (Some("alice"), "hello: you"));
+        assert_eq!(split("Mary Ann: hi", Some("Mary Ann")), (Some("Mary Ann"), "hi"));
+        assert_eq!(split("Traceback: line 3", None), (None, "Traceback: line 3"));
+        assert_eq!(split("plain", Some("carol")), (None, "plain"));
     }
 }

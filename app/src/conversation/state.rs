@@ -10,8 +10,10 @@ use std::{
     collections::{HashMap, VecDeque},
 };
 
+use wiber_protocol::record::MAX_BODY_BYTES;
+
 use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, ToSend, Unconfirmed, read_status};
-use crate::service::MessageView;
+use crate::{service::MessageView, words::grouped};
 
 /// Maximum number of stored messages that the page keeps. Beyond that, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;
@@ -59,6 +61,8 @@ pub enum Line {
 pub enum QueueError {
     #[error("The message is empty.")]
     Empty,
+    #[error("Not published: the message has {} bytes, and the limit is {}.", grouped(*.0 as u64), grouped(MAX_BODY_BYTES as u64))]
+    TooLarge(usize),
     #[error("{OUTBOX_KEPT} messages are still being sent. Wait until some of them are stored.")]
     OutboxFull,
     #[error("A message with this id already exists.")]
@@ -159,8 +163,17 @@ impl Transcript {
 
     /// Adds a message to the outbox.
     pub fn queue(&mut self, message_id: String, sender: &str, text: &str) -> Result<(), QueueError> {
-        let text = text.trim();
-        if text.is_empty() {
+        let sender = sender.trim();
+        let bytes = text.len()
+            + if sender.is_empty() {
+                0
+            } else {
+                sender.len() + ": ".len()
+            };
+        if bytes > MAX_BODY_BYTES {
+            return Err(QueueError::TooLarge(bytes));
+        }
+        if text.trim().is_empty() {
             return Err(QueueError::Empty);
         }
         if self.outbox.len() >= OUTBOX_KEPT {
@@ -171,7 +184,7 @@ impl Transcript {
         }
         self.outbox.push_back(Outgoing {
             message_id,
-            sender: sender.trim().to_owned(),
+            sender: sender.to_owned(),
             text: text.to_owned(),
             delivery: Delivery::Waiting,
             sent: 0,
@@ -280,6 +293,19 @@ impl Transcript {
                 outgoing.delivery = Delivery::Unknown { sent, why };
             }
         }
+    }
+
+    /// Returns the offset of the newest acknowledged message that this page sent.
+    pub fn newest_own_offset(&self) -> Option<u64> {
+        let acknowledged = self
+            .outbox
+            .iter()
+            .filter_map(|outgoing| match &outgoing.delivery {
+                Delivery::Acknowledged(receipt) => receipt.offset,
+                _ => None,
+            });
+        let own = self.stored.iter().filter(|stored| stored.own.is_some());
+        own.map(|stored| stored.view.offset).chain(acknowledged).max()
     }
 
     /// Returns true if the outbox has an unconfirmed message.

@@ -16,6 +16,8 @@ fn message(offset: u64, id: &str) -> MessageView {
         clock_type: "logical".into(),
         text: format!("alice: text of {id}"),
         display: String::new(),
+        sender: None,
+        binary_bytes: None,
     }
 }
 
@@ -110,7 +112,7 @@ fn a_message_is_sent_then_acknowledged_then_stored() {
     transcript.queue("m1".into(), " alice ", "  hello ").unwrap();
     assert_eq!(delivery(&transcript, "m1"), Some(Delivery::Waiting));
     let sent = transcript.send_next(100).unwrap();
-    assert_eq!((sent.sender.as_str(), sent.text.as_str()), ("alice", "hello"));
+    assert_eq!((sent.sender.as_str(), sent.text.as_str()), ("alice", "  hello "));
     assert_eq!(delivery(&transcript, "m1"), Some(Delivery::Sending));
     transcript.acknowledged("m1", "OK published m1 1 42", 103);
     let receipt = Receipt {

@@ -1,8 +1,168 @@
-//! To be built.
+//! The tour beside the Cluster page: six scenes on the live cluster. `/?tour=<number>` opens a scene.
+//!
+//! The tour has no actions of its own. It marks a button of the page, and "Do it for me" presses that button.
 
-use leptos::prelude::*;
+mod progress;
+mod scenes;
+
+use leptos::{prelude::*, wasm_bindgen::JsCast, web_sys::HtmlElement};
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_navigate, use_query_map},
+};
+use progress::Progress;
+use scenes::{Scene, Step};
+
+use crate::{
+    conversation::OpenConversation,
+    pages,
+    prefix::prefixed,
+    reactive::{derived, memo},
+    role::{UserRole, may},
+    ui::glossary::explained_text,
+};
+
+fn link(scene: Scene) -> String {
+    prefixed(&format!("/?tour={}", scene as usize + 1))
+}
+
+/// Returns the link to the scene after `scene`, or to the page without the tour.
+fn link_after(scene: Scene) -> String {
+    Scene::ALL
+        .get(scene as usize + 1)
+        .map_or_else(|| prefixed("/"), |next| link(*next))
+}
 
 #[component]
 pub fn Tour() -> impl IntoView {
-    view! { <h1>"tour"</h1> }
+    let query = use_query_map();
+    let scene = memo(move || {
+        let number = query.with(|query| query.get_str("tour")?.parse::<usize>().ok());
+        Scene::ALL[number.unwrap_or(1).clamp(1, Scene::ALL.len()) - 1]
+    });
+    let conversation = expect_context::<OpenConversation>();
+    let progress = Progress::follow(scene, conversation);
+    #[cfg(feature = "hydrate")]
+    mark_button(progress.step);
+    let is_done = memo(move || matches!(progress.step.get(), Step::Done(_)));
+    let lesson = move || {
+        let (text, words) = scene.get().lesson();
+        explained_text(text, words)
+    };
+    // One element shows every scene, so that its button keeps the focus. CSS places it below the scene's title.
+    view! {
+        {Scene::ALL.map(|listed| title(listed, scene, progress))}
+        <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>
+            <p class="tour-lesson">{lesson}</p>
+            <p class="tour-step" role="status">{derived(move || progress.step.with(Step::words))}</p>
+            {move || (scene.get() == Scene::Recover && is_done.get()).then(|| further(progress, conversation))}
+            <p class="tour-go">
+                {main_button(scene, progress.step, conversation)}
+                <a class="word" href=derived(move || link_after(scene.get())) hidden=is_done data-noscroll="">"skip"</a>
+            </p>
+        </div>
+    }
+    .into_any()
+}
+
+fn title(listed: Scene, open: Memo<Scene>, progress: Progress) -> AnyView {
+    let place = listed as usize;
+    let result = memo(move || progress.results.with(|results| results[place].clone()));
+    view! {
+        <div class="tour-title" style:order=place.to_string()>
+            <a href=link(listed) aria-current=derived(move || (open.get() == listed).then_some("step")) data-noscroll="">
+                <span class="m">{(place + 1).to_string()}</span>" "{listed.title()}
+            </a>
+            <p class="small">{result}</p>
+        </div>
+    }
+    .into_any()
+}
+
+/// The button that performs the step, and afterwards opens the next scene.
+fn main_button(scene: Memo<Scene>, step: Memo<Step>, conversation: OpenConversation) -> AnyView {
+    let (may_publish, may_operate) = (may(UserRole::Publish), may(UserRole::Operate));
+    let offer = derived(move || match step.get() {
+        Step::Done(_) if scene.get() == Scene::Recover => ("Finish", true),
+        Step::Done(_) => ("Next", true),
+        Step::Wait(_) => ("Waiting", false),
+        Step::Publish if !may_publish => ("Needs the role publish", false),
+        Step::Start | Step::Kill(_) if !may_operate => ("Needs the role operate", false),
+        _ => ("Do it for me", true),
+    });
+    let navigate = use_navigate();
+    let press = move |event: leptos::ev::MouseEvent| match step.get_untracked() {
+        // A double click on "Next" must not kill a node.
+        _ if event.detail() > 1 => {}
+        Step::Done(_) => {
+            let options = NavigateOptions {
+                resolve: false,
+                scroll: false,
+                ..NavigateOptions::default()
+            };
+            navigate(&link_after(scene.get_untracked()), options);
+        }
+        step => {
+            if step == Step::Publish {
+                let is_first = scene.get_untracked() == Scene::Publish;
+                conversation.suggest(if is_first {
+                    "Hello from the tour"
+                } else {
+                    "Is anybody there?"
+                });
+            }
+            // The suggested text reaches the form only after this event.
+            request_animation_frame(move || button_of(&step).iter().for_each(HtmlElement::click));
+        }
+    };
+    view! {
+        <button type="button" class="btn" aria-disabled=derived(move || (!offer.get().1).then_some("true")) on:click=press>
+            {derived(move || offer.get().0)}
+        </button>
+    }
+    .into_any()
+}
+
+fn button_of(step: &Step) -> Option<HtmlElement> {
+    document().query_selector(&step.button()?).ok()??.dyn_into().ok()
+}
+
+/// Draws a ring around the button of the current step, and scrolls to it.
+#[cfg(feature = "hydrate")]
+fn mark_button(step: Memo<Step>) {
+    const MARK: &str = "data-tour-target";
+    Effect::new(move |_| {
+        let step = step.get();
+        let Some(button) = button_of(&step) else { return };
+        // Changing an attribute fails only for an invalid name.
+        let _ = button.set_attribute(MARK, "");
+        let options = web_sys::ScrollIntoViewOptions::new();
+        options.set_block(web_sys::ScrollLogicalPosition::Nearest);
+        button.scroll_into_view_with_scroll_into_view_options(&options);
+        on_cleanup(move || drop(button_of(&step).map(|button| button.remove_attribute(MARK))));
+    });
+}
+
+/// The links with which the tour ends.
+fn further(progress: Progress, conversation: OpenConversation) -> AnyView {
+    let seen = progress.seen.get_untracked();
+    let message = conversation
+        .topic()
+        .zip(seen.stored)
+        .map(|(topic, offset)| pages::message(&topic, offset));
+    let links = [
+        (message, "Your message", ", step by step."),
+        (
+            Some(pages::election(seen.cluster.term)),
+            "The election",
+            ", replayed slowly.",
+        ),
+        (Some(prefixed("/faults")), "Faults", ": cut a link, slow a disk."),
+        (Some(prefixed("/topics")), "Topics", ": who has read what."),
+        (Some(prefixed("/time")), "Time", ": whose clock is wrong."),
+    ];
+    let items = links
+        .into_iter()
+        .filter_map(|(href, name, rest)| href.map(|href| view! { <li><a href=href>{name}</a>{rest}</li> }));
+    view! { <ul aria-label="Where to go next">{items.collect_view()}</ul> }.into_any()
 }

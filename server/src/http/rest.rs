@@ -176,6 +176,7 @@ impl FromParams for PublishRequest {
             message: params.required_text("message")?,
             sender: params.text("sender")?,
             message_id: params.text("message_id")?,
+            exact: false,
         })
     }
 }

@@ -1,5 +1,7 @@
 //! Tests the start of a followed conversation, and the forms of its messages.
 
+use wiber_client::RecordLine;
+
 use super::*;
 
 fn page(high_watermark: u64, consistency: Consistency) -> ReadPage {
@@ -52,6 +54,7 @@ fn the_sender_precedes_the_text() {
             message: message.into(),
             sender: sender.map(Into::into),
             message_id: None,
+            exact: false,
         };
         stored_text(&request).map_err(|error| error.http_status())
     };

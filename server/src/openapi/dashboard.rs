@@ -79,6 +79,7 @@ pub(super) fn functions() -> [Route; 8] {
             message: "One line of text.",
             sender: "A name to put before the text.",
             message_id: "A message is stored once per id.",
+            exact: "If true, the message may have several lines and keeps its white space.",
         })
         .summary(Section::Dashboard, "Publish a line")
         .errors(&[409, 507]),

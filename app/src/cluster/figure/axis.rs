@@ -173,7 +173,7 @@ fn round_up(count: u32) -> u32 {
 }
 
 /// Converts a log index to a signed number. Log indexes are far below 2^63.
-pub(super) fn signed(index: u64) -> i64 {
+pub fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 

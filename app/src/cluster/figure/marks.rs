@@ -31,7 +31,8 @@ pub enum Side {
 /// A label, and the line that leads from it to a position in the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mark {
-    /// The names of all positions with this log index, for example "applied and commit".
+    /// The names of all positions with this log index, for example "applied and commit". Empty for a line without a
+    /// label.
     pub long: String,
     /// A shorter form of `long`, for narrow pages.
     pub short: String,
@@ -82,8 +83,8 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
-/// Returns the labels above a leader's bars, which show the match index of each follower. Followers with the same match
-/// index share a label. The list is empty if the node is not the leader.
+/// Returns the marks above a leader's bars: a line at each follower's match index. Only one line has a label (it
+/// also names a second line), so that a leader's row is as high as a follower's. Empty if the node is not the leader.
 pub fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     if status.role != Role::Leader {
         return Vec::new();
@@ -110,6 +111,22 @@ pub fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
         })
         .collect();
     place_labels(marks.iter_mut());
+    // The label that would be nearest to the bars crosses no other line.
+    sort_by_key(&mut marks, |mark| mark.row);
+    if let Some((first, others)) = marks.split_first_mut() {
+        if let [other] = others {
+            first.long = format!(
+                "{} {}, {}",
+                other.long,
+                crate::words::grouped(other.index),
+                first.long
+            );
+        }
+        for other in others {
+            other.long.clear();
+            other.row = 0;
+        }
+    }
     marks
 }
 
@@ -256,7 +273,7 @@ mod tests {
         };
         assert_eq!(
             labels(&leader),
-            [("n1’s match".to_owned(), 1), ("n3’s match".to_owned(), 0)]
+            [("n1’s match 286, n3’s match".to_owned(), 0), (String::new(), 0)]
         );
         if let Some(status) = &mut leader.status {
             status.peers[1].match_index = Some(286);

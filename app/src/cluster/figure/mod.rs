@@ -11,11 +11,14 @@ use axis::{Axis, STEP, formed};
 use bars::{BAR_HEIGHT, EntryState};
 use leptos::prelude::*;
 use marks::{Mark, POSITIONS, Side};
-use wiber_protocol::status::NodeStatus;
+use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
     reactive::{derived, memo},
-    ui::percent,
+    ui::{
+        glossary::{Word, explained_text},
+        percent,
+    },
     view::NodeView,
     words::{bytes, compact, counted, grouped, head_and_tail},
 };
@@ -93,15 +96,15 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
     });
     let label = memo(move || node.with(description));
     let off_scale = memo(move || {
-        let (axis, status) = drawn.get()?;
+        let drawn = drawn.read();
+        let (axis, status) = drawn.as_ref()?;
         axis.x(status.last_log_index)
             .is_none()
-            .then(|| off_scale_text(&axis, &status))
+            .then(|| off_scale_text(axis, status))
     });
     let commit_x = memo(move || axis.get().and_then(|axis| axis.x(axis.commit.as_ref()?.index())));
-    let peers = memo(move || drawn.get().map_or(0, |(_, status)| rows_above(&status)));
     view! {
-        <div class="log" role="img" aria-label=move || label.get() style:--above=move || peers.get().to_string()>
+        <div class="log" role="img" aria-label=move || label.get()>
             <Whole node drawn />
             <div class="window" aria-hidden="true">
                 <i
@@ -127,12 +130,12 @@ type Drawn = Memo<Option<(Axis, NodeStatus)>>;
 #[component]
 fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
     let strip = memo(move || {
-        drawn.get().map(|(axis, status)| {
+        drawn.read().as_ref().map(|(axis, status)| {
             let from = axis.x_whole(status.first_log_index);
             (from, (axis.x_whole(status.last_log_index) - from).max(0.0))
         })
     });
-    let start = memo(move || drawn.get().map(|(_, status)| status.first_log_index));
+    let start = memo(move || drawn.read().as_ref().map(|(_, status)| status.first_log_index));
     let size = memo(move || {
         node.with(|node| node.status.as_ref().map(|status| status.storage.clone()))
             .filter(|storage| storage.segments > 0)
@@ -166,14 +169,15 @@ fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
 fn Bars(drawn: Drawn) -> impl IntoView {
     let paths = memo(move || {
         drawn
-            .get()
-            .map(|(axis, status)| bars::paths(&axis, &status))
+            .read()
+            .as_ref()
+            .map(|(axis, status)| bars::paths(axis, status))
             .unwrap_or_default()
     });
     // A new origin changes the coordinates of all bars. Create the bars again then, so that CSS does not animate the
     // change.
-    let origin = memo(move || drawn.get().map(|(axis, _)| bars::origin(&axis)));
-    let shift = memo(move || drawn.get().map_or(0, |(axis, _)| bars::shift(&axis)));
+    let origin = memo(move || drawn.read().as_ref().map(|(axis, _)| bars::origin(axis)));
+    let shift = memo(move || drawn.read().as_ref().map_or(0, |(axis, _)| bars::shift(axis)));
     let view_box = format!("0 0 {} {BAR_HEIGHT}", axis::WINDOW);
     view! {
         <svg class="bars" viewBox=view_box preserveAspectRatio="none" focusable="false">
@@ -200,8 +204,9 @@ fn Bars(drawn: Drawn) -> impl IntoView {
 fn PositionMarks(drawn: Drawn) -> impl IntoView {
     let marks = memo(move || {
         drawn
-            .get()
-            .map(|(axis, status)| marks::position_marks(&axis, &status))
+            .read()
+            .as_ref()
+            .map(|(axis, status)| marks::position_marks(axis, status))
             .unwrap_or_default()
     });
     (0..POSITIONS.len())
@@ -217,11 +222,16 @@ fn PositionMarks(drawn: Drawn) -> impl IntoView {
 fn MatchMarks(drawn: Drawn) -> impl IntoView {
     let marks = memo(move || {
         drawn
-            .get()
-            .map(|(axis, status)| marks::match_marks(&axis, &status))
+            .read()
+            .as_ref()
+            .map(|(axis, status)| marks::match_marks(axis, status))
             .unwrap_or_default()
     });
-    let slots = memo(move || marks.with(Vec::len));
+    // One element for each follower, so that none is created or removed while the match indexes move.
+    let slots = memo(move || match &*drawn.read() {
+        Some((_, status)) if status.role == Role::Leader => status.peers.len(),
+        _ => 0,
+    });
     move || {
         (0..slots.get())
             .map(|slot| {
@@ -241,7 +251,8 @@ fn MarkView(mark: Memo<Option<Mark>>, above: bool) -> impl IntoView {
                 let side = if mark.side == Side::End { "end" } else { "start" };
                 let place = if above { "above" } else { "below" };
                 let off = if mark.off { " off" } else { "" };
-                format!("mark {side} {place} {}{off}", mark.colour.class())
+                let bare = if mark.long.is_empty() { " bare" } else { "" };
+                format!("mark {side} {place} {}{off}{bare}", mark.colour.class())
             }
         })
     };
@@ -260,16 +271,6 @@ fn MarkView(mark: Memo<Option<Mark>>, above: bool) -> impl IntoView {
                 <b>{text(|mark| head_and_tail(mark.index).1)}</b>
             </span>
         </span>
-    }
-}
-
-/// Returns the number of label rows above a node's bars. A leader has one row for each follower, even if followers
-/// share a label, so that the layout does not shift.
-fn rows_above(status: &NodeStatus) -> usize {
-    if status.peers.iter().any(|peer| peer.match_index.is_some()) {
-        status.peers.len()
-    } else {
-        0
     }
 }
 
@@ -304,16 +305,26 @@ fn description(node: &NodeView) -> String {
     text
 }
 
-/// Returns the text beside the figure's title that explains how to read the figure.
-pub fn how_to_read(axis: Option<&Axis>) -> String {
-    let Some(axis) = axis else {
-        return "The log of each node appears here as soon as there is one.".to_owned();
-    };
-    format!(
-        "Each bar is a log entry. Its height is the number of records in it, up to {}. Every node has the same \
-         log; only the positions differ.",
-        grouped(u64::from(axis.full_bar_records))
-    )
+/// The text beside the figure's title that explains how to read the figure.
+pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
+    let how = explained_text(
+        "Each bar is an [entry]. It is [flushed] to disk, [committed] once a [majority] has it, then [applied]. The \
+         [leader] tracks each follower’s [match].",
+        &[
+            Word::Entry,
+            Word::Flush,
+            Word::Commit,
+            Word::Majority,
+            Word::Applied,
+            Word::Leader,
+            Word::Match,
+        ],
+    );
+    let scale = memo(move || {
+        axis.get()
+            .map(|axis| format!("full height: {} records", grouped(axis.full_bar_records.into())))
+    });
+    view! { <p>{how}</p><p class="end">{scale}</p> }.into_any()
 }
 
 const _: () = assert!(axis::WINDOW % STEP == 0);

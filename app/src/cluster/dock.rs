@@ -1,0 +1,71 @@
+//! A place on the Cluster page for a part of another page. The part exists only while the place is near the viewport, so
+//! it costs no download, socket or repaint while the user looks elsewhere.
+
+use leptos::{html::Div, prelude::*};
+
+use crate::{prefix::prefixed, reactive::memo};
+
+/// Renders the place, with a link to the page `/<page>`. `part` gets a signal that tells whether the place is near.
+pub(super) fn dock(page: &'static str, part: fn(Memo<bool>) -> AnyView) -> AnyView {
+    let place = NodeRef::<Div>::new();
+    let is_near = RwSignal::new(false);
+    #[cfg(feature = "hydrate")]
+    Effect::new(move |_| observer::Observer::new(place.get()?.into(), is_near));
+    view! {
+        <div class="dock" data-dock=page node_ref=place>
+            {part(memo(move || is_near.get()))}
+            <a class="word" href=prefixed(&format!("/{page}"))>{format!("Open the {page} as a page")}</a>
+        </div>
+    }
+    .into_any()
+}
+
+#[cfg(feature = "hydrate")]
+mod observer {
+    use leptos::prelude::{RwSignal, Set};
+    use wasm_bindgen::{JsCast, closure::Closure};
+    use web_sys::{HtmlElement, IntersectionObserver, IntersectionObserverEntry, IntersectionObserverInit};
+
+    /// Less than the gap between the first screen and the first dock.
+    const NEAR: &str = "24px";
+
+    /// Observes an element until it is dropped.
+    pub(super) struct Observer {
+        inner: IntersectionObserver,
+        _callback: Closure<dyn Fn(js_sys::Array)>,
+    }
+
+    impl Observer {
+        pub(super) fn new(place: HtmlElement, is_near: RwSignal<bool>) -> Option<Self> {
+            let target = place.clone();
+            let callback = Closure::<dyn Fn(js_sys::Array)>::new(move |entries: js_sys::Array| {
+                let near = entries
+                    .pop()
+                    .unchecked_into::<IntersectionObserverEntry>()
+                    .is_intersecting();
+                if !near {
+                    // The empty place keeps its height. Setting a custom property cannot fail.
+                    let _ = place
+                        .style()
+                        .set_property("--dock", &format!("{}px", place.offset_height()));
+                }
+                is_near.try_set(near);
+            });
+            let options = IntersectionObserverInit::new();
+            options.set_root_margin(NEAR);
+            let inner =
+                IntersectionObserver::new_with_options(callback.as_ref().unchecked_ref(), &options).ok()?;
+            inner.observe(&target);
+            Some(Self {
+                inner,
+                _callback: callback,
+            })
+        }
+    }
+
+    impl Drop for Observer {
+        fn drop(&mut self) {
+            self.inner.disconnect();
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The headline of the Cluster page: the state of the cluster, and what that state means for its users. Pure
+//! functions.
+
+mod no_quorum;
+#[cfg(test)]
+mod tests;
+
+use no_quorum::no_quorum;
+use wiber_protocol::status::Formation;
+
+use crate::{
+    ui::{
+        headline::{Headline, Piece, coloured, no_status, plain, unknown},
+        node_state::{ClusterSummary, Colour, NodeState, in_state},
+    },
+    view::NodeView,
+    words::{count_word, count_word_capital, list, per_second},
+};
+
+/// Returns the headline for `nodes`. `records_per_s` is the cluster's commit rate.
+pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
+    let summary = ClusterSummary::of_nodes(nodes);
+    let denial = nodes.iter().find_map(|node| node.denial.as_deref());
+    if let Some(denial) = denial.filter(|_| summary.live.is_empty()) {
+        return Headline {
+            clauses: vec![vec![coloured("The nodes refuse the gateway", Colour::Alarm)]],
+            explanation: denial.to_owned(),
+            ..Headline::default()
+        };
+    }
+    let mut headline = if summary.nodes.is_empty() {
+        unknown()
+    } else if summary.running.is_empty() {
+        nothing_runs(nodes, &summary)
+    } else if summary.live.is_empty() {
+        no_status(nodes)
+    } else if let (Some(leader), true) = (&summary.leader, summary.has_quorum()) {
+        led(leader, nodes, &summary, records_per_s)
+    } else if summary.leader.is_none()
+        && let Some(missing) = waits_for(nodes)
+    {
+        forming(&missing, &summary)
+    } else if summary.has_quorum() {
+        electing(nodes, &summary)
+    } else {
+        no_quorum(nodes, &summary)
+    };
+    headline.invites_start = summary.running.is_empty() && !summary.nodes.is_empty();
+    for (state, one, many) in NOTES {
+        let names = in_state(nodes, state);
+        if !names.is_empty() {
+            let clause = if names.len() == 1 { one } else { many };
+            headline.explanation += &[" ", &list(&names), " ", clause, "."].concat();
+        }
+    }
+    if let Some(denial) = denial {
+        headline.explanation += &[" ", denial].concat();
+    }
+    headline
+}
+
+/// The states that the explanation mentions, with the words for one and for several nodes.
+const NOTES: [(NodeState, &str, &str); 4] = [
+    (
+        NodeState::Learner,
+        "is copying the log and has no vote yet",
+        "are copying the log and have no vote yet",
+    ),
+    (
+        NodeState::Joining,
+        "asks to join the cluster",
+        "ask to join the cluster",
+    ),
+    (
+        NodeState::NotMember,
+        "runs but is not a member; the reason is below the log",
+        "run but are not members; the reasons are below the log",
+    ),
+    (
+        NodeState::OutOfService,
+        "is out of service; the reason is below the log",
+        "are out of service; the reasons are below the log",
+    ),
+];
+
+fn alive_clause(summary: &ClusterSummary) -> Vec<Piece> {
+    vec![plain(format!(
+        "{} of {} alive",
+        summary.alive.len(),
+        summary.voters
+    ))]
+}
+
+fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+    let ended = nodes.iter().any(|node| NodeState::of(node) == NodeState::Failed);
+    let known = nodes.iter().any(|node| node.status.is_some());
+    let all = match summary.nodes.len() {
+        1 => "One node, and it does not run".to_owned(),
+        count => format!("{} nodes, none of them running", count_word_capital(count)),
+    };
+    let clause = if ended {
+        vec![
+            coloured("Everything is down.", Colour::Alarm),
+            plain(" "),
+            plain(all),
+        ]
+    } else {
+        vec![plain(all)]
+    };
+    let explanation = if known {
+        "Every acknowledged message is on disk. Once the nodes run again, they elect a leader."
+    } else {
+        "Once started, the nodes elect a leader and accept messages within about a second."
+    };
+    Headline {
+        clauses: vec![clause],
+        explanation: explanation.into(),
+        ..Headline::default()
+    }
+}
+
+fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
+    let explanation = match summary.tolerated_failures() {
+        0 if nodes.len() == 1 => "This is the only node: if it fails, the cluster stops.".to_owned(),
+        0 if summary.voters == 1 => format!("Only {leader} has a vote: if it fails, the cluster stops."),
+        0 => "No further node may fail: without a majority, nothing can be committed.".to_owned(),
+        1 => "Any one node may fail without losing a write.".to_owned(),
+        spare => format!("Any {} nodes may fail without losing a write.", count_word(spare)),
+    };
+    Headline {
+        clauses: vec![
+            vec![
+                coloured(leader, Colour::Leader),
+                plain(format!(" leads term {}", summary.term)),
+            ],
+            alive_clause(summary),
+        ],
+        commit_rate: Some(if records_per_s > 0.0 {
+            format!("committing {}", per_second(records_per_s))
+        } else {
+            "nothing to commit".to_owned()
+        }),
+        explanation,
+        ..Headline::default()
+    }
+}
+
+/// Returns the names of the nodes that a new cluster still waits for. The list is empty once all have arrived. Returns
+/// `None` if no new cluster is being formed.
+fn waits_for(nodes: &[NodeView]) -> Option<Vec<String>> {
+    let mut missing: Option<Vec<String>> = None;
+    for node in nodes.iter().filter(|node| node.live) {
+        if let Some(Formation::Waiting { missing: theirs }) =
+            node.status.as_ref().map(|status| &status.formation)
+        {
+            let all = missing.get_or_insert_default();
+            all.extend(
+                theirs
+                    .iter()
+                    .filter(|id| !all.contains(id))
+                    .cloned()
+                    .collect::<Vec<_>>(),
+            );
+        }
+    }
+    missing
+}
+
+fn forming(missing: &[String], summary: &ClusterSummary) -> Headline {
+    let first = if missing.is_empty() {
+        vec![plain("Forming a cluster")]
+    } else {
+        vec![plain(format!("Waiting for {} to form a cluster", list(missing)))]
+    };
+    Headline {
+        clauses: vec![first, alive_clause(summary)],
+        explanation:
+            "A cluster forms only after every configured node has answered that it has no data, so that one \
+                configuration never forms two clusters."
+                .into(),
+        ..Headline::default()
+    }
+}
+
+fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+    let candidates = in_state(nodes, NodeState::Candidate);
+    let clause = if candidates.is_empty() {
+        vec![
+            coloured("No leader.", Colour::Candidate),
+            plain(" An election is about to start"),
+        ]
+    } else {
+        let verb = if candidates.len() == 1 { "asks" } else { "ask" };
+        vec![
+            coloured("No leader.", Colour::Candidate),
+            plain(" "),
+            coloured(list(&candidates), Colour::Candidate),
+            plain(format!(" {verb} for votes in term {}", summary.term)),
+        ]
+    };
+    Headline {
+        clauses: vec![clause, alive_clause(summary)],
+        explanation: format!(
+            "{} of {} votes win the election. Publishes wait for a leader.",
+            count_word_capital(summary.majority()),
+            count_word(summary.voters)
+        ),
+        ..Headline::default()
+    }
+}
+
+/// Returns the headline while the page has no connection to the gateway. `last` is the last known state.
+pub fn gateway_lost(last: &ClusterSummary) -> Headline {
+    let known = match &last.leader {
+        Some(leader) => format!("{leader} led term {} when last seen", last.term),
+        None => "no node led when last seen".to_owned(),
+    };
+    Headline {
+        clauses: vec![vec![coloured("Gateway lost", Colour::Alarm)], vec![plain(known)]],
+        explanation: "The nodes work without the gateway and may still run, but this page cannot see them."
+            .into(),
+        ..Headline::default()
+    }
+}

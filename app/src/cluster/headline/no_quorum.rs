@@ -1,0 +1,81 @@
+//! The headline of a cluster without a majority, and how to regain one.
+
+use super::alive_clause;
+use crate::{
+    ui::{
+        headline::{Headline, coloured, plain},
+        node_state::{ClusterSummary, Colour, NodeState, in_state},
+    },
+    view::NodeView,
+    words::{count_word, list},
+};
+
+pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+    let candidates = in_state(nodes, NodeState::Candidate);
+    let mut clause = vec![coloured("No quorum.", Colour::Alarm), plain(" ")];
+    if let Some(leader) = &summary.leader {
+        clause.extend([
+            coloured(leader, Colour::Leader),
+            plain(format!(" leads term {} without a majority", summary.term)),
+        ]);
+    } else if summary.alive.is_empty() {
+        clause.push(plain("No member with a vote is running"));
+    } else if candidates.is_empty() {
+        clause.extend([
+            coloured(list(&summary.alive), Colour::Follower),
+            plain(" cannot form a majority"),
+        ]);
+    } else {
+        clause.extend([
+            coloured(list(&candidates), Colour::Candidate),
+            plain(" cannot win an election"),
+        ]);
+    }
+    let reads = match &summary.alive[..] {
+        [] => String::new(),
+        [alone] => format!(", and reads return what {alone} has applied, which may be stale"),
+        _ => ", and reads return what the live nodes have applied, which may be stale".to_owned(),
+    };
+    Headline {
+        clauses: vec![clause, alive_clause(summary)],
+        explanation: format!("{} Until then, publishes are refused{reads}.", remedy(summary)),
+        ..Headline::default()
+    }
+}
+
+/// Returns how to regain a majority. Why a running node does not count is told below the log.
+fn remedy(summary: &ClusterSummary) -> String {
+    let needed = summary.majority().saturating_sub(summary.alive.len());
+    let is_stopped = |id: &String| !summary.running.contains(id);
+    let mut usable = summary.lost.clone();
+    usable.retain(|id| is_stopped(id) || summary.live.contains(id));
+    let mut stopped = usable.clone();
+    stopped.retain(is_stopped);
+    if usable.is_empty() {
+        "The other nodes are starting.".to_owned()
+    } else if stopped.len() >= needed.min(usable.len()) {
+        format!("Start {} to regain a majority.", some_of(needed, &stopped))
+    } else {
+        format!(
+            "To regain a majority, {} must take part again.",
+            some_of(needed, &usable)
+        )
+    }
+}
+
+/// Names `count` of the nodes for a sentence: `n1 or n2`, `two of n1, n2 and n3`, or all: `n1 and n2`.
+fn some_of(count: usize, names: &[String]) -> String {
+    match count {
+        _ if count >= names.len() => list(names),
+        1 => either(names),
+        _ => format!("{} of {}", count_word(count), list(names)),
+    }
+}
+
+/// Joins the names for a sentence: `n1, n2 or n3`.
+fn either(names: &[String]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} or {last}", first.join(", ")),
+        _ => names.join(""),
+    }
+}

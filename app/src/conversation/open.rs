@@ -1,0 +1,38 @@
+//! Gives the tour access to the conversation on the Cluster page.
+
+use leptos::prelude::*;
+
+use super::Context;
+
+/// The conversation that the page shows. It is empty while the conversation loads, and for the role `look`.
+#[derive(Clone, Copy, Default)]
+pub struct OpenConversation(RwSignal<Option<Context>>);
+
+impl OpenConversation {
+    pub(super) fn register(context: Context) {
+        if let Some(Self(open)) = use_context() {
+            Effect::new(move |_| open.set(Some(context)));
+        }
+    }
+
+    pub fn topic(self) -> Option<String> {
+        self.0.get()?.convo.try_get_value()
+    }
+
+    /// Returns the offset of the newest stored message that this page sent, and whether another one is unconfirmed.
+    pub fn own_messages(self) -> Option<(Option<u64>, bool)> {
+        let transcript = self.0.get()?.transcript;
+        transcript.try_with(|transcript| (transcript.newest_own_offset(), transcript.has_unsent()))
+    }
+
+    /// Puts `text` into the message box, unless the user has written something there.
+    pub fn suggest(self, text: &str) {
+        if let Some(context) = self.0.get_untracked() {
+            context.draft.update(|draft| {
+                if draft.trim().is_empty() {
+                    text.clone_into(draft);
+                }
+            });
+        }
+    }
+}

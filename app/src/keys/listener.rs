@@ -1,0 +1,119 @@
+//! Performs the keyboard shortcuts in the browser, and remembers whether they are switched off.
+
+use gloo_timers::future::TimeoutFuture;
+use leptos::{ev, html::Dialog, leptos_dom::helpers::window_event_listener, prelude::*, task::spawn_local};
+use leptos_router::hooks::use_navigate;
+use wasm_bindgen::JsCast;
+use web_sys::{HtmlElement, KeyboardEvent};
+
+use super::{KeyAction, Keys, PUBLISH_BOX, show};
+use crate::live::use_live;
+
+/// The key in the browser's local storage. Its value is `on` or `off`.
+const STORED: &str = "shortcuts";
+
+/// Reads the stored choice into `enabled`, and stores each later change.
+fn remember(enabled: RwSignal<bool>) {
+    let Ok(Some(storage)) = window().local_storage() else {
+        return;
+    };
+    enabled.set(storage.get_item(STORED).ok().flatten().as_deref() != Some("off"));
+    Effect::new(move |_| {
+        // If the storage is full, the choice lasts until the page is closed.
+        let _ = storage.set_item(STORED, if enabled.get() { "on" } else { "off" });
+    });
+}
+
+pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
+    remember(enabled);
+    let live = use_live();
+    let navigate = use_navigate();
+    // The router would resolve `/` to the prefix without a final slash, which differs from the navigation's link.
+    let go = move |path| {
+        let options = leptos_router::NavigateOptions {
+            resolve: false,
+            ..Default::default()
+        };
+        navigate(&crate::prefix::prefixed(path), options);
+    };
+    let keys = StoredValue::new(Keys::default());
+    let handle = window_event_listener(ev::keydown, move |event| {
+        let is_modified = event.ctrl_key() || event.alt_key() || event.meta_key();
+        if !enabled.get_untracked() || is_modified || event.default_prevented() || is_typing(&event) {
+            return;
+        }
+        let key = event.key();
+        let action = keys
+            .try_update_value(|keys| keys.press(&key, event.time_stamp()))
+            .flatten();
+        let Some(action) = action else { return };
+        event.prevent_default();
+        match action {
+            KeyAction::Go(href) => go(href),
+            KeyAction::Pause => live.set_paused(!live.paused_untracked()),
+            KeyAction::ListKeys => show(dialog),
+            KeyAction::SelectNode(row) => _ = focus(".node a.name", row),
+            KeyAction::MoveInEvents(by) => move_in_events(by),
+            KeyAction::Control(name) => {
+                // Neither Caps Lock nor a held key may end a process.
+                if event.shift_key()
+                    && !event.repeat()
+                    && let Some(button) = find(&format!(".node:focus-within button.{name}"), 0)
+                {
+                    button.click();
+                }
+            }
+            KeyAction::Publish => {
+                if !focus(PUBLISH_BOX, 0) {
+                    go("/");
+                    spawn_local(focus_publish_when_rendered());
+                }
+            }
+        }
+    });
+    on_cleanup(move || handle.remove());
+}
+
+fn is_typing(event: &KeyboardEvent) -> bool {
+    event
+        .target()
+        .and_then(|target| target.dyn_into::<HtmlElement>().ok())
+        .is_some_and(|element| {
+            matches!(element.tag_name().as_str(), "INPUT" | "TEXTAREA" | "SELECT")
+                || element.is_content_editable()
+        })
+}
+
+/// Moves the focus to the message box as soon as the page with the box is rendered. Gives up after a second.
+async fn focus_publish_when_rendered() {
+    for _ in 0..20 {
+        TimeoutFuture::new(50).await;
+        if focus(PUBLISH_BOX, 0) {
+            return;
+        }
+    }
+}
+
+fn move_in_events(by: i32) {
+    const EVENTS: &str = ".happened a.when";
+    let mut links = (0..u32::MAX).map_while(|place| Some((place, find(EVENTS, place)?)));
+    let focused = links.find(|(_, link)| link.matches(":focus") == Ok(true));
+    focus(
+        EVENTS,
+        focused.map_or(0, |(place, _)| place.saturating_add_signed(by)),
+    );
+}
+
+/// Returns the element at `place` among those that match `selector`.
+fn find(selector: &str, place: u32) -> Option<HtmlElement> {
+    document()
+        .query_selector_all(selector)
+        .ok()?
+        .get(place)?
+        .dyn_into()
+        .ok()
+}
+
+fn focus(selector: &str, place: u32) -> bool {
+    find(selector, place).is_some_and(|element| element.focus().is_ok())
+}

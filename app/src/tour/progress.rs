@@ -1,0 +1,68 @@
+//! Follows the cluster and the conversation, and remembers the results of the scenes.
+
+use leptos::prelude::*;
+
+use super::scenes::{Scene, Seen, Step};
+use crate::{
+    conversation::OpenConversation,
+    live::{Live, use_live},
+    reactive::memo,
+    ui::{node_state::ClusterSummary, stale::Cause},
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    pub seen: Memo<Seen>,
+    /// What the open scene waits for.
+    pub step: Memo<Step>,
+    /// The result of each finished scene.
+    pub results: RwSignal<[Option<String>; Scene::ALL.len()]>,
+}
+
+impl Progress {
+    pub(super) fn follow(scene: Memo<Scene>, conversation: OpenConversation) -> Self {
+        let live = use_live();
+        let seen = memo(move || seen(live, conversation));
+        let results = RwSignal::new([const { None }; Scene::ALL.len()]);
+        // A finished scene stays finished while it is open. Opening it again starts it over.
+        let state = Memo::new(move |before: Option<&(Scene, Option<String>, Step)>| {
+            let scene = scene.get();
+            let victim = match before.filter(|before| before.0 == scene) {
+                Some(done @ (.., Step::Done(_))) => return done.clone(),
+                Some((.., Step::Kill(id))) => Some(id.clone()),
+                Some((_, victim, _)) => victim.clone(),
+                None => None,
+            };
+            let step = match Cause::of(live) {
+                Some(Cause::Lost) => Step::Wait("Waiting for the gateway."),
+                Some(Cause::Paused) => Step::Wait("The page is paused. Resume it to go on."),
+                None => seen.with(|seen| scene.step(seen, victim.as_deref())),
+            };
+            (scene, victim, step)
+        });
+        Effect::new(move |_| {
+            if let (scene, _, Step::Done(result)) = state.get() {
+                results.update(|results| results[scene as usize] = Some(result));
+            }
+        });
+        Self {
+            seen,
+            step: memo(move || state.get().2),
+            results,
+        }
+    }
+}
+
+fn seen(live: Live, conversation: OpenConversation) -> Seen {
+    let nodes = live.nodes();
+    let cluster = ClusterSummary::of_nodes(&nodes);
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+    let votes = statuses.filter(|status| status.term == cluster.term && status.voted_for == cluster.leader);
+    let (stored, has_unconfirmed) = conversation.own_messages().unwrap_or_default();
+    Seen {
+        votes: votes.map(|status| status.id.clone()).collect(),
+        cluster,
+        stored,
+        has_unconfirmed,
+    }
+}

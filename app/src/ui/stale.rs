@@ -1,0 +1,102 @@
+//! Marks every page as out of date while the gateway is lost or the page is paused: in a band below the header, in the
+//! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`).
+
+use leptos::prelude::*;
+
+use crate::{
+    live::{Connection, Live, use_live},
+    reactive::{derived, memo},
+    words::duration,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Lost,
+    Paused,
+}
+
+impl Cause {
+    /// Returns why the page is out of date, if it is.
+    pub fn of(live: Live) -> Option<Self> {
+        if live.connection() == Connection::Lost {
+            Some(Self::Lost)
+        } else {
+            live.paused().then_some(Self::Paused)
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lost => "lost",
+            Self::Paused => "paused",
+        }
+    }
+}
+
+/// Like [`memo`], but keeps its value while the page is paused.
+pub fn held<T>(live: Live, read: impl Fn() -> T + Send + Sync + 'static) -> Memo<T>
+where
+    T: Clone + PartialEq + Send + Sync + 'static,
+{
+    let read: Box<dyn Fn() -> T + Send + Sync> = Box::new(read);
+    held_boxed(live, read)
+}
+
+fn held_boxed<T>(live: Live, read: Box<dyn Fn() -> T + Send + Sync>) -> Memo<T>
+where
+    T: Clone + PartialEq + Send + Sync + 'static,
+{
+    Memo::new(move |before: Option<&T>| match (live.paused(), before) {
+        (true, Some(before)) => before.clone(),
+        _ => read(),
+    })
+}
+
+/// Formats a time of day without its milliseconds.
+pub fn to_the_second(live: Live, at_ms: i64) -> String {
+    live.time_of_day(at_ms).chars().take(8).collect()
+}
+
+/// Returns the window title for a page whose own title is `title`.
+pub fn window_title(live: Live, title: String) -> String {
+    // The server must not read signals here: see `title_text`.
+    if cfg!(feature = "ssr") {
+        return title;
+    }
+    match Cause::of(live) {
+        Some(Cause::Lost) => "Gateway lost · Wiber".to_owned(),
+        Some(Cause::Paused) => format!("Paused: {title}"),
+        None => title,
+    }
+}
+
+/// The band that says how old the page is. It covers the page's top margin, so nothing moves when it appears.
+#[component]
+pub fn StaleBand() -> impl IntoView {
+    let live = use_live();
+    let since_ms = Memo::new(move |before: Option<&Option<i64>>| {
+        Cause::of(live)?;
+        let kept = before.copied().flatten().filter(|_| live.paused());
+        Some(kept.unwrap_or_else(|| untrack(|| live.heard_at_ms())))
+    });
+    let words = memo(move || {
+        let as_of = to_the_second(live, since_ms.get()?);
+        Some(match Cause::of(live)? {
+            Cause::Lost => format!("Gateway lost, reconnecting. Shown as of {as_of}"),
+            Cause::Paused => format!("Paused. Shown as of {as_of}; the cluster goes on."),
+        })
+    });
+    let age = memo(move || {
+        let since_ms = since_ms.get().filter(|_| !live.paused())?;
+        let age_ms = u64::try_from(live.now_ms() - since_ms).unwrap_or(0);
+        Some(format!(", {} ago.", duration(age_ms)))
+    });
+    // The age is outside the live region, because screen readers would announce it every second.
+    view! {
+        <p class="stale-band" data-cause=derived(move || Cause::of(live).map(Cause::name))>
+            <span role="status">{words}</span>
+            <span class="stale-age">{age}</span>
+        </p>
+    }
+    .into_any()
+}

@@ -1,0 +1,75 @@
+//! Converts between the messages of a conversation and the records of its topic.
+
+use wiber_app::service::{MessageView, PublishRequest, ServiceError};
+use wiber_client::{Publish, RecordLine};
+
+/// The header that tells a sender's name from other text before a colon.
+const SENDER_HEADER: &str = "sender";
+
+fn sender(request: &PublishRequest) -> Option<&str> {
+    request
+        .sender
+        .as_deref()
+        .map(str::trim)
+        .filter(|sender| !sender.is_empty())
+}
+
+/// Returns the publish for a request with `exact`. `text` is its [`stored_text`].
+pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -> Publish {
+    // A browser submits each line break of a form as CR LF.
+    let publish = Publish::new(convo, text.replace("\r\n", "\n"));
+    match sender(request) {
+        Some(sender) => publish.header(SENDER_HEADER, sender),
+        None => publish,
+    }
+}
+
+/// Returns the size of a message that is not UTF-8, or that has control characters other than white space and escape.
+fn binary_bytes(record: &RecordLine) -> Option<u64> {
+    if let Some(base64) = &record.data {
+        return Some(base64.trim_end_matches('=').len() as u64 * 3 / 4);
+    }
+    let is_binary = |byte: u8| byte.is_ascii_control() && !byte.is_ascii_whitespace() && byte != 0x1b;
+    record
+        .text
+        .bytes()
+        .any(is_binary)
+        .then_some(record.text.len() as u64)
+}
+
+/// Returns the text that is stored for a message: `<sender>: <message>`, or the message alone if it has no sender.
+pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceError> {
+    let message = if request.exact {
+        &request.message
+    } else {
+        request.message.trim()
+    };
+    if message.trim().is_empty() {
+        return Err(ServiceError::Invalid("The message is empty.".to_owned()));
+    }
+    let text = sender(request).map_or_else(|| message.to_owned(), |sender| format!("{sender}: {message}"));
+    if !request.exact && text.contains('\n') {
+        return Err(ServiceError::Invalid(
+            "The message contains a line break: it must be a single line.".to_owned(),
+        ));
+    }
+    Ok(text)
+}
+
+pub(super) fn message_view(kind: &str, record: RecordLine) -> MessageView {
+    let timestamp = record.ts_secs();
+    MessageView {
+        sender: record.headers.get(SENDER_HEADER).cloned(),
+        binary_bytes: binary_bytes(&record),
+        kind: kind.to_owned(),
+        offset: record.offset,
+        timestamp,
+        corrected_ts: record.corrected_secs(),
+        logical_time: record.logical_time,
+        display: format!("[{timestamp:.3}] {}", record.text),
+        topic: record.topic,
+        message_id: record.id,
+        clock_type: record.clock_type,
+        text: record.text,
+    }
+}
