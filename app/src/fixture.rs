@@ -122,6 +122,7 @@ pub(crate) fn at_positions(mut node: NodeView, [applied, commit, flushed, last]:
                 term: status.term,
                 records: 10,
                 bytes: 1_000,
+                ..EntryMark::default()
             })
             .collect();
     }

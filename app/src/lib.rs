@@ -20,6 +20,7 @@ pub(crate) mod fixture;
 pub mod group;
 pub mod head;
 pub mod injected;
+pub mod invariants;
 pub mod keys;
 pub mod lazy;
 pub mod live;

@@ -71,6 +71,9 @@ pub struct NodeView {
     pub deposed: bool,
     /// The number of RPCs that the node did not record in its trace.
     pub rpcs_left_out: u64,
+    /// The duration of the node's latest flushes in microseconds, if its disk is slow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_flush_us: Option<u32>,
     /// Whether the process is a member of the cluster, according to the newest membership that any node knows.
     #[serde(default)]
     pub standing: Standing,

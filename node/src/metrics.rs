@@ -8,7 +8,7 @@ mod times;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use wiber_protocol::status::{NodeStatus, PeerStatus, Role};
+use wiber_protocol::status::{Activity, NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Histogram, Kind, Page};
 
 pub use self::times::render_older;
@@ -50,6 +50,17 @@ pub struct Counters {
     /// For each batch that this node proposed, the time until it was applied.
     pub commit_times: Histogram,
     pub flush_times: Histogram,
+}
+
+impl Counters {
+    pub fn activity(&self) -> Activity {
+        Activity {
+            flushes: self.flush_times.total(),
+            publishes: self.publish_times.total(),
+            delivered: self.delivered.load(Relaxed),
+            clients: self.connections_open.load(Relaxed),
+        }
+    }
 }
 
 pub fn count(counter: &AtomicU64) {

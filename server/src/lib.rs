@@ -9,6 +9,7 @@
 //! | [`node_events`] | reads the event stream of every node |
 //! | [`cluster`] | keeps the view of the whole cluster |
 //! | [`trace`] | keeps the nodes' trace events, and tells from them the way of a message and the steps of an election |
+//! | [`activity`], [`invariants`] | keep each node's recent times, and check the nodes' reports against each other |
 //! | [`messages`] | publishes and reads messages through the client library |
 //! | [`service`] | offers all of this to the HTTP API and to the page's server functions |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
@@ -24,11 +25,13 @@
 // Leptos generates deeply nested types, which exceed the compiler's default limit.
 #![recursion_limit = "256"]
 
+mod activity;
 mod cluster;
 mod connection_limits;
 mod faults;
 pub mod gateway;
 mod http;
+mod invariants;
 pub mod lifetime;
 pub mod logging;
 mod members;

@@ -20,6 +20,7 @@ use leptos::prelude::*;
 use self::studio::Studio;
 use crate::{
     cluster::event_list::EventList,
+    invariants::Invariants,
     prefix::prefixed,
     reactive::{derived, memo},
 };
@@ -36,6 +37,7 @@ pub fn FaultsPage() -> impl IntoView {
                     {move || if is_allowed.get() { (stage(studio), scenario_list::scenarios(studio)).into_any() } else { how_to_allow(studio) }}
                 </div>
                 <div>
+                    <Invariants />
                     <EventList />
                 </div>
             </div>

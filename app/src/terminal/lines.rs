@@ -1,126 +1,130 @@
-//! The line buffer of one terminal. It computes the changes that the page has to draw.
-//!
-//! Lines may arrive faster than the browser draws, so the page draws them together, once per animation frame. On the
-//! page, lines are grouped in blocks, and old lines are removed one block at a time.
+//! The line buffer of one terminal. It applies the search and computes the changes that the page has to draw.
 
 use std::collections::VecDeque;
 
-/// Maximum number of lines in the buffer. Beyond that, the oldest line is dropped.
-pub const LINES_KEPT: usize = 10_000;
-/// The number of lines in a block. The browser skips the layout of blocks that are scrolled out of view.
-pub const BLOCK_LINES: usize = 100;
-/// Maximum number of lines that wait to be drawn, for example while the browser tab is hidden.
-pub const LINES_WAITING: usize = LINES_KEPT;
+use super::sgr::{folded, html, plain};
 
-/// Whether the terminal scrolls to new lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Follow {
-    #[default]
-    Following,
-    /// The user scrolled back or pressed the pause button. New lines are added at the end, but the terminal does not
-    /// scroll to them.
-    Paused,
-}
+/// Maximum number of lines that are drawn in one animation frame. The others wait for the next one.
+const FRAME_LINES: usize = 600;
+/// After a reconnect, this many of the newest lines show where the terminal has to continue.
+const ANCHOR_LINES: usize = 3;
 
-/// A buffer of the newest lines, oldest first, with at most [`LINES_KEPT`] lines.
-#[derive(Clone, Debug, Default)]
+/// The newest lines of a log, oldest first.
+#[derive(Debug, Default)]
 pub struct Lines {
-    kept: VecDeque<String>,
-    /// How many of the newest lines in `kept` the page does not show yet.
-    waiting: usize,
-    /// The number of lines in the newest block on the page.
-    in_last_block: usize,
-    /// The number of blocks on the page.
-    blocks: usize,
-    /// Whether the next frame has to remove all blocks from the page.
-    cleared: bool,
+    /// Beyond this number of lines, the oldest one is dropped.
+    length: usize,
+    search: String,
+    /// Each line, and whether it matches the search.
+    kept: VecDeque<(String, bool)>,
+    /// The number of lines at the start of `kept` that earlier frames have dealt with.
+    drawn: usize,
+    /// The number of lines on the page that the next frame removes.
+    outdated: usize,
+    /// The newest lines, even if the terminal was cleared.
+    anchor: Vec<String>,
 }
 
-/// The changes that the page draws in one animation frame. The page applies them in the order of the fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The changes that the page draws in one animation frame.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Frame {
-    /// Whether to remove all blocks before the other changes.
-    pub clear: bool,
-    /// The new lines that fit into the newest block on the page.
-    pub to_last_block: Vec<String>,
-    /// The other new lines, in blocks that are added to the page.
-    pub new_blocks: Vec<Vec<String>>,
-    /// The number of blocks to remove from the page, starting with the oldest.
-    pub drop_blocks: usize,
+    /// The number of lines to remove, starting with the oldest.
+    pub remove: usize,
+    /// The HTML of each line to append.
+    pub append: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub kept: usize,
+    pub matching: usize,
+    /// The matching lines that are not drawn yet.
+    pub waiting: usize,
 }
 
 impl Lines {
-    /// Appends a line. Drops the oldest line if the buffer is full.
-    pub fn push(&mut self, line: String) {
-        self.kept.push_back(line);
-        self.waiting = (self.waiting + 1).min(LINES_WAITING);
-        if self.kept.len() > LINES_KEPT {
-            self.kept.pop_front();
+    pub fn extend(&mut self, lines: Vec<String>) {
+        self.anchor
+            .extend_from_slice(&lines[lines.len().saturating_sub(ANCHOR_LINES)..]);
+        self.anchor
+            .drain(..self.anchor.len().saturating_sub(ANCHOR_LINES));
+        for line in lines {
+            let is_match = matches(&line, &self.search);
+            self.kept.push_back((line, is_match));
         }
+        self.drop_oldest(self.kept.len().saturating_sub(self.length));
+    }
+
+    /// Takes the last `length` lines of the log from a new connection. If they continue the known lines, appends only
+    /// the new ones. Otherwise replaces all lines, so that no line is repeated or missing in between.
+    pub fn resume(&mut self, mut tail: Vec<String>, length: usize) {
+        let known = (0..=tail.len()).rfind(|end| tail[..*end].ends_with(&self.anchor));
+        if let Some(known) = known.filter(|_| !self.anchor.is_empty() && length <= self.length) {
+            tail.drain(..known);
+        } else {
+            self.clear();
+            self.anchor.clear();
+        }
+        self.length = length;
+        self.extend(tail);
     }
 
     pub fn clear(&mut self) {
-        *self = Self {
-            cleared: true,
-            ..Self::default()
-        };
+        self.drop_oldest(self.kept.len());
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+    /// Shows only the lines that contain `text`.
+    pub fn search(&mut self, text: &str) {
+        self.remove_from_page(self.drawn);
+        self.search = folded(text);
+        for (line, is_match) in &mut self.kept {
+            *is_match = matches(line, &self.search);
+        }
     }
 
-    pub fn len(&self) -> usize {
-        self.kept.len()
+    pub fn counts(&self) -> Counts {
+        let matching_from = |start| self.kept.range(start..).filter(|(_, is_match)| *is_match).count();
+        Counts {
+            kept: self.kept.len(),
+            matching: matching_from(0),
+            waiting: matching_from(self.drawn),
+        }
     }
 
-    /// Returns the lines of the buffer, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.kept.iter().map(String::as_str)
+    /// Returns the matching lines without colours.
+    pub fn text(&self) -> String {
+        let lines = self.kept.iter().filter(|(_, is_match)| *is_match);
+        lines.map(|(line, _)| plain(line) + "\n").collect()
     }
 
-    /// Returns the changes since the last call, which the page has to draw. The result is empty if nothing changed.
+    /// Returns the next changes for the page.
     pub fn frame(&mut self) -> Frame {
-        // If all lines on the page have left the buffer, clear the page.
-        let clear = self.cleared || self.waiting >= LINES_KEPT;
-        if clear {
-            (self.blocks, self.in_last_block, self.cleared) = (0, 0, false);
+        let mut append = Vec::new();
+        while append.len() < FRAME_LINES
+            && let Some((line, is_match)) = self.kept.get(self.drawn)
+        {
+            append.extend(is_match.then(|| html(line, &self.search)));
+            self.drawn += 1;
         }
-        let mut fresh = self.kept.iter().skip(self.kept.len() - self.waiting).cloned();
-        self.waiting = 0;
-        let room = if self.blocks == 0 {
-            0
-        } else {
-            BLOCK_LINES - self.in_last_block
-        };
-        let to_last_block: Vec<String> = fresh.by_ref().take(room).collect();
-        self.in_last_block += to_last_block.len();
-        let mut new_blocks = Vec::new();
-        loop {
-            let block: Vec<String> = fresh.by_ref().take(BLOCK_LINES).collect();
-            if block.is_empty() {
-                break;
-            }
-            self.in_last_block = block.len();
-            self.blocks += 1;
-            new_blocks.push(block);
-        }
-        // Keep one extra block, because the newest block may be only partly filled.
-        let drop_blocks = self.blocks.saturating_sub(LINES_KEPT / BLOCK_LINES + 1);
-        self.blocks -= drop_blocks;
         Frame {
-            clear,
-            to_last_block,
-            new_blocks,
-            drop_blocks,
+            remove: std::mem::take(&mut self.outdated),
+            append,
         }
+    }
+
+    fn drop_oldest(&mut self, count: usize) {
+        self.remove_from_page(count.min(self.drawn));
+        self.kept.drain(..count);
+    }
+
+    fn remove_from_page(&mut self, count: usize) {
+        self.outdated += self.kept.range(..count).filter(|(_, is_match)| *is_match).count();
+        self.drawn -= count;
     }
 }
 
-impl Frame {
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
+fn matches(line: &str, search: &str) -> bool {
+    search.is_empty() || folded(&plain(line)).contains(search)
 }
 
 #[cfg(test)]
@@ -129,74 +133,46 @@ mod tests {
 
     use super::*;
 
-    /// A fake page that applies the changes and keeps the resulting blocks.
-    #[derive(Default)]
-    struct Screen(VecDeque<Vec<String>>);
-
-    impl Screen {
-        fn draw(&mut self, frame: Frame) {
-            if frame.clear {
-                self.0.clear();
-            }
-            if let Some(last) = self.0.back_mut() {
-                last.extend(frame.to_last_block);
-            } else {
-                assert!(frame.to_last_block.is_empty());
-            }
-            self.0.extend(frame.new_blocks);
-            self.0.drain(..frame.drop_blocks);
-        }
-
-        fn text(&self) -> Vec<&str> {
-            self.0.iter().flatten().map(String::as_str).collect()
-        }
+    fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+        range.map(|number| number.to_string()).collect()
     }
 
     #[test]
-    fn the_oldest_lines_are_dropped_at_the_bound() {
+    fn a_reconnect_neither_repeats_lines_nor_hides_a_gap() {
         let mut lines = Lines::default();
-        for number in 0..LINES_KEPT + 5 {
-            lines.push(number.to_string());
-        }
-        assert_eq!(lines.len(), LINES_KEPT);
-        assert_eq!(lines.iter().next(), Some("5"));
-    }
-
-    #[test]
-    fn a_frame_without_new_lines_is_empty() {
-        let mut lines = Lines::default();
-        lines.push("one".into());
-        assert!(!lines.frame().is_empty());
-        assert!(lines.frame().is_empty());
-    }
-
-    #[test]
-    fn clearing_removes_all_lines_and_new_ones_are_drawn() {
-        let (mut lines, mut screen) = (Lines::default(), Screen::default());
-        lines.push("old".into());
-        screen.draw(lines.frame());
+        lines.resume(numbers(0..5), 9);
         lines.clear();
-        lines.push("new".into());
-        screen.draw(lines.frame());
-        assert_eq!(screen.text(), ["new"]);
+        lines.resume(numbers(0..7), 9);
+        assert_eq!(lines.text(), "5\n6\n");
+        lines.resume(numbers(8..10), 9);
+        assert_eq!(lines.text(), "8\n9\n");
+        lines.resume(numbers(7..10), 20);
+        assert_eq!(lines.text(), "7\n8\n9\n");
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
-        fn the_screen_shows_the_newest_lines(pushes in prop::collection::vec(0_usize..1_500, 1..40)) {
-            let (mut lines, mut screen) = (Lines::default(), Screen::default());
-            let mut number = 0_usize;
-            for count in pushes {
-                for _ in 0..count {
-                    lines.push(number.to_string());
-                    number += 1;
+        fn the_page_ends_up_with_the_newest_matching_lines(
+            steps in prop::collection::vec((0_usize..1_200, prop::option::of("[12]?"), any::<bool>()), 1..12),
+        ) {
+            let (mut lines, mut page, mut end) = (Lines::default(), Vec::new(), 0);
+            lines.resume(Vec::new(), 1_000);
+            for (count, search, draws) in steps.into_iter().chain([(0, None, true), (0, None, true)]) {
+                lines.extend(numbers(end..end + count));
+                end += count;
+                if let Some(search) = search {
+                    lines.search(&search);
                 }
-                screen.draw(lines.frame());
-                let shown = screen.text();
-                prop_assert!(shown.len() <= LINES_KEPT + 2 * BLOCK_LINES);
-                prop_assert!(shown.len() >= lines.len());
-                prop_assert!(lines.iter().eq(shown[shown.len() - lines.len()..].iter().copied()));
+                if draws {
+                    let frame = lines.frame();
+                    page.drain(..frame.remove);
+                    page.extend(frame.append);
+                }
             }
+            let newest = numbers(end.saturating_sub(1_000)..end);
+            let expected = newest.iter().filter(|line| line.contains(&lines.search));
+            prop_assert_eq!(page, expected.map(|line| html(line, &lines.search)).collect::<Vec<_>>());
         }
     }
 }

@@ -207,6 +207,11 @@ impl Entry {
         self.bytes.slice(HEADER_BYTES..)
     }
 
+    /// Returns the CRC-32C from the header.
+    pub fn checksum(&self) -> u32 {
+        (&self.bytes[HEADER_BYTES - 4..]).get_u32_le()
+    }
+
     /// Returns the Raft group whose log contains the entry.
     pub fn group(&self) -> GroupId {
         GroupId(self.bytes.slice(4..8).get_u32_le())

@@ -14,6 +14,7 @@ pub mod group_op;
 pub mod ids;
 pub mod line;
 pub mod lock;
+pub mod log_page;
 pub mod members;
 pub mod membership;
 pub mod pattern;

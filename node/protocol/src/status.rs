@@ -5,6 +5,8 @@
 #[cfg(not(target_arch = "wasm32"))]
 mod capacity;
 mod clock;
+#[cfg(not(target_arch = "wasm32"))]
+mod evidence;
 mod faults;
 mod members;
 
@@ -16,6 +18,8 @@ pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
 };
+#[cfg(not(target_arch = "wasm32"))]
+pub use self::evidence::{Activity, Audit, DurationSum};
 pub use self::faults::{Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
 
@@ -158,6 +162,13 @@ pub struct NodeStatus {
     /// Missing unless the node runs with `--allow-faults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<FaultStatus>,
+    /// Like `audit`, absent for nodes of older versions and in the gateway's answers.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity: Option<Activity>,
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<Audit>,
     /// The format of the log, 1 or 2. Like the next two fields, it is `null` until the node has opened its log, and for
     /// nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
@@ -187,6 +198,10 @@ pub struct EntryMark {
     /// The number of records in the entry. It is 0 for an entry without records, such as a membership change.
     pub records: u32,
     pub bytes: u32,
+    /// The CRC-32C of the entry. Absent for nodes of older versions and in the gateway's answers.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<u32>,
 }
 
 /// A member of the cluster, as the replicated membership describes it.

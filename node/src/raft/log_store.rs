@@ -167,6 +167,7 @@ impl LogStore {
                 term: encoded.log_id.term,
                 records: entry.records(),
                 bytes: u32::try_from(encoded.bytes().len()).unwrap_or(u32::MAX),
+                checksum: Some(encoded.checksum()),
             });
         }
     }

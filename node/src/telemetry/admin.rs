@@ -4,6 +4,7 @@
 //! /healthz  200 while the process lives
 //! /readyz   200 if a majority answers and the disk does not fail
 //! /status   the status as a JSON document
+//! /log      the log entries and segments around ?index=, without message bodies
 //! /events   status changes and the trace, as server-sent events
 //! /metrics  all metrics, in Prometheus' text format
 //! /members  the members of the cluster; POST: changes them
@@ -20,6 +21,7 @@ mod backup;
 mod events;
 mod faults;
 mod http;
+mod log;
 mod login;
 mod members;
 mod post;
@@ -122,6 +124,7 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/status", get(status))
+        .route("/log", get(log::handle))
         .route("/events", get(events::handle))
         .route("/metrics", get(prometheus::handle))
         .route("/members", get(members::get).post(members::post))

@@ -21,8 +21,8 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus, PeerStatus,
-        Role, STATUS_GROUPS, StorageStatus,
+        Audit, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus,
+        PeerStatus, Role, STATUS_GROUPS, StorageStatus,
     },
 };
 
@@ -127,6 +127,11 @@ impl StatusBoard {
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
             status.tail = replica.log.tail();
             Self::with_topics(status, &applied);
+            status.audit = Some(Audit {
+                commit_index: status.commit_index,
+                voters_settled: state.is_membership_committed() && state.next_voters().is_none(),
+                applied_term: applied.applied.map_or(0, |at| at.term),
+            });
         }
         // An applied entry is committed, even if the engine has not reported the commit yet.
         status.commit_index = status.commit_index.max(status.applied_index);
@@ -240,6 +245,7 @@ impl StatusSource for StatusBoard {
             cluster_id,
             formation: self.formation.lock().clone(),
             pid: std::process::id(),
+            activity: Some(local.counters.activity()),
             at_us: local.clock.wall_us(),
             uptime_ms: (local.clock.monotonic_us() - self.started_us) / 1000,
             clock: ClockStatus {

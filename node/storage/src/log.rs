@@ -367,6 +367,15 @@ impl Log {
         state.terms.within(from, to)
     }
 
+    /// Returns the first index and the flushed size in bytes of each segment file, oldest first.
+    pub fn segments(&self) -> Vec<(u64, u64)> {
+        let locked = self.inner.shared.lock();
+        let segments = locked.state.segments.iter();
+        segments
+            .map(|segment| (segment.base_index, segment.len_bytes))
+            .collect()
+    }
+
     pub fn stats(&self) -> LogStats {
         self.inner.shared.lock().state.stats()
     }

@@ -186,6 +186,23 @@ impl Fold {
         self.nodes.iter().find_map(|node| node.view.denial.clone())
     }
 
+    /// Sets [`NodeView::slow_flush_us`]. The browsers get it with the node's next status.
+    pub(super) fn set_slow_flush(&mut self, node: usize, flush_us: Option<u32>) {
+        self.nodes[node].view.slow_flush_us = flush_us;
+    }
+
+    pub(super) fn add_alarm(&mut self, term: u64, text: String, at_ms: i64) {
+        self.add_event(
+            None,
+            at_ms,
+            EventText {
+                term,
+                text,
+                alarm: true,
+            },
+        );
+    }
+
     pub(super) fn set_denial(&mut self, node: usize, denial: Option<String>) {
         let fold = &mut self.nodes[node];
         if fold.view.denial != denial {

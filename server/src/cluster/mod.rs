@@ -8,6 +8,7 @@
 
 mod clock_news;
 mod event_texts;
+mod evidence;
 mod fault_news;
 mod fold;
 mod pace;
@@ -58,6 +59,7 @@ struct Inner {
     /// The ids of the clusters that the connected nodes belong to.
     cluster_ids: watch::Sender<BTreeSet<ClusterId>>,
     topology: watch::Sender<Topology>,
+    evidence: Mutex<evidence::Evidence>,
     /// Wakes the task that sends the changes, when there is a new one.
     wake: Notify,
     archive: Mutex<Archive>,
@@ -71,6 +73,7 @@ impl Cluster {
             changes: broadcast::channel(CHANGE_BUFFER).0,
             cluster_ids: watch::Sender::default(),
             topology: watch::Sender::default(),
+            evidence: Mutex::default(),
             wake: Notify::new(),
             archive: Mutex::default(),
             started: Instant::now(),
@@ -110,6 +113,7 @@ impl Cluster {
 
     /// Updates the view with a status from a node's event stream.
     pub(crate) fn status(&self, node: usize, status: NodeStatus) {
+        let status = self.examine_status(node, status);
         self.fold(|fold| {
             fold.status(node, status, now_ms(), Instant::now());
             replace(&self.inner.cluster_ids, fold.cluster_ids());
@@ -129,6 +133,7 @@ impl Cluster {
 
     /// Removes a node from the view.
     pub(crate) fn remove_node(&self, node: usize) {
+        self.inner.evidence.lock().remove(node);
         self.fold(|fold| fold.remove_node(node));
     }
 
@@ -175,6 +180,7 @@ impl Cluster {
     /// Updates the view with trace events from a node's event stream.
     pub(crate) fn trace(&self, node: usize, batch: TraceBatch) {
         self.archive(|archive, now_us| archive.add(&batch.events, now_us));
+        self.examine_trace(node, &batch);
         self.fold(|fold| fold.trace(node, batch));
     }
 
@@ -193,6 +199,7 @@ impl Cluster {
 
     /// Marks a node as disconnected, after its event stream ended.
     pub(crate) fn disconnected(&self, node: usize) {
+        self.inner.evidence.lock().disconnected(node);
         self.fold(|fold| {
             fold.disconnected(node);
             replace(&self.inner.topology, fold.topology());

@@ -10,6 +10,7 @@ mod body;
 mod error_codes;
 mod faults;
 mod headers;
+mod inspect;
 mod keys;
 mod listing;
 mod message_headers;
@@ -53,6 +54,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(listing::routes())
         .merge(topics::routes())
         .merge(rest::routes())
+        .merge(inspect::routes())
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));
     let api = openapi::with_description(api, &access.security());

@@ -26,16 +26,19 @@ const DEFAULT_TAIL: u64 = 200;
 pub(super) struct LogsQuery {
     /// The number of existing lines that are sent before new ones, at most [`crate::tail::MAX_TAIL_LINES`].
     tail: usize,
+    /// Whether lines come in `lines` frames, the first of which has all existing lines.
+    batch: bool,
 }
 
 impl FromParams for LogsQuery {
-    const NAMES: &'static [&'static str] = &["tail"];
+    const NAMES: &'static [&'static str] = &["tail", "batch"];
     const IGNORES_UNKNOWN: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         let tail = params.number("tail")?.unwrap_or(DEFAULT_TAIL);
         Ok(Self {
             tail: usize::try_from(tail).unwrap_or(usize::MAX),
+            batch: params.flag("batch")?,
         })
     }
 }
@@ -44,9 +47,44 @@ impl FromParams for LogsQuery {
 #[serde(tag = "event", rename_all = "lowercase")]
 #[schemars(rename = "LogFrame")]
 pub(super) enum Frame {
-    Log { line: String },
-    Info { detail: String },
-    Error { detail: String },
+    Log {
+        line: String,
+    },
+    Info {
+        detail: String,
+    },
+    Error {
+        detail: String,
+    },
+    /// Only with `batch`.
+    Lines {
+        lines: Vec<String>,
+    },
+    /// Only with `batch`: the gateway has no such log, so reconnecting does not help.
+    Unavailable {
+        detail: String,
+    },
+}
+
+impl LogsQuery {
+    fn frames(&self, lines: Vec<String>) -> Vec<Frame> {
+        let lines = lines.into_iter().map(readable);
+        if self.batch {
+            vec![Frame::Lines {
+                lines: lines.collect(),
+            }]
+        } else {
+            lines.map(|line| Frame::Log { line }).collect()
+        }
+    }
+
+    fn unavailable(&self, detail: String) -> Frame {
+        if self.batch {
+            Frame::Unavailable { detail }
+        } else {
+            Frame::Error { detail }
+        }
+    }
 }
 
 pub(super) async fn open(
@@ -65,11 +103,11 @@ pub(super) async fn open(
     let frames = stream! {
         // Errors are sent as frames, because a browser cannot read the answer to a rejected upgrade.
         if let Err(error) = known {
-            yield json(&Frame::Error { detail: error.detail().to_owned() });
+            yield json(&query.unavailable(error.detail().to_owned()));
             return;
         }
         if let Some(host) = remote_host {
-            yield json(&Frame::Error { detail: format!("{id} runs on {host}, so its log can only be read there.") });
+            yield json(&query.unavailable(format!("{id} runs on {host}, so its log can only be read there.")));
             return;
         }
         let opened = {
@@ -86,8 +124,8 @@ pub(super) async fn open(
         if !tail.exists() {
             yield json(&Frame::Info { detail: format!("{id} has not printed anything yet.") });
         }
-        for line in last {
-            yield json(&Frame::Log { line: readable(line) });
+        for frame in query.frames(last) {
+            yield json(&frame);
         }
         loop {
             let polled = blocking(move || tail.poll().map(|new| (tail, new))).await;
@@ -101,8 +139,10 @@ pub(super) async fn open(
                     return;
                 }
             };
-            for line in lines {
-                yield json(&Frame::Log { line: readable(line) });
+            if !lines.is_empty() {
+                for frame in query.frames(lines) {
+                    yield json(&frame);
+                }
             }
             if !has_more {
                 sleep(POLL_INTERVAL).await;

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use wiber_protocol::status::DurationSum;
+
 use super::Page;
 
 /// The inclusive upper bounds of the buckets, from a flush of a fast disk to twice the timeout of a publish.
@@ -31,6 +33,13 @@ impl Histogram {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.counts[BOUNDS_US.partition_point(|bound| *bound < us)].fetch_add(times, Relaxed);
         self.sum_us.fetch_add(us.saturating_mul(times), Relaxed);
+    }
+
+    pub fn total(&self) -> DurationSum {
+        DurationSum {
+            count: self.counts.iter().map(|count| count.load(Relaxed)).sum(),
+            sum_us: self.sum_us.load(Relaxed),
+        }
     }
 
     /// Writes the samples `<name>_bucket`, `<name>_sum` and `<name>_count`, in seconds.

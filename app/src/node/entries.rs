@@ -1,0 +1,143 @@
+//! Writes the rows of log entries and segments as escaped HTML.
+
+use wiber_protocol::{
+    log_page::{EntrySummary, LogPage, PAGE_ENTRIES, SegmentSummary, around},
+    status::NodeStatus,
+};
+
+use crate::{
+    pages,
+    terminal::sgr::escaped,
+    words::{bytes, counted, grouped, head_and_tail},
+};
+
+/// Returns the entries that a status lists. They are all that is known of a node that cannot be asked.
+pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
+    let listed = status.tail.first().map_or(0, |mark| mark.index)..=status.last_log_index;
+    let shown = around(index.unwrap_or(u64::MAX), listed, PAGE_ENTRIES);
+    let entries = status
+        .tail
+        .iter()
+        .filter(|mark| shown.contains(&mark.index))
+        .map(|mark| EntrySummary {
+            index: mark.index,
+            term: mark.term,
+            kind: if mark.records > 0 { "records" } else { "other" }.to_owned(),
+            bytes: mark.bytes.into(),
+            records: mark.records.into(),
+            detail: Some("unknown".to_owned()),
+            ..EntrySummary::default()
+        });
+    LogPage {
+        first_index: status.first_log_index,
+        last_index: status.last_log_index,
+        flushed_index: status.flushed_index,
+        commit_index: status.commit_index,
+        entries: entries.collect(),
+        segments: Vec::new(),
+    }
+}
+
+/// Says where the log begins and ends, or why it lacks the entry `index`.
+pub(super) fn extent(log: &LogPage, index: Option<u64>) -> String {
+    let (first, last) = (grouped(log.first_index), grouped(log.last_index));
+    match index {
+        _ if log.entries.is_empty() => "No entry is known.".to_owned(),
+        Some(index) if index < log.first_index => format!(
+            "Entry {} was deleted: this log begins at {first}.",
+            grouped(index)
+        ),
+        Some(index) if index > log.last_index => {
+            format!("There is no entry {}: this log ends at {last}.", grouped(index))
+        }
+        _ => format!(
+            "Entries {first} to {last}: flushed up to {}, committed up to {}.",
+            grouped(log.flushed_index),
+            grouped(log.commit_index)
+        ),
+    }
+}
+
+pub(super) fn entry_row(id: &str, log: &LogPage, entry: &EntrySummary, selected: Option<u64>) -> String {
+    let (colour, fill, state) = match (entry.index <= log.commit_index, entry.index <= log.flushed_index) {
+        (true, true) => ("committed", "on-disk", "committed"),
+        (true, false) => ("committed", "", "on other disks"),
+        (false, true) => ("follower", "on-disk", "only flushed"),
+        (false, false) => ("follower", "", "in memory"),
+    };
+    let kind = if entry.kind == "records" {
+        counted(entry.records, "record", "records")
+    } else {
+        escaped(&entry.kind)
+    };
+    let topic = entry.topic.iter().map(|topic| {
+        format!(
+            "<a href=\"{}\">{}</a>",
+            escaped(&pages::topic(topic)),
+            escaped(topic)
+        )
+    });
+    let message = entry
+        .id
+        .iter()
+        .map(|id| format!("<code title=\"{0}\">{0}</code>", escaped(id)));
+    let detail = entry
+        .detail
+        .iter()
+        .map(|detail| format!("<i title=\"{0}\">{0}</i>", escaped(detail)));
+    format!(
+        "<td>{}</td><td class=\"num\">{}</td><td class=\"entry-state {colour} {fill}\">{state}</td><td>{kind}</td>\
+         <td class=\"num\">{}</td><td>{}</td>",
+        link(id, entry.index, selected == Some(entry.index)),
+        entry.term,
+        bytes(entry.bytes),
+        topic.chain(message).chain(detail).collect::<Vec<_>>().join(" ")
+    )
+}
+
+pub(super) fn segment_row(id: &str, segment: &SegmentSummary) -> String {
+    format!(
+        "<td>{}</td><td>{}</td><td class=\"num\">{}</td>",
+        link(id, segment.first_index, false),
+        segment
+            .last_index
+            .map_or_else(|| "<i>being written</i>".to_owned(), |last| link(id, last, false)),
+        bytes(segment.bytes)
+    )
+}
+
+fn link(id: &str, index: u64, is_current: bool) -> String {
+    let href = escaped(&pages::log_entry(id, index));
+    format!(
+        "<a class=\"entry-link\" href=\"{href}\" data-noscroll aria-current=\"{is_current}\">{}</a>",
+        position(index)
+    )
+}
+
+pub(super) fn position(index: u64) -> String {
+    let (head, tail) = head_and_tail(index);
+    format!("<span class=\"num\"><span class=\"qq\">{head}</span><b>{tail}</b></span>")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_entry_is_explained() {
+        let log = LogPage {
+            first_index: 10,
+            last_index: 20,
+            entries: vec![EntrySummary::default()],
+            ..LogPage::default()
+        };
+        assert_eq!(
+            extent(&log, Some(9)),
+            "Entry 9 was deleted: this log begins at 10."
+        );
+        assert_eq!(
+            extent(&log, Some(21)),
+            "There is no entry 21: this log ends at 20."
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! A node's view of its peers, and its place among the members.
+
+use leptos::prelude::*;
+use wiber_protocol::status::{MemberList, NodeStatus, PeerStatus};
+
+use super::{Page, entries::position, remark, section, table, verdict::SILENT_MS};
+use crate::{
+    cluster::members::Members,
+    reactive::memo,
+    terminal::sgr::escaped,
+    ui::glossary::Word,
+    view::NodeView,
+    words::{NBSP, address, age, count_word, grouped, list, millis},
+};
+
+/// From this φ on, a node suspects that its leader has failed.
+const SUSPECTED_PHI: f64 = 8.0;
+
+pub(super) fn peers(page: Page) -> AnyView {
+    let node = page.node;
+    let rows = memo(move || {
+        node.with(|node| {
+            let statuses = node.status.iter().filter(|_| node.live);
+            statuses
+                .flat_map(|status| status.peers.iter().map(move |peer| row(status, peer)))
+                .collect::<Vec<_>>()
+        })
+    });
+    let instead = memo(move || {
+        match (node.read().live, rows.read().is_empty()) {
+            (false, _) => "Unknown while the node does not report.",
+            (true, true) => "It is the only member.",
+            (true, false) => "",
+        }
+        .to_owned()
+    });
+    let columns = [
+        ("peer", None),
+        ("match", Some(Word::Match)),
+        ("behind", None),
+        ("round trip", None),
+        ("φ", Some(Word::Phi)),
+        ("contact", None),
+    ];
+    section(
+        "Its peers",
+        "As this node sees them. Only a leader knows their logs.".into_any(),
+        vec![table("node-peers", &columns, rows), remark(instead)].into_any(),
+    )
+}
+
+fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
+    let (class, contact) = match (peer.last_ack_ms, peer.suspicion) {
+        (Some(ms @ SILENT_MS..), _) => ("alarm", format!("silent for {}", age(ms))),
+        (_, Some(SUSPECTED_PHI..)) => ("alarm", "suspected".to_owned()),
+        (None, None) => ("qq", "unknown".to_owned()),
+        _ => ("q", "answers".to_owned()),
+    };
+    let probe_ms = status
+        .clock
+        .peers
+        .iter()
+        .find(|probed| probed.id == peer.id)
+        .and_then(|probed| probed.delay_ms);
+    // Only a leader's own requests are recent. Followers exchange nothing but clock probes.
+    let round_trip_ms = peer
+        .last_ack_ms
+        .and(peer.rtt_ms)
+        .or(probe_ms)
+        .filter(|_| class != "alarm");
+    let cells = [
+        peer.match_index.map(position),
+        peer.match_index
+            .map(|index| grouped(status.last_log_index.saturating_sub(index))),
+        round_trip_ms.map(|ms| format!("{}{NBSP}ms", millis(ms))),
+        peer.suspicion.map(|phi| {
+            if phi < 99.0 {
+                format!("{phi:.1}")
+            } else {
+                "99+".to_owned()
+            }
+        }),
+    ];
+    let cells = cells
+        .map(|cell| format!("<td class=\"num\">{}</td>", cell.as_deref().unwrap_or("–")))
+        .concat();
+    // The Raft id keeps the rows of two members with one name apart.
+    format!(
+        "<td title=\"Raft id {}\">{}</td>{cells}<td class=\"{class}\">{contact}</td>",
+        peer.raft_id,
+        escaped(&peer.id)
+    )
+}
+
+pub(super) fn membership(page: Page) -> AnyView {
+    let Page { node, facts, .. } = page;
+    let sentences = memo(move || standing(&node.read(), &facts.members.read()));
+    let identity = memo(move || {
+        node.with(|node| {
+            let raft_id = node
+                .status
+                .as_ref()
+                .map(|status| format!(", Raft id {}", status.raft_id));
+            address(&node.host, node.port) + &raft_id.unwrap_or_default()
+        })
+    });
+    section(
+        "Its membership",
+        identity.into_any(),
+        vec![remark(sentences), view! { <Members facts /> }.into_any()].into_any(),
+    )
+}
+
+fn standing(node: &NodeView, members: &MemberList) -> String {
+    let voters: Vec<&str> = members.voters().map(|voter| voter.id.as_str()).collect();
+    let raft_id = node.status.as_ref().map(|status| status.raft_id);
+    let own = members
+        .0
+        .iter()
+        .find(|member| member.id == node.id && raft_id.is_none_or(|id| id == member.raft_id));
+    let place = match own {
+        Some(member) if member.voter => "a voter",
+        Some(_) => "a learner: it copies the log and has no vote yet",
+        None => "not a member",
+    };
+    match voters.len() {
+        0 => "No node has reported a membership yet.".to_owned(),
+        1 => format!("{} is {place}. Only {} votes.", node.id, voters[0]),
+        count => format!(
+            "{} is {place}. {} vote, and {} of them are a majority.",
+            node.id,
+            list(&voters),
+            count_word(count / 2 + 1)
+        ),
+    }
+}

@@ -1,0 +1,288 @@
+//! The headline of a node's page: its role, and the most serious thing that is wrong with it.
+
+use wiber_protocol::status::{NodeStatus, Role};
+
+use super::{ActivityReport, in_ms};
+use crate::{
+    ui::{
+        headline::{Headline, coloured, plain},
+        node_state::{ClusterSummary, Colour, NodeState},
+    },
+    view::{NodeView, ProcessState, newest_members},
+    words::{counted, duration, grouped, list, millis},
+};
+
+/// A peer that has not answered the leader for this long counts as not reached.
+pub(super) const SILENT_MS: u64 = 2_000;
+/// A follower that lacks this many committed entries is behind.
+const BEHIND_ENTRIES: u64 = 1_000;
+/// A network is slow if every round trip takes this long, and [`SLOW_FACTOR`] times as long as between other nodes.
+const SLOW_ROUND_TRIP_MS: f64 = 20.0;
+const SLOW_FACTOR: f64 = 5.0;
+
+/// A clause of the headline and its explanation.
+type Trouble = (String, String);
+
+pub(super) fn headline(
+    id: &str,
+    nodes: &[NodeView],
+    activity: Option<&ActivityReport>,
+    outvoted: &[String],
+) -> Headline {
+    let of = |clauses, explanation| Headline {
+        clauses,
+        explanation,
+        ..Headline::default()
+    };
+    let summary = ClusterSummary::of_nodes(nodes);
+    let Some(node) = nodes.iter().find(|node| node.id == id) else {
+        let explanation = format!("The gateway knows {}, but no “{id}”.", list(&summary.nodes));
+        return of(vec![vec![plain("There is no such node")]], explanation);
+    };
+    let state = NodeState::of(node);
+    let name = coloured(id, state.colour());
+    let (role, status) = match (state, &node.status) {
+        (NodeState::Leader, Some(status)) => ("leads".to_owned(), status),
+        (NodeState::Follower, Some(status)) => (
+            format!("follows {} in", status.leader.as_deref().unwrap_or("nobody")),
+            status,
+        ),
+        (NodeState::Candidate, Some(status)) => ("asks for votes in".to_owned(), status),
+        (NodeState::Learner, Some(status)) => ("copies the log in".to_owned(), status),
+        _ => {
+            let verb = if state == NodeState::Failed { "has" } else { "is" };
+            return of(
+                vec![vec![name, plain(format!(" {verb} {}", state.word()))]],
+                absence(node, nodes),
+            );
+        }
+    };
+    let trouble = contact(status, &summary)
+        .or_else(|| disk(node, nodes, activity, &summary))
+        .or_else(|| network(status, nodes))
+        .or_else(|| lag(status, nodes))
+        .or_else(|| other(status, outvoted));
+    let (verdict, explanation) = if let Some((clause, explanation)) = trouble {
+        (coloured(clause, Colour::Alarm), explanation)
+    } else {
+        let flush = activity.and_then(|report| report.node(id)?.current_flush_us);
+        let disk = flush.map_or_else(
+            || "No flush was measured lately, so the speed of its disk is not known.".to_owned(),
+            |us| format!("A flush to its disk takes {}.", in_ms(us)),
+        );
+        (
+            plain("no trouble found"),
+            format!(
+                "Its log is committed up to entry {}. {disk}",
+                grouped(status.commit_index)
+            ),
+        )
+    };
+    of(
+        vec![
+            vec![name, plain(format!(" {role} term {}", status.term))],
+            vec![verdict],
+        ],
+        explanation,
+    )
+}
+
+/// Explains a node that does not take part in the cluster.
+fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
+    let mut sentences: Vec<String> = node.denial.iter().cloned().collect();
+    if let ProcessState::Exited { how, .. } = &node.process {
+        sentences.push(format!("Its process ended: {how}."));
+    }
+    sentences.push(match &node.status {
+        None => "It has not reported to this gateway yet.".to_owned(),
+        Some(status) if node.live && node.deposed => format!(
+            "It believes that it leads term {}, but the others are in a later term. It cannot commit anything.",
+            status.term
+        ),
+        Some(status) if node.live => {
+            let reason = newest_members(nodes.iter()).and_then(|members| members.why_no_part(status));
+            reason.unwrap_or_else(|| "It does not take part in the cluster at the moment.".to_owned())
+        }
+        Some(status) => format!(
+            "In its last report it was a {} in term {}, with a log up to entry {}.",
+            status.role.as_str(),
+            status.term,
+            grouped(status.last_log_index)
+        ),
+    });
+    sentences.extend(node.start_refusal.clone().filter(|_| !node.process.is_running()));
+    sentences.join(" ")
+}
+
+fn contact(status: &NodeStatus, summary: &ClusterSummary) -> Option<Trouble> {
+    let (alive, voters) = (summary.alive.len(), summary.voters);
+    if !summary.has_quorum() {
+        let why = format!(
+            "Only {alive} of {voters} voters can be seen, and a commit needs {}.",
+            summary.majority()
+        );
+        return Some(("there is no quorum".into(), why));
+    }
+    if let Some(ms) = status.quorum_ack_ms.filter(|ms| *ms >= SILENT_MS) {
+        let why = format!(
+            "A majority last answered {} ago, so it cannot commit anything.",
+            duration(ms)
+        );
+        return Some(("no majority answers it".into(), why));
+    }
+    let why = match &summary.leader {
+        Some(leader) => format!("{leader} leads, but its heartbeats do not arrive here."),
+        None => "No node leads at the moment. Publishers wait until an election succeeds.".to_owned(),
+    };
+    status
+        .leader
+        .is_none()
+        .then(|| ("it hears no leader".into(), why))
+}
+
+fn disk(
+    node: &NodeView,
+    nodes: &[NodeView],
+    activity: Option<&ActivityReport>,
+    summary: &ClusterSummary,
+) -> Option<Trouble> {
+    if node.status.as_ref()?.storage.is_full {
+        return Some((
+            "its disk is full".into(),
+            "It takes no messages until space is free. Reads continue.".into(),
+        ));
+    }
+    let own = in_ms(node.slow_flush_us?);
+    let fast = nodes
+        .iter()
+        .filter(|other| other.slow_flush_us.is_none() && summary.alive.contains(&other.id));
+    let fast: Vec<&str> = fast.map(|other| other.id.as_str()).collect();
+    let fastest = fast
+        .iter()
+        .filter_map(|id| Some((activity?.node(id)?.current_flush_us?, id)))
+        .min();
+    let against = fastest
+        .map(|(us, id)| format!(", against {} on {id}", in_ms(us)))
+        .unwrap_or_default();
+    let effect = if fast.len() >= summary.majority() {
+        format!(
+            "The faster disks of {} are a majority, which is enough for a commit.",
+            list(&fast)
+        )
+    } else {
+        "Every majority includes a slow disk, so publishers wait for it.".to_owned()
+    };
+    Some((
+        "its disk is slow".into(),
+        format!("A flush takes {own}{against}. {effect}"),
+    ))
+}
+
+fn live_statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
+    nodes
+        .iter()
+        .filter(|node| node.takes_part())
+        .filter_map(|node| node.status.as_ref())
+}
+
+/// Uses the round trips of the clock probes, because followers send each other nothing else.
+fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
+    let fastest = |from: &NodeStatus| {
+        let peers = from.clock.peers.iter().filter(|peer| peer.id != status.id);
+        peers.filter_map(|peer| peer.delay_ms).reduce(f64::min)
+    };
+    let (own, others) = (
+        fastest(status)?,
+        live_statuses(nodes).filter_map(fastest).reduce(f64::min)?,
+    );
+    let why = format!(
+        "Its fastest round trip takes {} ms, against {} ms between other nodes.",
+        millis(own),
+        millis(others)
+    );
+    (own >= SLOW_ROUND_TRIP_MS.max(SLOW_FACTOR * others)).then(|| ("its network is slow".into(), why))
+}
+
+/// Takes both positions from the leader's report, so that they belong to one moment.
+fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
+    let leader =
+        live_statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
+    let own = leader.peers.iter().find(|peer| peer.raft_id == status.raft_id)?;
+    if let Some(ms) = own.last_ack_ms.filter(|ms| *ms >= SILENT_MS) {
+        return Some((
+            "its answers do not arrive".into(),
+            format!("{} last heard from it {} ago.", leader.id, duration(ms)),
+        ));
+    }
+    let behind = leader.commit_index.saturating_sub(own.match_index?);
+    let why = format!(
+        "It lacks {} that {} has committed.",
+        counted(behind, "entry", "entries"),
+        leader.id
+    );
+    (behind >= BEHIND_ENTRIES).then(|| ("it is behind".into(), why))
+}
+
+fn other(status: &NodeStatus, outvoted: &[String]) -> Option<Trouble> {
+    if outvoted.contains(&status.id) {
+        let why = "The other clocks outvote it, so it does not affect cluster time. The Time page has the measurements.";
+        return Some(("its clock is wrong".into(), why.into()));
+    }
+    let silent = status
+        .peers
+        .iter()
+        .filter(|peer| !peer.connected || peer.last_ack_ms >= Some(SILENT_MS));
+    let silent: Vec<&str> = silent.map(|peer| peer.id.as_str()).collect();
+    if status.role == Role::Leader && !silent.is_empty() {
+        let why = "It commits as long as a majority answers, and sends the missing entries later.";
+        return Some((format!("it cannot reach {}", list(&silent)), why.into()));
+    }
+    (!status.warnings.is_empty()).then(|| {
+        (
+            "it has a warning".into(),
+            format!("It reports: {}.", status.warnings.join("; ")),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{gone, live, with_members};
+
+    fn of_n2(change: impl FnOnce(&mut [NodeView])) -> String {
+        let mut nodes = [
+            live("n1", Role::Leader, 7),
+            live("n2", Role::Follower, 7),
+            live("n3", Role::Follower, 7),
+        ];
+        nodes[1].status.as_mut().unwrap().leader = Some("n1".into());
+        change(&mut nodes);
+        with_members(&mut nodes, &["n1", "n2", "n3"], 3);
+        let headline = headline("n2", &nodes, None, &[]);
+        format!("{}: {}", headline.plain_text(), headline.explanation)
+    }
+
+    #[test]
+    fn a_slow_disk_delays_publishers_only_if_every_majority_needs_it() {
+        let text = of_n2(|nodes| nodes[1].slow_flush_us = Some(31_000));
+        assert!(
+            text.contains("its disk is slow") && text.contains("n1 and n3 are a majority"),
+            "{text}"
+        );
+        let text = of_n2(|nodes| (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), gone("n3", true)));
+        assert!(text.ends_with("publishers wait for it."), "{text}");
+    }
+
+    #[test]
+    fn the_headline_names_the_role_and_the_trouble() {
+        assert!(of_n2(|_| {}).starts_with("n2 follows n1 in term 7 · no trouble found"));
+        assert!(of_n2(|nodes| nodes[1] = gone("n2", false)).starts_with("n2 has failed: Its process ended"));
+        assert!(of_n2(|nodes| nodes[1].status.as_mut().unwrap().leader = None).contains("hears no leader"));
+        let behind = of_n2(|nodes| {
+            let leader = nodes[0].status.as_mut().unwrap();
+            (leader.commit_index, leader.peers[0].match_index) = (5_000, Some(9));
+        });
+        assert!(behind.contains("it is behind: It lacks 4,991"), "{behind}");
+    }
+}

@@ -1,0 +1,209 @@
+//! One terminal: its state, its header and the element that holds its lines.
+
+use leptos::{html, prelude::*};
+
+#[cfg(feature = "hydrate")]
+use super::draw::{copy, scrolled};
+use super::{
+    Settings,
+    lines::{Counts, Lines},
+};
+use crate::{
+    live::{Live, use_live},
+    pages,
+    reactive::{derived, memo},
+    reconnect::Link,
+    ui::node_state::NodeState,
+    view::ProcessState,
+    words::{counted, grouped},
+};
+
+/// The state that the parts of one terminal share.
+#[derive(Clone, Copy)]
+pub(super) struct Screen {
+    pub id: StoredValue<String>,
+    pub live: Live,
+    pub settings: Settings,
+    pub lines: RwSignal<Lines>,
+    pub link: RwSignal<Link>,
+    /// The gateway's reason why there are no new lines.
+    pub notice: RwSignal<String>,
+    /// Whether the user has paused this terminal. New lines then wait in `lines`.
+    pub paused: RwSignal<bool>,
+    /// Whether the user has changed the lines, so that they are drawn even during a pause.
+    pub must_draw: StoredValue<bool>,
+    pub copied: RwSignal<bool>,
+    /// The element that contains the lines. Only the module `draw` changes its content.
+    pub blocks: NodeRef<html::Div>,
+    /// The element that scrolls.
+    pub view: NodeRef<html::Div>,
+    /// The last scroll position, in pixels.
+    #[cfg(feature = "hydrate")]
+    pub scroll_top: StoredValue<i32>,
+}
+
+impl Screen {
+    pub(super) fn follows(self) -> bool {
+        !self.paused.get() && !self.live.paused()
+    }
+
+    /// Changes the lines at the user's request.
+    pub(super) fn edit(self, change: impl FnOnce(&mut Lines)) {
+        self.must_draw.set_value(true);
+        self.lines.update(change);
+    }
+
+    fn toggle_pause(self) {
+        self.paused.set(self.follows());
+        if self.live.paused_untracked() {
+            self.live.set_paused(false);
+        }
+    }
+
+    fn is_full(self) -> bool {
+        self.settings.full.get() == self.id.get_value()
+    }
+
+    fn toggle_full(self) {
+        let id = self.id.get_value();
+        self.settings.set("full", if self.is_full() { "" } else { &id });
+    }
+
+    fn button(self, class: &'static str, text: Signal<String>, action: fn(Self)) -> AnyView {
+        let is_hidden = memo(move || text.read().is_empty());
+        view! { <button type="button" class=class hidden=is_hidden on:click=move |_| action(self)>{text}</button> }.into_any()
+    }
+}
+
+pub(super) fn terminal(id: &str, settings: Settings) -> AnyView {
+    let screen = Screen {
+        id: StoredValue::new(id.to_owned()),
+        live: use_live(),
+        settings,
+        lines: RwSignal::default(),
+        link: RwSignal::default(),
+        notice: RwSignal::default(),
+        paused: RwSignal::new(false),
+        must_draw: StoredValue::new(false),
+        copied: RwSignal::new(false),
+        blocks: NodeRef::new(),
+        view: NodeRef::new(),
+        #[cfg(feature = "hydrate")]
+        scroll_top: StoredValue::new(0),
+    };
+    #[cfg(feature = "hydrate")]
+    {
+        super::stream::keep_connected(screen);
+        super::draw::keep_drawn(screen);
+    }
+    let counts = memo(move || screen.lines.with(Lines::counts));
+    let notice = memo(
+        move || match (screen.notice.get(), counts.get().kept, screen.link.get()) {
+            (notice, ..) if !notice.is_empty() => notice,
+            (_, 0, Link::Live) => "No new output.".to_owned(),
+            (_, 0, Link::Lost { .. }) => "The gateway does not answer.".to_owned(),
+            _ => String::new(),
+        },
+    );
+    let newer = derived(move || match counts.get().waiting {
+        waiting @ 1.. if !screen.follows() => {
+            format!("{} below", counted(waiting as u64, "new line", "new lines"))
+        }
+        _ => String::new(),
+    });
+    view! {
+        <article class="tty" class:enlarged=memo(move || screen.is_full()) data-node=id.to_owned() data-link=derived(move || screen.link.get().state())>
+            {header(screen, counts)}
+            // Without `aria-live="off"`, a screen reader would announce every new line.
+            <div class="screen" class:follows=memo(move || screen.follows()) role="log" aria-live="off" aria-label=format!("Console of {id}") tabindex="0" node_ref=screen.view on:scroll=move |_| scrolled(screen)>
+                <div class="lines" node_ref=screen.blocks></div>
+                <p class="nothing" hidden=memo(move || notice.read().is_empty())>{notice}</p>
+            </div>
+            {screen.button("newer", newer, Screen::toggle_pause)}
+        </article>
+    }
+    .into_any()
+}
+
+fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
+    let id = screen.id.get_value();
+    let node = memo(move || screen.live.node(&screen.id.get_value()));
+    let colour = memo(move || NodeState::of(&node.read()).colour().class());
+    let about = memo(move || {
+        if screen.settings.search.read().is_empty() {
+            return process_words(&node.read().process);
+        }
+        let Counts { kept, matching, .. } = counts.get();
+        format!("{} of {}", grouped(matching as u64), grouped(kept as u64))
+    });
+    let either = |is: fn(Screen) -> bool, yes: &'static str, no: &'static str| {
+        derived(move || if is(screen) { yes } else { no }.to_owned())
+    };
+    let buttons = vec![
+        screen.button(
+            "word follow",
+            either(Screen::follows, "following", "paused"),
+            Screen::toggle_pause,
+        ),
+        screen.button(
+            "word",
+            either(|screen| screen.copied.get(), "copied", "copy"),
+            copy,
+        ),
+        screen.button("word", "clear".to_owned().into(), |screen| {
+            screen.edit(Lines::clear);
+        }),
+        screen.button(
+            "word",
+            either(Screen::is_full, "leave full screen", "full screen"),
+            Screen::toggle_full,
+        ),
+    ];
+    let href = pages::node(&id);
+    view! {
+        <header>
+            <h3 class=colour><a href=href>{id}</a></h3>
+            <span class="process">{about}</span>
+            <span class="link" role="status">{memo(move || screen.link.get().words())}</span>
+            <div class="end needs-wasm">{buttons}</div>
+        </header>
+    }
+    .into_any()
+}
+
+fn process_words(process: &ProcessState) -> String {
+    match process {
+        ProcessState::Stopped => "not running".to_owned(),
+        ProcessState::Starting { pid } => format!("pid {pid}, starting"),
+        ProcessState::Running { pid, .. } => format!("pid {pid}"),
+        ProcessState::Exited { how, .. } => how.clone(),
+    }
+}
+
+#[cfg(not(feature = "hydrate"))]
+fn scrolled(_: Screen) {}
+
+#[cfg(not(feature = "hydrate"))]
+fn copy(_: Screen) {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_described_by_its_pid_or_by_how_it_exited() {
+        assert_eq!(
+            process_words(&ProcessState::Running {
+                pid: 41_207,
+                by_gateway: true
+            }),
+            "pid 41207"
+        );
+        let exited = ProcessState::Exited {
+            how: "killed (SIGKILL)".into(),
+            at_ms: 0,
+            expected: true,
+        };
+        assert_eq!(process_words(&exited), "killed (SIGKILL)");
+    }
+}

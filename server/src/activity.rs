@@ -1,0 +1,215 @@
+//! Keeps each node's flush times, publish times and rates second by second, and decides which disks are slow. The values
+//! are differences between a node's reports. Does no I/O and reads no clock.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use wiber_app::node::{ActivityReport, NodeActivity, SECONDS_KEPT};
+use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
+
+/// The current duration is the median of the means of this many seconds, so one outlier does not change it.
+const CURRENT_SECONDS: usize = 3;
+/// Those seconds must lie within this many seconds before the newest operation.
+const CURRENT_SPAN_S: i64 = 5;
+/// There is no current duration if the newest operation is older.
+const CURRENT_AGE_S: i64 = 30;
+/// A disk is slow if its flushes take this long, and [`SLOW_FACTOR`] times as long as those of the fastest disk.
+const SLOW_US: u32 = 10_000;
+const SLOW_FACTOR: u32 = 5;
+/// Replaces [`SLOW_US`] while fewer than [`CURRENT_SECONDS`] had flushes.
+const SLOW_AT_ONCE_US: u32 = 40_000;
+/// A disk whose flushes keep taking this long is slow, whatever the other disks do.
+const SLOW_ALONE_US: u32 = 100_000;
+
+/// The recent activity of all nodes, by their position in the view.
+#[derive(Default)]
+pub(crate) struct History(BTreeMap<usize, Node>);
+
+#[derive(Default)]
+struct Node {
+    id: String,
+    /// The uptime and the counters in the previous report of the current event stream.
+    previous: Option<(u64, Activity)>,
+    /// At most [`SECONDS_KEPT`] complete seconds and the running one, oldest first.
+    seconds: VecDeque<Second>,
+}
+
+/// The work that a node reported during one second.
+#[derive(Default)]
+struct Second {
+    unix_s: i64,
+    /// The time that these reports cover.
+    covered_ms: u64,
+    work: Activity,
+}
+
+impl History {
+    pub(crate) fn status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
+        let Some(now) = status.activity else {
+            return self.remove(node);
+        };
+        let node = self.0.entry(node).or_default();
+        node.id.clone_from(&status.id);
+        let Some((uptime_ms, before)) = node.previous.replace((status.uptime_ms, now)) else {
+            return;
+        };
+        let unix_s = at_ms / 1_000;
+        let running = node.seconds.pop_back_if(|second| second.unix_s == unix_s);
+        let mut second = running.unwrap_or(Second {
+            unix_s,
+            ..Second::default()
+        });
+        second.covered_ms += status.uptime_ms.saturating_sub(uptime_ms);
+        add(&mut second.work.flushes, before.flushes, now.flushes);
+        add(&mut second.work.publishes, before.publishes, now.publishes);
+        second.work.delivered += now.delivered.saturating_sub(before.delivered);
+        second.work.clients = now.clients;
+        if node.seconds.len() > usize::from(SECONDS_KEPT) {
+            node.seconds.pop_front();
+        }
+        node.seconds.push_back(second);
+    }
+
+    /// Notes that the next report may come from another process.
+    pub(crate) fn disconnected(&mut self, node: usize) {
+        self.0.entry(node).and_modify(|node| node.previous = None);
+    }
+
+    pub(crate) fn remove(&mut self, node: usize) {
+        self.0.remove(&node);
+    }
+
+    /// Returns the current flush time of a node if its disk is slow.
+    pub(crate) fn slow_flush_us(&self, node: usize, at_ms: i64) -> Option<u32> {
+        let current = |node: &Node| node.current_us(|work| work.flushes, at_ms / 1_000);
+        let (own, seconds) = current(self.0.get(&node)?)?;
+        let (fastest, _) = self.0.values().filter_map(current).min()?;
+        let stands_out = own / SLOW_FACTOR >= fastest;
+        let is_slow = if seconds < CURRENT_SECONDS {
+            stands_out && own >= SLOW_AT_ONCE_US
+        } else {
+            (stands_out && own >= SLOW_US) || own >= SLOW_ALONE_US
+        };
+        is_slow.then_some(own)
+    }
+
+    pub(crate) fn report(&self, at_ms: i64) -> ActivityReport {
+        let now_s = at_ms / 1_000;
+        let nodes = self.0.values().map(|node| NodeActivity {
+            id: node.id.clone(),
+            current_flush_us: node.current_us(|work| work.flushes, now_s).map(|(us, _)| us),
+            current_publish_us: node.current_us(|work| work.publishes, now_s).map(|(us, _)| us),
+            flush_us: node.series(now_s, |second| mean_us(second.work.flushes)),
+            publish_us: node.series(now_s, |second| mean_us(second.work.publishes)),
+            flushes_per_s: node.series(now_s, |second| second.rate(second.work.flushes.count)),
+            publishes_per_s: node.series(now_s, |second| second.rate(second.work.publishes.count)),
+            delivered_per_s: node.series(now_s, |second| second.rate(second.work.delivered)),
+            clients: node.series(now_s, |second| second.work.clients.try_into().ok()),
+        });
+        ActivityReport {
+            until_ms: now_s * 1_000,
+            nodes: nodes.collect(),
+        }
+    }
+}
+
+impl Node {
+    /// Returns the current duration of an operation, and the number of seconds that it is based on.
+    fn current_us(&self, of: fn(&Activity) -> DurationSum, now_s: i64) -> Option<(u32, usize)> {
+        self.previous?;
+        let seconds = self.seconds.iter().rev();
+        let busy = seconds.filter_map(|second| Some((second.unix_s, mean_us(of(&second.work))?)));
+        let (newest_s, _) = busy
+            .clone()
+            .next()
+            .filter(|(unix_s, _)| (now_s - unix_s).abs() <= CURRENT_AGE_S)?;
+        let recent = busy
+            .take(CURRENT_SECONDS)
+            .filter(|(unix_s, _)| newest_s - unix_s <= CURRENT_SPAN_S);
+        let mut means: Vec<u32> = recent.map(|(_, us)| us).collect();
+        means.sort_unstable();
+        Some((means[(means.len() - 1) / 2], means.len()))
+    }
+
+    fn series(&self, now_s: i64, value: fn(&Second) -> Option<u32>) -> Vec<Option<u32>> {
+        let mut series = vec![None; SECONDS_KEPT.into()];
+        for second in &self.seconds {
+            let place = usize::try_from(second.unix_s - now_s + i64::from(SECONDS_KEPT));
+            if let Some(slot) = place.ok().and_then(|place| series.get_mut(place)) {
+                *slot = value(second);
+            }
+        }
+        series
+    }
+}
+
+impl Second {
+    fn rate(&self, count: u64) -> Option<u32> {
+        let rounded = count.saturating_mul(1_000).saturating_add(self.covered_ms / 2);
+        rounded.checked_div(self.covered_ms)?.try_into().ok()
+    }
+}
+
+fn add(sum: &mut DurationSum, before: DurationSum, now: DurationSum) {
+    sum.count += now.count.saturating_sub(before.count);
+    sum.sum_us += now.sum_us.saturating_sub(before.sum_us);
+}
+
+fn mean_us(sum: DurationSum) -> Option<u32> {
+    Some(sum.sum_us.checked_div(sum.count)?.try_into().unwrap_or(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 0 flushes once a second with these durations, and node 1 in 1 ms. Returns the history and its end.
+    fn after(flushes_ms: &[u64]) -> (History, i64) {
+        let (mut history, mut at_ms, mut slow_ms) = (History::default(), 0, 0);
+        for (count, ms) in (0..).zip([0].iter().chain(flushes_ms)) {
+            (at_ms, slow_ms) = (at_ms + 1_000, slow_ms + ms);
+            for (node, sum_ms) in [slow_ms, count].into_iter().enumerate() {
+                let flushes = DurationSum {
+                    count,
+                    sum_us: sum_ms * 1_000,
+                };
+                let activity = Some(Activity {
+                    flushes,
+                    ..Activity::default()
+                });
+                let status = NodeStatus {
+                    uptime_ms: count * 1_000,
+                    activity,
+                    ..NodeStatus::default()
+                };
+                history.status(node, &status, at_ms);
+            }
+        }
+        (history, at_ms + 1_000)
+    }
+
+    #[test]
+    fn a_disk_is_slow_after_two_seconds_and_healed_after_two_more() {
+        let slow = |flushes_ms: &[u64], later_ms| {
+            let (history, at_ms) = after(flushes_ms);
+            history.slow_flush_us(0, at_ms + later_ms)
+        };
+        assert_eq!(slow(&[1, 1, 900], 0), None);
+        assert_eq!(slow(&[1, 1, 30, 30], 0), Some(30_000));
+        assert_eq!(slow(&[30, 30, 30, 1, 1], 0), None);
+        assert_eq!(slow(&[15], 0), None);
+        assert_eq!(slow(&[200], 0), Some(200_000));
+        assert_eq!(slow(&[200], 60_000), None);
+    }
+
+    #[test]
+    fn a_series_ends_with_the_last_complete_second_and_is_bounded() {
+        let (history, at_ms) = after(&[2, 7]);
+        let node = &history.report(at_ms).nodes[0];
+        assert!(node.flush_us.ends_with(&[None, Some(2_000), Some(7_000)]));
+        assert!(node.flushes_per_s.ends_with(&[Some(1)]));
+        assert_eq!(
+            after(&[1; 999]).0.0[&0].seconds.len(),
+            usize::from(SECONDS_KEPT) + 1
+        );
+    }
+}

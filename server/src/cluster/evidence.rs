@@ -1,0 +1,72 @@
+//! Passes the nodes' unchanged reports to the invariant checks and to the history of their activity, and adds the
+//! findings to the view.
+
+use wiber_app::{invariants::InvariantsReport, node::ActivityReport};
+use wiber_protocol::{event::TraceBatch, status::NodeStatus};
+
+use super::{Cluster, now_ms};
+use crate::{activity::History, invariants::Checker};
+
+#[derive(Default)]
+pub(super) struct Evidence {
+    checker: Checker,
+    history: History,
+}
+
+impl Evidence {
+    pub(super) fn disconnected(&mut self, node: usize) {
+        self.checker.disconnected(node);
+        self.history.disconnected(node);
+    }
+
+    pub(super) fn remove(&mut self, node: usize) {
+        self.checker.remove(node);
+        self.history.remove(node);
+    }
+}
+
+impl Cluster {
+    pub(crate) fn invariants(&self) -> InvariantsReport {
+        self.inner.evidence.lock().checker.report()
+    }
+
+    pub(crate) fn activity(&self) -> ActivityReport {
+        self.inner.evidence.lock().history.report(now_ms())
+    }
+
+    /// Evaluates a status, and returns it without the fields that browsers do not need.
+    pub(super) fn examine_status(&self, node: usize, mut status: NodeStatus) -> NodeStatus {
+        let at_ms = now_ms();
+        let (alarms, slow_flush_us) = {
+            let Evidence { checker, history } = &mut *self.inner.evidence.lock();
+            history.status(node, &status, at_ms);
+            (
+                checker.status(node, &status, at_ms),
+                history.slow_flush_us(node, at_ms),
+            )
+        };
+        self.inner.fold.lock().set_slow_flush(node, slow_flush_us);
+        for text in alarms {
+            self.raise_alarm(status.term, text);
+        }
+        (status.activity, status.audit) = (None, None);
+        for mark in &mut status.tail {
+            mark.checksum = None;
+        }
+        status
+    }
+
+    pub(super) fn examine_trace(&self, node: usize, batch: &TraceBatch) {
+        for event in &batch.events {
+            let alarm = self.inner.evidence.lock().checker.event(node, event);
+            if let Some(text) = alarm {
+                self.raise_alarm(event.term, text);
+            }
+        }
+    }
+
+    fn raise_alarm(&self, term: u64, text: String) {
+        tracing::error!("{text}");
+        self.fold(|fold| fold.add_alarm(term, text, now_ms()));
+    }
+}

@@ -1,0 +1,92 @@
+//! The routes that look into the nodes: log entries, recent activity, and the invariant checks.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+use wiber_app::{invariants::InvariantsReport, node::ActivityReport, service::ServiceError};
+use wiber_net::admin;
+use wiber_protocol::log_page::LogPage;
+
+use crate::{
+    node_login::denied,
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
+};
+
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            log,
+            Route::get("/api/nodes/{id}/log", "get_log_entries")
+                .summary(Section::Cluster, "Describe log entries of a node")
+                .details("The entries and segment files around an index, without message bodies.")
+                .errors(&[400]),
+        )
+        .add(
+            activity,
+            Route::get("/api/activity", "get_activity")
+                .summary(Section::Cluster, "Get recent times and rates"),
+        )
+        .add(
+            invariants,
+            Route::get("/api/invariants", "get_invariants")
+                .summary(Section::Cluster, "Get the invariant checks"),
+        )
+}
+
+#[derive(JsonSchema)]
+struct EntriesQuery {
+    /// The index of the entry in the middle. By default, the newest entries are returned.
+    index: Option<u64>,
+}
+
+impl FromParams for EntriesQuery {
+    const NAMES: &'static [&'static str] = &["index"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            index: params.number("index")?,
+        })
+    }
+}
+
+async fn log(
+    State(gateway): State<GatewayState>,
+    PathOf(id): PathOf<String>,
+    QueryOf(query): QueryOf<EntriesQuery>,
+) -> Result<Json<LogPage>, ApiError> {
+    let spec = gateway.supervisor.running_spec(&id)?;
+    let mut request = admin::get("/log");
+    if let Some(index) = query.index {
+        *request.uri_mut() = format!("/log?index={index}")
+            .parse()
+            .expect("digits are valid in a query");
+    }
+    let (status, body) = admin::fetch(&spec, request, LOG_TIMEOUT).await.map_err(|error| {
+        denied(&error.to_string())
+            .unwrap_or_else(|| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))
+    })?;
+    let page = match status {
+        StatusCode::OK => serde_json::from_slice(&body)
+            .map_err(|error| format!("The answer of {id} cannot be read: {error}.")),
+        StatusCode::NOT_FOUND => Err(format!(
+            "{id} runs an older version, which cannot describe its entries."
+        )),
+        _ => Err(format!(
+            "{id} answered: {}.",
+            String::from_utf8_lossy(&body).trim()
+        )),
+    };
+    Ok(Json(page.map_err(ServiceError::Unavailable)?))
+}
+
+async fn activity(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ActivityReport> {
+    Json(gateway.cluster.activity())
+}
+
+async fn invariants(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<InvariantsReport> {
+    Json(gateway.cluster.invariants())
+}

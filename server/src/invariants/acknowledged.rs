@@ -1,0 +1,153 @@
+//! Acknowledged means on a majority. A publisher gets its OK when its entry is committed, so each commit index that a
+//! leader reports claims that a majority has flushed the log up to there.
+//!
+//! The claim passes when a majority of the voters report that themselves. A low flushed index alone refutes nothing,
+//! because the report may be older than the commit. It does if the same report already knows of the commit.
+
+use std::collections::VecDeque;
+
+use wiber_app::words::{grouped, list};
+use wiber_protocol::{
+    ids::RaftId,
+    status::{NodeStatus, Role},
+};
+
+use super::{Outcome, has_entry, violation};
+
+/// Beyond this number of undecided claims, the oldest one is dropped without being counted.
+const OPEN_CLAIMS: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Claims {
+    open: VecDeque<Claim>,
+    /// The highest claim. Every leader of a later term must have its entry.
+    highest: Option<Claim>,
+}
+
+#[derive(Clone)]
+struct Claim {
+    leader: String,
+    term: u64,
+    index: u64,
+    voters: Vec<Voter>,
+}
+
+#[derive(Clone)]
+struct Voter {
+    id: String,
+    raft_id: RaftId,
+    disk: Disk,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Disk {
+    Unknown,
+    /// The voter itself has reported that the entry is flushed.
+    Flushed,
+    /// The voter had not confirmed or not flushed the entry when it was committed.
+    Late,
+}
+
+impl Claims {
+    pub(super) fn check(&mut self, before: Option<&NodeStatus>, status: &NodeStatus) -> Outcome {
+        if let Some(Claim {
+            leader, term, index, ..
+        }) = &self.highest
+            && status.role == Role::Leader
+            && status.term > *term
+            && status.last_log_index < *index
+        {
+            let facts = format!(
+                "{leader} committed entry {} in term {term}, but {} leads term {} with a log that ends at {}.",
+                grouped(*index),
+                status.id,
+                status.term,
+                grouped(status.last_log_index)
+            );
+            return Err(violation(facts, &[leader, &status.id], Some(*index)));
+        }
+        if let Some(claim) = before.and_then(|before| Claim::of(before, status)) {
+            if self
+                .highest
+                .as_ref()
+                .is_none_or(|highest| highest.index < claim.index)
+            {
+                self.highest = Some(claim.clone());
+            }
+            if self.open.len() == OPEN_CLAIMS {
+                self.open.pop_front();
+            }
+            self.open.push_back(claim);
+        }
+        let mut passed = 0;
+        for mut claim in std::mem::take(&mut self.open) {
+            claim.learn(status);
+            match claim.outcome()? {
+                0 => self.open.push_back(claim),
+                checks => passed += checks,
+            }
+        }
+        Ok(passed)
+    }
+}
+
+impl Claim {
+    /// Returns a claim if the node has committed an entry of its own term since `before`, with the voters that it lists.
+    fn of(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
+        let audit = status.audit.filter(|audit| audit.voters_settled)?;
+        let index = audit.commit_index;
+        let has_led = (before.role, status.role, before.term) == (Role::Leader, Role::Leader, status.term);
+        if !has_led || index <= before.audit?.commit_index || !has_entry(status, index, status.term) {
+            return None;
+        }
+        let voters = status.members.iter().filter(|member| member.voter).map(|member| {
+            let peer = status.peers.iter().find(|peer| peer.raft_id == member.raft_id);
+            let is_late = peer
+                .and_then(|peer| peer.match_index)
+                .is_some_and(|matched| matched < index);
+            Voter {
+                id: member.id.clone(),
+                raft_id: member.raft_id,
+                disk: if is_late { Disk::Late } else { Disk::Unknown },
+            }
+        });
+        Some(Self {
+            leader: status.id.clone(),
+            term: status.term,
+            index,
+            voters: voters.collect(),
+        })
+    }
+
+    fn learn(&mut self, status: &NodeStatus) {
+        let voter = self
+            .voters
+            .iter_mut()
+            .find(|voter| voter.raft_id == status.raft_id && voter.disk == Disk::Unknown);
+        let knows_commit = status.audit.is_some_and(|audit| audit.commit_index >= self.index);
+        let Some(voter) = voter.filter(|_| knows_commit) else {
+            return;
+        };
+        if status.flushed_index >= self.index {
+            voter.disk = Disk::Flushed;
+        } else if has_entry(status, self.index, self.term) {
+            voter.disk = Disk::Late;
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        let with = |disk| self.voters.iter().filter(move |voter| voter.disk == disk);
+        let (voters, majority) = (self.voters.len(), self.voters.len() / 2 + 1);
+        if voters - with(Disk::Late).count() >= majority {
+            return Ok((with(Disk::Flushed).count() >= majority).into());
+        }
+        let late: Vec<&str> = with(Disk::Late).map(|voter| voter.id.as_str()).collect();
+        let facts = format!(
+            "{} committed entry {} before {} had confirmed it on disk; {majority} of {voters} disks are needed.",
+            self.leader,
+            grouped(self.index),
+            list(&late)
+        );
+        Err(violation(facts, &late, Some(self.index)))
+    }
+}

@@ -1,0 +1,26 @@
+//! One leader a term. A frozen or cut leader may report its old term for any time; that contradicts nothing.
+
+use std::collections::BTreeMap;
+
+use super::{Outcome, violation};
+
+/// Beyond this number of terms, the leader of the oldest one is forgotten.
+const TERMS_KEPT: usize = 1_024;
+
+/// The first node that reported to lead each term.
+#[derive(Default)]
+pub(super) struct Leaders(BTreeMap<u64, String>);
+
+impl Leaders {
+    pub(super) fn check(&mut self, node: &str, term: u64) -> Outcome {
+        if self.0.len() > TERMS_KEPT {
+            self.0.pop_first();
+        }
+        let first = self.0.entry(term).or_insert_with(|| node.to_owned());
+        if first == node {
+            return Ok(1);
+        }
+        let facts = format!("{first} and {node} both reported that they lead term {term}.");
+        Err(violation(facts, &[first, node], None))
+    }
+}

@@ -1,0 +1,66 @@
+//! Equal logs where they overlap. Only committed entries are compared, because a new leader may replace the others.
+
+use std::collections::BTreeMap;
+
+use wiber_app::words::grouped;
+use wiber_protocol::status::{EntryMark, NodeStatus};
+
+use super::{Outcome, has_entry, violation};
+
+/// Beyond this number of entries, the oldest one is forgotten.
+const ENTRIES_KEPT: usize = 4_096;
+
+/// The first report of each committed entry, and the nodes that have reported the entry.
+#[derive(Default)]
+pub(super) struct Committed(BTreeMap<u64, (EntryMark, Vec<String>)>);
+
+impl Committed {
+    pub(super) fn check(&mut self, status: &NodeStatus) -> Outcome {
+        while self.0.len() > ENTRIES_KEPT {
+            self.0.pop_first();
+        }
+        // After a snapshot, the log can still hold uncommitted entries below the applied index. A log that contains the
+        // applied entry itself is committed up to there.
+        if !status
+            .audit
+            .is_some_and(|audit| has_entry(status, status.applied_index, audit.applied_term))
+        {
+            return Ok(0);
+        }
+        let mut compared = 0;
+        for mark in status
+            .tail
+            .iter()
+            .filter(|mark| mark.index <= status.applied_index)
+        {
+            let (first, nodes) = self
+                .0
+                .entry(mark.index)
+                .or_insert_with(|| (*mark, vec![status.id.clone()]));
+            if first != mark {
+                let facts = format!(
+                    "The committed entry {} has {} on {}, but {} on {}.",
+                    grouped(mark.index),
+                    described(first),
+                    nodes[0],
+                    described(mark),
+                    status.id
+                );
+                return Err(violation(facts, &[&nodes[0], &status.id], Some(mark.index)));
+            }
+            if !nodes.contains(&status.id) {
+                nodes.push(status.id.clone());
+                compared += 1;
+            }
+        }
+        Ok(compared)
+    }
+}
+
+fn described(mark: &EntryMark) -> String {
+    format!(
+        "term {} and checksum {:08x}",
+        mark.term,
+        mark.checksum.unwrap_or(0)
+    )
+}

@@ -1,0 +1,86 @@
+//! Commit never back, and gapless offsets. `before` and `now` are consecutive reports of one process: a restarted node
+//! may know an older commit index, because it stores the index without a flush.
+
+use wiber_app::{
+    invariants::Violation,
+    words::{counted, grouped},
+};
+use wiber_protocol::status::NodeStatus;
+
+use super::{Outcome, violation};
+
+pub(super) fn commit(before: &NodeStatus, now: &NodeStatus) -> Outcome {
+    if now.commit_index >= before.commit_index {
+        return Ok(1);
+    }
+    let facts = format!(
+        "The commit index of {} fell from {} to {} without a restart.",
+        now.id,
+        grouped(before.commit_index),
+        grouped(now.commit_index)
+    );
+    Err(violation(facts, &[&now.id], Some(before.commit_index)))
+}
+
+/// Each stored record takes one offset, so the topics' newest offsets cannot rise by more than the number of new records.
+/// A smaller rise proves nothing: the other records may be in topics that are deleted or not listed.
+pub(super) fn offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
+    let stored = now.record_count.saturating_sub(before.record_count);
+    let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));
+    for topic in &now.topics {
+        if let Some(earlier) = newest_offset(before, &topic.name) {
+            let own = topic.high_watermark.saturating_sub(earlier);
+            rise += own;
+            largest = largest.max((own, topic.name.as_str()));
+        } else {
+            in_new_topics += topic.high_watermark;
+        }
+    }
+    if rise <= stored {
+        return Ok(if rise == stored || rise + in_new_topics == stored {
+            stored
+        } else {
+            0
+        });
+    }
+    let facts = format!(
+        "{} stored {}, but its offsets rose by {}, most of all in the topic {}.",
+        now.id,
+        counted(stored, "message", "messages"),
+        grouped(rise),
+        largest.1
+    );
+    Err(violation(facts, &[&now.id], Some(now.applied_index)))
+}
+
+/// Two nodes that have applied the same entries must have given the same offsets.
+pub(super) fn same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), Violation> {
+    if (one.cluster_id, one.applied_index) != (other.cluster_id, other.applied_index) {
+        return Ok(());
+    }
+    for topic in &one.topics {
+        if let Some(offset) =
+            newest_offset(other, &topic.name).filter(|offset| *offset != topic.high_watermark)
+        {
+            let facts = format!(
+                "After entry {}, the topic {} ends at offset {} on {}, but at {} on {}.",
+                grouped(one.applied_index),
+                topic.name,
+                grouped(topic.high_watermark),
+                one.id,
+                grouped(offset),
+                other.id
+            );
+            return Err(violation(facts, &[&one.id, &other.id], Some(one.applied_index)));
+        }
+    }
+    Ok(())
+}
+
+fn newest_offset(status: &NodeStatus, name: &str) -> Option<u64> {
+    status
+        .topics
+        .iter()
+        .find(|topic| topic.name == name)
+        .map(|topic| topic.high_watermark)
+}
