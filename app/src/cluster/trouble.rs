@@ -4,12 +4,6 @@ use wiber_protocol::status::{ClockState, NodeStatus};
 
 use crate::view::NodeView;
 
-/// A disk is slow if its median flush takes at least this long, and [`SLOW_FACTOR`] times as long as on the fastest disk.
-const SLOW_FLUSH_US: u64 = 10_000;
-const SLOW_FACTOR: u64 = 5;
-/// A median of fewer flushes says too little.
-const MIN_FLUSHES: u64 = 3;
-
 fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
     nodes
         .iter()
@@ -17,18 +11,12 @@ fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
         .filter_map(|node| node.status.as_ref())
 }
 
-/// Returns the names of the nodes whose disks are much slower than the fastest one.
+/// Returns the names of the nodes whose latest flushes the gateway found slow.
 pub fn slow_disks(nodes: &[NodeView]) -> Vec<String> {
-    let median = |status: &NodeStatus| {
-        status
-            .storage
-            .fsync_p50_us
-            .filter(|_| status.storage.fsync_count >= MIN_FLUSHES)
-    };
-    let fastest = statuses(nodes).filter_map(median).min().unwrap_or(0);
-    let limit = SLOW_FLUSH_US.max(fastest.saturating_mul(SLOW_FACTOR));
-    let slow = statuses(nodes).filter(|status| median(status) >= Some(limit));
-    slow.map(|status| status.id.clone()).collect()
+    let slow = nodes
+        .iter()
+        .filter(|node| node.takes_part() && node.slow_flush_us.is_some());
+    slow.map(|node| node.id.clone()).collect()
 }
 
 /// Returns the names of the nodes whose clocks a synchronised node reports as outvoted.
@@ -47,23 +35,7 @@ pub fn wrong_clocks(nodes: &[NodeView]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{clocks_agree, one_outvoted};
-
-    fn slow_among(medians_us: [u64; 3]) -> Vec<String> {
-        let mut nodes = clocks_agree();
-        for (node, median_us) in nodes.iter_mut().zip(medians_us) {
-            let storage = &mut node.status.as_mut().unwrap().storage;
-            (storage.fsync_p50_us, storage.fsync_count) = (Some(median_us), 100);
-        }
-        slow_disks(&nodes)
-    }
-
-    #[test]
-    fn a_disk_is_slow_only_if_it_is_noticeably_slower_than_another() {
-        assert_eq!(slow_among([400, 50_000, 500]), ["n2"]);
-        assert!(slow_among([100, 2_000, 100]).is_empty());
-        assert!(slow_among([20_000, 30_000, 25_000]).is_empty());
-    }
+    use crate::fixture::one_outvoted;
 
     #[test]
     fn only_a_running_node_has_a_wrong_clock() {

@@ -16,7 +16,10 @@ use crate::{
     pages,
     reactive::{derived, memo},
     rest::{Refresh, encoded, load},
-    ui::glossary::{Word, explained},
+    ui::{
+        glossary::{Word, explained},
+        stale::held,
+    },
     words::{bytes, counted, duration},
 };
 
@@ -50,7 +53,7 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
             .or_else(|| Some(from_status(node.read().status.as_ref()?, index.get())))
             .unwrap_or_default()
     });
-    let source = memo(move || {
+    let source = held(live, move || {
         match (
             node.with(|node| node.status_at_ms.filter(|_| !node.live)),
             loaded.error.get(),
