@@ -36,8 +36,8 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await picture('cluster', 'light');
   await picture('cluster', 'dark');
   await dashboard.open('/timeline');
-  await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   await dashboard.pause();
+  await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   await picture('timeline', 'light');
   await publisher.stop();
 });

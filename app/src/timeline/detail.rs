@@ -1,211 +1,183 @@
-//! The texts about single events: a short description of the event at the pointer, and all details of the selected
-//! event.
+//! The texts about single events: a line about the event at the pointer, and all details of the selected event.
 
 use leptos::prelude::*;
-use wiber_protocol::event::TraceEvent;
+use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use super::{
+    controls::action,
     hit::{Target, arrow_of},
     scale::Axis,
     state::State,
-    tell::{format_flight_time, kind_name, leg_name, sentence, with_node_names},
+    tell::{kind_name, leg_name, sentence, span, with_node_names},
     trace::EventId,
 };
-use crate::{live::Live, words::grouped};
+use crate::{
+    pages,
+    reactive::{derived, memo},
+    ui::glossary::{Word, explained},
+    words::grouped,
+};
 
-/// The line below the diagram that describes the event or arrow at the pointer. The line is shown even while it is
-/// empty, so that the layout does not shift.
-#[component]
-pub fn Readout(state: State) -> impl IntoView {
-    let told = Memo::new(move |_| {
-        let target = state.pointed.get()?;
-        // Update the text after each redraw, because the event or arrow may be gone.
-        state.figure.track();
-        told_of(state, &target)
-    });
-    let hint = move || {
-        if state.figure.with(super::figure::Figure::is_empty) {
-            ""
-        } else {
-            "Point at an event or an arrow to read about it. Select one to see its causes and effects."
-        }
-    };
+const HINT: &str = "Point at an event to read it; select it to see its causes and effects. Drag to move. In the diagram, ← and → step through the events.";
+
+/// The line below the diagram that describes the event or arrow at the pointer.
+pub fn readout(state: State) -> AnyView {
+    let told = memo(move || pointed(state));
     view! {
-        <p class="readout" role="status">
-            {move || match told.get() {
-                Some((what, when)) => {
-                    view! {
-                        <span class="what">{what}</span>
-                        <span class="m">{when}</span>
-                    }
-                    .into_any()
-                }
-                None => view! { <span class="hint">{hint}</span> }.into_any(),
-            }}
+        <p class="readout needs-wasm" class:hint=move || told.read().is_none()>
+            {derived(move || told.get().unwrap_or_else(|| HINT.to_owned()))}
         </p>
     }
     .into_any()
 }
 
-/// Returns the description and the time of an event or arrow. Returns `None` if the event is no longer in the trace, or
-/// the arrow is no longer in the diagram.
-fn told_of(state: State, target: &Target) -> Option<(String, String)> {
-    let event = state.event(target.event())?;
-    let Target::Arrow(send) = target else {
-        return Some((told(state, &event), when(state, &event)));
+fn pointed(state: State) -> Option<String> {
+    let target = state.pointed.get()?;
+    let (figure, axis) = (state.figure.read(), state.address.read().axis);
+    let event = &figure.spot(target.event())?.event;
+    let (what, lamport) = (told(state, event), grouped(event.lamport));
+    let time = |event: &TraceEvent| {
+        if axis == Axis::Raw {
+            event.ts_us
+        } else {
+            event.corrected_us
+        }
     };
-    let arrow = state.figure.with(|figure| arrow_of(figure, send).cloned())?;
-    let lamport = format!(
-        "Lamport {} → {}",
-        grouped(arrow.send_lamport),
-        grouped(arrow.receive_lamport)
-    );
-    let axis = state.axis.get();
-    let took = (axis != Axis::Lamport)
-        .then(|| {
-            let received = state.event(&arrow.receive)?;
-            let clock = if axis == Axis::Raw {
-                "between two raw clocks"
-            } else {
-                "in transit"
-            };
-            Some(format!(
-                ", {} {clock}",
-                format_flight_time(axis.value(&received) - axis.value(&event))
-            ))
-        })
-        .flatten()
-        .unwrap_or_default();
-    Some((told(state, &event), format!("{lamport}{took}")))
+    let Target::Arrow(send) = &target else {
+        return Some(format!(
+            "{what} · Lamport {lamport} · {}",
+            precise(state, time(event))
+        ));
+    };
+    let receive = &figure.spot(&arrow_of(&figure, send)?.receive)?.event;
+    let clock = if axis == Axis::Raw {
+        "between two raw clocks"
+    } else {
+        "in transit"
+    };
+    Some(format!(
+        "{what} · Lamport {lamport} → {} · {} {clock}",
+        grouped(receive.lamport),
+        span(time(receive) - time(event))
+    ))
 }
 
-/// Describes an event in a sentence. Replaces Raft ids by node names.
 fn told(state: State, event: &TraceEvent) -> String {
-    with_node_names(&sentence(event), &untrack(|| state.names()))
-}
-
-fn when(state: State, event: &TraceEvent) -> String {
-    let lamport = format!("Lamport {}", grouped(event.lamport));
-    match state.axis.get() {
-        Axis::Lamport => lamport,
-        Axis::Corrected => format!("{}, {lamport}", precise(state.live(), event.corrected_us)),
-        Axis::Raw => format!("{}, {lamport}", precise(state.live(), event.ts_us)),
-    }
+    with_node_names(&sentence(event), &state.names())
 }
 
 /// Formats `us` (microseconds since the Unix epoch) as a time of day with microseconds.
-fn precise(live: Live, us: i64) -> String {
+fn precise(state: State, us: i64) -> String {
     format!(
         "{} {:03}",
-        live.time_of_day(us.div_euclid(1_000)),
+        state.live().time_of_day(us.div_euclid(1_000)),
         us.rem_euclid(1_000)
     )
 }
 
-/// The view with all details of the selected event.
-#[component]
-pub fn Selected(state: State) -> impl IntoView {
-    let event = Memo::new(move |_| {
-        state.figure.track();
-        state.selected.get().and_then(|id| state.event(&id))
+/// The details of the selected event.
+pub fn selected(state: State) -> AnyView {
+    let event = memo(move || state.figure.read().selected.clone());
+    let title = derived(move || {
+        event
+            .read()
+            .as_ref()
+            .map(|event| told(state, event))
+            .unwrap_or_default()
     });
-    let is_missing = move || state.selected.with(Option::is_some) && event.with(Option::is_none);
+    let close = move || {
+        state.select(None);
+        // The button disappears, so the focus returns to the diagram.
+        #[cfg(feature = "hydrate")]
+        if let Ok(Some(diagram)) = document().query_selector(".timeline .diagram") {
+            let _ = wasm_bindgen::JsCast::unchecked_into::<web_sys::HtmlElement>(diagram).focus();
+        }
+    };
     view! {
-        <div class="selected-event">
-            <p class="nothing" hidden=move || !is_missing()>
-                "The selected event is no longer in the trace."
-            </p>
-            {move || event.get().map(|event| details(state, &event))}
+        <p class="vh" role="status">{title}</p>
+        <div class="selected-event" hidden=move || event.read().is_none()>
+            <div class="title">
+                <h3>{title}</h3>
+                {move || event.read().as_ref().map(links)}
+                <div class="end">{action("close".into(), Box::new(close))}</div>
+            </div>
+            <dl>{move || event.read().as_ref().map(|event| facts(state, event))}</dl>
         </div>
     }
     .into_any()
 }
 
-fn details(state: State, event: &TraceEvent) -> AnyView {
-    let live = state.live();
-    let id = EventId::of(event);
-    let counterpart = state.figure.with_untracked(|figure| {
-        let arrow = figure
-            .arrows
-            .iter()
-            .find(|arrow| arrow.send == id || arrow.receive == id)?;
-        Some(if arrow.send == id {
-            format!(
-                "received by {} at Lamport {}",
-                arrow.to,
-                grouped(arrow.receive_lamport)
-            )
+/// Links to the pages that tell more about the event.
+fn links(event: &TraceEvent) -> Vec<AnyView> {
+    let is_election = matches!(event.kind, EventKind::Role | EventKind::Vote)
+        || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Vote);
+    // A delivery to a subscriber of a pattern names the pattern, and not the message's topic.
+    let message = event
+        .topic
+        .as_ref()
+        .filter(|topic| !topic.contains(['*', '>']))
+        .zip(event.offset);
+    let links = [
+        message.map(|(topic, offset)| ("Follow this message", pages::message(topic, offset))),
+        (is_election && event.term > 0).then(|| ("Replay this election", pages::election(event.term))),
+        event
+            .log_index
+            .map(|index| ("See the log entry", pages::log_entry(&event.node, index))),
+    ];
+    links
+        .into_iter()
+        .flatten()
+        .map(|(label, href)| view! { <a href=href>{label}</a> }.into_any())
+        .collect()
+}
+
+fn facts(state: State, event: &TraceEvent) -> Vec<AnyView> {
+    let (figure, id) = (state.figure.read(), EventId::of(event));
+    let arrow = figure
+        .arrows
+        .iter()
+        .find(|arrow| arrow.send == id || arrow.receive == id);
+    let other_end = arrow.map(|arrow| {
+        let (node, lamport) = if arrow.send == id {
+            (&arrow.to, arrow.receive_lamport)
         } else {
-            format!(
-                "sent by {} at Lamport {}",
-                arrow.from,
-                grouped(arrow.send_lamport)
-            )
-        })
+            (&arrow.from, arrow.send_lamport)
+        };
+        format!("{node} at Lamport {}", grouped(lamport))
     });
     let rpc = event
         .rpc
         .as_ref()
         .map(|rpc| format!("{} {}, {}", kind_name(rpc.kind), leg_name(rpc.leg), rpc.id));
-    let facts: Vec<(&'static str, Option<String>)> = vec![
-        ("term", (event.term > 0).then(|| grouped(event.term))),
-        ("entry", event.log_index.map(grouped)),
+    let counts = figure.counts.map(|counts| {
+        format!(
+            "{} may have caused it, {} may depend on it, {} concurrent",
+            counts.past, counts.future, counts.concurrent
+        )
+    });
+    let facts = [
         (
-            "records",
-            event.records.map(|records| grouped(u64::from(records))),
+            Some(Word::Term),
+            "term",
+            (event.term > 0).then(|| grouped(event.term)),
         ),
-        ("Lamport", Some(grouped(event.lamport))),
-        ("RPC", rpc),
-        ("other end", counterpart),
+        (Some(Word::Entry), "entry", event.log_index.map(grouped)),
+        (Some(Word::Offset), "offset", event.offset.map(grouped)),
+        (Some(Word::Lamport), "Lamport", Some(grouped(event.lamport))),
         (
-            "event",
-            Some(format!("{} of run {}", grouped(event.seq), event.epoch)),
+            Some(Word::ClusterTime),
+            "cluster time",
+            Some(precise(state, event.corrected_us)),
         ),
+        (None, "raw clock", Some(precise(state, event.ts_us))),
+        (None, "RPC", rpc),
+        (None, "other end", other_end),
+        (None, "of the drawn events", counts),
     ];
-    let (corrected_us, ts_us) = (event.corrected_us, event.ts_us);
-    let counts = move || {
-        state.figure.with(|figure| {
-            figure.counts.map(|counts| {
-                format!(
-                    "{} may have caused it, {} may depend on it, {} concurrent",
-                    grouped(counts.past as u64),
-                    grouped(counts.future as u64),
-                    grouped(counts.concurrent as u64)
-                )
-            })
-        })
+    let fact = |(word, name, value): (Option<Word>, &'static str, Option<String>)| {
+        let value = value?;
+        let name = word.map_or_else(|| name.into_any(), |word| explained(word, name));
+        Some(view! { <div><dt>{name}</dt><dd class="m">{value}</dd></div> }.into_any())
     };
-    view! {
-        <div class="title">
-            <h3>{told(state, event)}</h3>
-            <button type="button" class="word needs-wasm end" on:click=move |_| state.select(None)>
-                "close"
-            </button>
-        </div>
-        <dl>
-            {facts
-                .into_iter()
-                .filter_map(|(name, fact)| {
-                    Some(
-                        view! {
-                            <div>
-                                <dt>{name}</dt>
-                                <dd class="m">{fact?}</dd>
-                            </div>
-                        },
-                    )
-                })
-                .collect_view()} <div>
-                <dt>"corrected"</dt>
-                <dd class="m">{move || precise(live, corrected_us)}</dd>
-            </div> <div>
-                <dt>"raw clock"</dt>
-                <dd class="m">{move || precise(live, ts_us)}</dd>
-            </div> <div>
-                <dt>"causality"</dt>
-                <dd>{counts}</dd>
-            </div>
-        </dl>
-    }
-    .into_any()
+    facts.into_iter().filter_map(fact).collect()
 }

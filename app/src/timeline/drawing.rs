@@ -1,15 +1,13 @@
 //! Builds a [`Figure`], the data of the whole diagram, from a trace.
 //!
-//! Only the newest events are drawn, so that drawing stays fast. Elements keep their positions from one drawing to the
-//! next, so that the browser repaints little more than the new elements.
+//! Only the events that fit into the diagram's width are paired, placed and labelled. So the work of one drawing does
+//! not grow with the load of the cluster.
 
+mod bands;
 mod cone;
 mod messages;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    fmt::Write as _,
-};
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
@@ -17,31 +15,27 @@ use wiber_protocol::{
 };
 
 use super::{
-    figure::{Figure, LaneLine, Layer, Marks, Options, Quiet, Spot, to_px},
+    address::{Address, Moment},
+    figure::{Figure, LaneLine, Marks, Spot, to_px},
     labels::{LabelLayout, Rect},
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
-    scale::{Axis, Places, Scale},
+    scale::{Places, Scale},
     tell::role_in,
     trace::{EventId, Relation, Trace},
-    writing,
+    window, writing,
 };
-use crate::{sort::sort_by_key, view::is_beat};
+use crate::sort::sort_by_key;
 
-/// Maximum number of arrows in the diagram. Older arrows and events are left out.
-pub const ARROWS_DRAWN: usize = 150;
-/// Maximum number of events in the diagram, including sends and receives. Older events are left out.
-pub const EVENTS_DRAWN: usize = 600;
-/// The margins to the left of the first event and to the right of the last event, in pixels.
-const LEFT_PX: i64 = 20;
-const RIGHT_PX: i64 = 96;
+/// The margin to the left of the first event, in pixels.
+const LEFT_PX: i64 = 14;
 
-/// The positions in the previous drawing. The next drawing keeps them, so that no element jumps.
-#[derive(Clone, Debug, Default)]
-pub struct PreviousDrawing {
-    scale: Scale,
-    ticks: BTreeSet<i64>,
-    axis: Axis,
+/// The room for the diagram.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    pub width: i64,
+    /// Whether the lanes are close together, as in the panel of the Cluster page.
+    pub compact: bool,
 }
 
 /// The vertical positions of the lanes, in pixels.
@@ -52,8 +46,8 @@ struct Heights {
 }
 
 impl Heights {
-    fn of(options: &Options) -> Self {
-        if options.compact {
+    fn of(compact: bool) -> Self {
+        if compact {
             Self {
                 clients_y: 52,
                 first_y: 108,
@@ -61,9 +55,9 @@ impl Heights {
             }
         } else {
             Self {
-                clients_y: 60,
-                first_y: 152,
-                gap: 114,
+                clients_y: 52,
+                first_y: 124,
+                gap: 104,
             }
         }
     }
@@ -75,99 +69,85 @@ impl Heights {
 
 /// The input of a drawing, and the intermediate results that its steps share.
 struct Drawing<'a> {
-    trace: &'a Trace<'a>,
-    lanes: &'a [Lane],
-    options: &'a Options,
+    /// All events, ordered by cluster time.
+    known: &'a [&'a TraceEvent],
+    /// The drawn events.
+    trace: Trace<'a>,
+    lanes: Vec<&'a Lane>,
+    address: &'a Address,
     heights: Heights,
-    /// The indexes of the drawn events in `trace`, in ascending order.
-    drawn: Vec<usize>,
-    /// The horizontal position of each event of `trace`, or `None` if the event is not drawn.
-    xs: Vec<Option<i64>>,
+    width: i64,
+    /// The horizontal position of each event of `trace`.
+    xs: Vec<i64>,
+    /// The relation of each event of `trace` to the selected event.
     relations: Option<Vec<Relation>>,
-    places: Places,
-    newest_us: i64,
+    places: Places<'a>,
+    /// The cluster times of the first and the last drawn event.
+    period_us: (i64, i64),
+    /// Whether no later event passes the filter.
+    is_at_end: bool,
 }
 
-/// Draws the newest part of `trace`. Elements that are also in `previous` keep their positions.
-pub fn draw(trace: &Trace<'_>, lanes: &[Lane], options: &Options, previous: &mut PreviousDrawing) -> Figure {
-    if previous.axis != options.axis {
-        *previous = PreviousDrawing {
-            axis: options.axis,
-            ..PreviousDrawing::default()
-        };
+/// Returns the events that have a lane and pass the filter.
+pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) -> Vec<&'a TraceEvent> {
+    let mut events = address.filter.apply(known);
+    events.retain(|event| lanes.iter().any(|lane| lane.name == event.node));
+    events
+}
+
+/// Draws the events around the moment of `address`, or else the newest events. `known` must be ordered by cluster time.
+pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size) -> Figure {
+    let visible = visible(known, lanes, address);
+    let selected = window::selected(known, &visible, address);
+    let scale = Scale {
+        axis: address.axis,
+        zoom: address.zoom,
+    };
+    let last_x = size.width - (size.width / 14).max(LEFT_PX);
+    let middle_us = address
+        .at
+        .map(Moment::us)
+        .or(selected.map(|event| event.corrected_us));
+    let range = window::fit(&visible, middle_us, scale, last_x - LEFT_PX);
+    let is_at_end = range.end == visible.len();
+    let drawn = &visible[range];
+    let trace = Trace::read(drawn.iter().copied());
+    let mut order: Vec<usize> = (0..trace.events.len()).collect();
+    sort_by_key(&mut order, |place| {
+        window::axis_key(scale.axis, trace.events[*place])
+    });
+    let ordered: Vec<&TraceEvent> = order.iter().map(|place| trace.events[*place]).collect();
+    let places = scale.place(&ordered, last_x);
+    let mut xs = vec![0; order.len()];
+    for (place, column) in order.iter().zip(&places.columns) {
+        xs[*place] = column.1;
     }
-    let drawn = newest(trace, lanes, options);
-    let mut is_drawn = vec![false; trace.events.len()];
-    for place in &drawn {
-        is_drawn[*place] = true;
-    }
-    let events: Vec<&TraceEvent> = drawn.iter().map(|place| trace.events[*place]).collect();
-    let mut quiet: Vec<i64> = (0..trace.events.len())
-        .filter(|place| !is_drawn[*place] && is_beat(trace.events[*place]))
-        .map(|place| options.axis.value(trace.events[place]))
-        .collect();
-    sort_by_key(&mut quiet, |value| *value);
-    let places = previous.scale.place(options.axis, &events, &quiet);
-    let mut xs = vec![None; trace.events.len()];
-    for (place, x) in drawn.iter().zip(&places.xs) {
-        xs[*place] = Some(*x);
-    }
-    let selected = options
-        .selected
-        .as_ref()
-        .and_then(|selected| trace.find(selected));
+    let time = |event: Option<&&TraceEvent>| event.map_or(i64::MAX, |event| event.corrected_us);
     let drawing = Drawing {
+        known,
+        relations: selected.and_then(|event| cone::relations(known, &trace, &EventId::of(event))),
         trace,
-        lanes,
-        options,
-        heights: Heights::of(options),
-        drawn,
-        xs,
-        relations: selected.map(|selected| trace.cone(selected)),
-        places,
-        newest_us: trace
-            .events
+        lanes: lanes
             .iter()
-            .map(|event| event.corrected_us)
-            .max()
-            .unwrap_or(0),
+            .filter(|lane| !address.filter.hidden_nodes.contains(&lane.name))
+            .collect(),
+        address,
+        heights: Heights::of(size.compact || lanes.len() > 4),
+        width: size.width,
+        xs,
+        places,
+        period_us: (time(drawn.first()), time(drawn.last())),
+        is_at_end,
     };
-    drawing.figure(previous)
-}
-
-/// Returns the indexes of the newest visible events in `trace`, in ascending order. There are at most [`EVENTS_DRAWN`]
-/// events and [`ARROWS_DRAWN`] arrows.
-fn newest(trace: &Trace<'_>, lanes: &[Lane], options: &Options) -> Vec<usize> {
-    let names: HashSet<&str> = lanes.iter().map(|lane| lane.name.as_str()).collect();
-    let sends: HashSet<usize> = trace.arrows.iter().map(|arrow| arrow.send).collect();
-    let is_visible = |place: &usize| {
-        let event = trace.events[*place];
-        names.contains(event.node.as_str())
-            && Layer::of(event).is_none_or(|layer| !options.hidden.contains(&layer))
-    };
-    let mut wanted: Vec<usize> = (0..trace.events.len()).filter(is_visible).collect();
-    sort_by_key(&mut wanted, |place| options.axis.value(trace.events[*place]));
-    let mut arrows = 0;
-    let mut drawn: Vec<usize> = wanted
-        .into_iter()
-        .rev()
-        .take(EVENTS_DRAWN)
-        .take_while(|place| {
-            arrows += usize::from(sends.contains(place));
-            arrows <= ARROWS_DRAWN
-        })
-        .collect();
-    sort_by_key(&mut drawn, |value| *value);
-    drawn
+    drawing.figure(&names(lanes), selected)
 }
 
 impl Drawing<'_> {
-    fn figure(&self, previous: &mut PreviousDrawing) -> Figure {
-        let (left, right) = (self.places.left() - LEFT_PX, self.places.right() + RIGHT_PX);
+    fn figure(&self, names: &[(String, String)], selected: Option<&TraceEvent>) -> Figure {
         let arrows = self.arrows();
         let last_y = self.heights.lane_y(self.lanes.len().saturating_sub(1));
         let spots = self.spots();
-        let mut layout = LabelLayout::default();
+        let mut layout = LabelLayout::new(to_px(self.width));
         for y in (0..self.lanes.len())
             .map(|lane| self.heights.lane_y(lane))
             .chain([self.heights.clients_y])
@@ -180,31 +160,35 @@ impl Drawing<'_> {
         for arrow in &arrows {
             layout.add_line(arrow.line);
         }
-        let mut labels = writing::notes(&mut layout, &spots, &names(self.lanes), |id| self.event(id));
-        labels.extend(writing::arrow_words(&mut layout, &arrows));
+        let mut labels = writing::notes(&mut layout, &spots, names);
+        if self.address.zoom >= 100 {
+            labels.extend(writing::arrow_words(&mut layout, &arrows));
+        }
         Figure {
-            left,
-            right,
-            height: last_y + 66,
+            width: self.width,
+            height: last_y + 80,
             clients_y: self.heights.clients_y,
-            lanes: self.lane_lines((left, right)),
-            cone: self.cone((left, right), last_y),
+            lanes: self.lane_lines(),
+            cone: self.cone((0, self.width), last_y),
             counts: self.counts(),
-            folds: self.places.folds.clone(),
-            quiet: self.quiet(),
+            bands: self.bands(),
             writes: self.writes(),
             hops: self.hops(),
             stubs: self.stubs(),
             marks: self.marks(),
-            ticks: writing::ticks(&self.places, self.options.axis, &mut previous.ticks),
+            ticks: writing::ticks(&self.places, self.address.axis, self.width),
             labels,
             spots,
             arrows,
+            selected: selected.cloned(),
+            missing: window::missing(window::between(self.known, self.period_us)),
+            restarted: self
+                .places
+                .folds
+                .iter()
+                .filter_map(|fold| self.restarted(fold))
+                .collect(),
         }
-    }
-
-    fn event(&self, id: &EventId) -> Option<&TraceEvent> {
-        self.trace.find(id).map(|place| self.trace.events[place])
     }
 
     fn lane_of(&self, node: &str) -> Option<usize> {
@@ -214,7 +198,7 @@ impl Drawing<'_> {
     /// Returns where the trace's event number `place` (from 0) is drawn, or `None` if it is not drawn.
     fn point(&self, place: usize) -> Option<(f64, f64)> {
         let lane = self.lane_of(&self.trace.events[place].node)?;
-        Some((to_px(self.xs[place]?), to_px(self.heights.lane_y(lane))))
+        Some((to_px(self.xs[place]), to_px(self.heights.lane_y(lane))))
     }
 
     fn relation(&self, place: usize) -> Option<Relation> {
@@ -225,17 +209,18 @@ impl Drawing<'_> {
         self.relation(place) == Some(Relation::Concurrent)
     }
 
-    fn lane_lines(&self, edges: (i64, i64)) -> Vec<LaneLine> {
+    fn lane_lines(&self) -> Vec<LaneLine> {
+        let x_of = |event: &TraceEvent| match event.corrected_us {
+            us if us < self.period_us.0 => 0,
+            us if us <= self.period_us.1 => self.places.x_at(self.address.axis.value(event)),
+            _ if self.is_at_end => self.places.x_at(i64::MAX),
+            _ => self.width,
+        };
         self.lanes
             .iter()
             .enumerate()
             .map(|(index, lane)| {
-                let events: Vec<&TraceEvent> = self
-                    .trace
-                    .lane(&lane.name)
-                    .map(|place| self.trace.events[place])
-                    .collect();
-                let stretches = stretches(lane, &events, self.options.axis, &self.places, edges);
+                let stretches = stretches(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
                     // No event says since when.
                     _ if lane.is_outside => LaneState::Outside,
@@ -254,14 +239,13 @@ impl Drawing<'_> {
 
     fn marks(&self) -> Vec<Marks> {
         let mut paths: BTreeMap<(Mark, bool), String> = BTreeMap::new();
-        for place in &self.drawn {
-            let event = self.trace.events[*place];
-            let Some((x, y)) = self.point(*place) else {
+        for (place, event) in self.trace.events.iter().enumerate() {
+            let Some((x, y)) = self.point(place) else {
                 continue;
             };
             let mark = Mark::of(event.kind, event.detail.as_deref().and_then(role_in));
             paths
-                .entry((mark, self.is_faint(*place)))
+                .entry((mark, self.is_faint(place)))
                 .or_default()
                 .push_str(&mark.path(x, y));
         }
@@ -275,17 +259,12 @@ impl Drawing<'_> {
     /// this flush does not include all appended entries, the next bar begins there.
     fn writes(&self) -> String {
         let mut path = String::new();
-        if self.options.hidden.contains(&Layer::Flush) {
-            return path;
-        }
         for (index, lane) in self.lanes.iter().enumerate() {
             let below = if lane.role == Some(Role::Leader) { 9 } else { 8 };
             let y = self.heights.lane_y(index) + below;
             let mut writing: Option<(i64, u64)> = None;
             for place in self.trace.lane(&lane.name) {
-                let (event, Some(x)) = (self.trace.events[place], self.xs[place]) else {
-                    continue;
-                };
+                let (event, x) = (self.trace.events[place], self.xs[place]);
                 match (event.kind, event.log_index, writing) {
                     (EventKind::Append, Some(index), None) => writing = Some((x, index)),
                     (EventKind::Append, Some(index), Some((from, _))) => writing = Some((from, index)),
@@ -301,33 +280,18 @@ impl Drawing<'_> {
     }
 
     fn spots(&self) -> Vec<Spot> {
-        self.drawn
-            .iter()
-            .filter_map(|place| {
-                let event = self.trace.events[*place];
-                let (x, y) = self.point(*place)?;
-                Some(Spot {
-                    event: EventId::of(event),
-                    lane: self.lane_of(&event.node)?,
-                    x,
-                    y,
-                })
+        let spot = |place: usize| {
+            let (event, (x, y)) = (self.trace.events[place], self.point(place)?);
+            Some(Spot {
+                event: event.clone(),
+                lane: self.lane_of(&event.node)?,
+                x,
+                y,
             })
-            .collect()
-    }
-
-    /// Returns the time between the last drawn event and the newest event, or `None` if the newest event is drawn.
-    fn quiet(&self) -> Option<Quiet> {
-        let last_us = match self.places.last() {
-            Some((_, last_us)) => last_us,
-            None => self.trace.events.iter().map(|event| event.corrected_us).min()?,
         };
-        // Round down to half a second, so that the diagram does not change with every heartbeat.
-        let us = (self.newest_us - last_us) / 500_000 * 500_000;
-        (self.newest_us > last_us).then_some(Quiet {
-            x: self.places.right() + 14,
-            us,
-        })
+        let mut spots: Vec<Spot> = (0..self.xs.len()).filter_map(spot).collect();
+        sort_by_key(&mut spots, |spot| spot.event.corrected_us);
+        spots
     }
 }
 

@@ -7,31 +7,14 @@ use wiber_protocol::event::RpcKind;
 use super::{
     super::{
         figure::StubEnd,
+        filter::Filter,
         sample::*,
+        scale::Axis,
         tell::{kind_name, leg_name},
     },
     messages::IN_FLIGHT_US,
     *,
 };
-
-fn lanes() -> Vec<Lane> {
-    NODES
-        .map(|name| Lane {
-            name: name.into(),
-            alive: true,
-            ..Lane::default()
-        })
-        .into()
-}
-
-fn figure(events: &[TraceEvent], options: &Options) -> Figure {
-    draw(
-        &Trace::read(events),
-        &lanes(),
-        options,
-        &mut PreviousDrawing::default(),
-    )
-}
 
 fn crowded_election() -> Sample {
     let mut sample = Sample::default();
@@ -59,7 +42,7 @@ fn crowded_election() -> Sample {
 fn a_publish_has_the_expected_arrows_and_marks() {
     let mut sample = Sample::default();
     sample.publish("n1", "n2", 9);
-    let figure = figure(&sample.events(), &Options::default());
+    let figure = drawn(&sample.events(), &Address::default());
     let arrows: Vec<(&str, &str, &str, &str)> = figure
         .arrows
         .iter()
@@ -101,16 +84,17 @@ fn a_publish_has_the_expected_arrows_and_marks() {
 fn heartbeats_are_hidden_by_default() {
     let mut sample = Sample::default();
     sample.publish("n1", "n2", 1);
-    let without = figure(&sample.events(), &Options::default()).arrows.len();
+    let without = drawn(&sample.events(), &Address::default()).arrows.len();
     sample.heartbeats("n2", 5);
-    let quiet = figure(&sample.events(), &Options::default());
+    let quiet = drawn(&sample.events(), &Address::default());
     assert_eq!(quiet.arrows.len(), without);
-    assert!(quiet.quiet.unwrap().us > 400_000);
-    let all = figure(
+    assert_eq!(quiet.bands[0].reason, "heartbeats");
+    let all = drawn(
         &sample.events(),
-        &Options {
-            hidden: BTreeSet::new(),
-            ..Options::default()
+        &Address {
+            filter: Filter::default(),
+            zoom: 50,
+            ..Address::default()
         },
     );
     assert_eq!(all.arrows.len(), without + 5 * 2 * 2);
@@ -122,8 +106,8 @@ fn only_the_newest_arrows_are_drawn() {
     for _ in 0..200 {
         sample.rpc("n1", "n2", RpcKind::Append);
     }
-    let figure = figure(&sample.events(), &Options::default());
-    assert_eq!(figure.arrows.len(), ARROWS_DRAWN);
+    let figure = drawn(&sample.events(), &Address::default());
+    assert_eq!(figure.arrows.len(), 36);
     assert_eq!(figure.arrows.last().unwrap().rpc_id, format!("{:016x}", 200));
 }
 
@@ -133,12 +117,12 @@ fn a_send_without_a_receive_is_first_in_flight_and_then_lost() {
     sample.mark("n3", EventKind::Append);
     sample.lost("n1", "n3", RpcKind::Vote);
     sample.mark("n2", EventKind::Append);
-    let end = |sample: &Sample| figure(&sample.events(), &Options::default()).stubs[0].end;
+    let end = |sample: &Sample| drawn(&sample.events(), &Address::default()).stubs[0].end;
     assert_eq!(end(&sample), StubEnd::InFlight);
     sample.wait_us(IN_FLIGHT_US);
     sample.mark("n2", EventKind::Append);
     assert_eq!(end(&sample), StubEnd::Lost);
-    assert!(figure(&sample.events(), &Options::default()).arrows.is_empty());
+    assert!(drawn(&sample.events(), &Address::default()).arrows.is_empty());
 }
 
 #[test]
@@ -148,31 +132,87 @@ fn a_send_older_than_all_events_of_its_receiver_is_not_lost() {
     sample.wait_us(2 * IN_FLIGHT_US);
     sample.mark("n3", EventKind::Append);
     assert_eq!(
-        figure(&sample.events(), &Options::default()).stubs[0].end,
+        drawn(&sample.events(), &Address::default()).stubs[0].end,
         StubEnd::InFlight
     );
 }
 
 #[test]
-fn a_clock_axis_draws_the_newest_events_by_that_clock() {
-    let mut sample = Sample::default();
-    for _ in 0..200 {
-        sample.rpc("n1", "n2", RpcKind::Append);
-    }
-    // Node n3 was partitioned from the others, so its Lamport time is far behind.
-    sample.role("n3", "asks for votes in term 2");
-    let drawn = |axis| {
-        let figure = figure(
-            &sample.events(),
-            &Options {
-                axis,
-                ..Options::default()
+fn a_false_clock_leaves_the_events_of_all_nodes_in_the_diagram() {
+    for (skew_us, size) in [(5_000_000, "5.0 s"), (-3 * 86_400_000_000, "3 d")] {
+        let mut sample = Sample::default();
+        (0..100).for_each(|index| sample.publish("n1", "n2", index));
+        let mut events = sample.events();
+        for event in events.iter_mut().filter(|event| event.node == "n3") {
+            event.ts_us += skew_us;
+        }
+        let figure = drawn(
+            &events,
+            &Address {
+                axis: Axis::Raw,
+                ..Address::default()
             },
         );
-        figure.spots.iter().any(|spot| spot.event.node == "n3")
+        for lane in 0..3 {
+            assert!(
+                figure
+                    .spots
+                    .iter()
+                    .filter(|spot| spot.lane == lane && spot.x > 0.0)
+                    .count()
+                    > 5
+            );
+        }
+        let [band] = &figure.bands[..] else {
+            panic!("{:?}", figure.bands)
+        };
+        assert!(band.size.replace('\u{a0}', " ").starts_with(size), "{band:?}");
+        assert_eq!(band.reason, "clocks differ");
+    }
+}
+
+#[test]
+fn a_lamport_jump_names_the_restarted_node() {
+    let mut sample = Sample::default();
+    sample.wait_us(60_000_000);
+    sample.mark("n1", EventKind::Append);
+    sample.rpc("n1", "n3", RpcKind::Append);
+    let mut events = sample.events();
+    for event in &mut events[1..] {
+        event.lamport += 1 << 24;
+    }
+    assert_eq!(
+        drawn(&events, &Address::default()).bands[0].reason,
+        "events not shown"
+    );
+    for event in &mut events[2..4] {
+        event.epoch += 60_000_000;
+    }
+    assert_eq!(
+        drawn(&events, &Address::default()).bands[0].reason,
+        "n3 restarted"
+    );
+}
+
+#[test]
+fn a_link_to_a_moment_shows_and_selects_its_event() {
+    let mut sample = Sample::default();
+    (0..50).for_each(|index| sample.publish("n1", "n2", index));
+    let id = sample.role("n3", "asks for votes in term 2");
+    let ms = sample.events().last().unwrap().corrected_us / 1_000;
+    (50..100).for_each(|index| sample.publish("n1", "n2", index));
+    let at = |ms| {
+        drawn(
+            &sample.events(),
+            &Address {
+                at: Some(Moment::Linked { ms }),
+                ..Address::default()
+            },
+        )
     };
-    assert!(drawn(Axis::Corrected));
-    assert!(!drawn(Axis::Lamport));
+    assert!(id.is(&at(ms).selected.unwrap()));
+    assert!((300.0..900.0).contains(&at(ms).spot(&id).unwrap().x));
+    assert_eq!(at(ms - 60_000).selected, None);
 }
 
 #[test]
@@ -184,11 +224,11 @@ fn a_wrong_clock_reverses_arrows_only_on_the_raw_axis() {
         event.ts_us += 5_000;
     }
     let backwards = |axis| {
-        let figure = figure(
+        let figure = drawn(
             &events,
-            &Options {
+            &Address {
                 axis,
-                ..Options::default()
+                ..Address::default()
             },
         );
         figure
@@ -208,11 +248,11 @@ fn events_concurrent_with_the_selected_one_are_faint() {
     sample.publish("n1", "n2", 1);
     let selected = sample.mark("n2", EventKind::Commit);
     sample.publish("n3", "n2", 2);
-    let figure = figure(
+    let figure = drawn(
         &sample.events(),
-        &Options {
+        &Address {
             selected: Some(selected),
-            ..Options::default()
+            ..Address::default()
         },
     );
     let cone = figure.cone.unwrap();
@@ -235,11 +275,11 @@ fn events_concurrent_with_the_selected_one_are_faint() {
 #[test]
 fn the_labels_of_a_crowded_election_do_not_overlap() {
     for axis in Axis::ALL {
-        let figure = figure(
+        let figure = drawn(
             &crowded_election().events(),
-            &Options {
+            &Address {
                 axis,
-                ..Options::default()
+                ..Address::default()
             },
         );
         let labelled = figure.labels.len();
@@ -274,8 +314,8 @@ fn no_label_touches_another(figure: &Figure) {
 
 #[test]
 fn an_empty_trace_draws_only_the_lanes() {
-    let figure = figure(&[], &Options::default());
-    assert!(figure.arrows.is_empty() && figure.spots.is_empty() && figure.quiet.is_none());
+    let figure = drawn(&[], &Address::default());
+    assert!(figure.arrows.is_empty() && figure.spots.is_empty());
     assert_eq!(figure.lanes.len(), 3);
 }
 
@@ -283,14 +323,14 @@ fn an_empty_trace_draws_only_the_lanes() {
 fn an_event_of_an_unknown_node_is_not_drawn() {
     let mut sample = Sample::default();
     sample.rpc("n1", "n9", RpcKind::Append);
-    assert!(figure(&sample.events(), &Options::default()).arrows.is_empty());
+    assert!(drawn(&sample.events(), &Address::default()).arrows.is_empty());
 }
 
 proptest! {
     #[test]
     fn every_arrow_matches_a_send_and_a_receive(steps in script(), axis in prop::sample::select(Axis::ALL.to_vec())) {
         let events = play(&steps).events();
-        let figure = figure(&events, &Options { axis, ..Options::default() });
+        let figure = drawn(&events, &Address { axis, ..Address::default() });
         for arrow in &figure.arrows {
             let ends: Vec<&TraceEvent> = events.iter()
                 .filter(|event| event.rpc.as_ref().is_some_and(|rpc| {
@@ -303,22 +343,15 @@ proptest! {
             prop_assert_eq!((&send.node, &receive.node), (&arrow.from, &arrow.to));
             prop_assert_eq!((send.lamport, receive.lamport), (arrow.send_lamport, arrow.receive_lamport));
         }
-        prop_assert!(figure.arrows.len() <= ARROWS_DRAWN);
+        prop_assert!(figure.spots.iter().all(|spot| (0.0..1_260.0).contains(&spot.x)));
         no_label_touches_another(&figure);
     }
 
     #[test]
-    fn new_events_do_not_move_drawn_arrows(steps in script(), cut in any::<prop::sample::Index>()) {
+    fn a_pause_keeps_the_picture(steps in script()) {
         let events = play(&steps).events();
-        let ordered: Vec<TraceEvent> = Trace::read(&events).events.into_iter().cloned().collect();
-        let cut = cut.index(ordered.len() + 1);
-        let mut previous = PreviousDrawing::default();
-        let before = draw(&Trace::read(&ordered[..cut]), &lanes(), &Options::default(), &mut previous);
-        let after = draw(&Trace::read(&ordered), &lanes(), &Options::default(), &mut previous);
-        for arrow in &before.arrows {
-            if let Some(now) = after.arrows.iter().find(|now| now.rpc_id == arrow.rpc_id && now.leg == arrow.leg) {
-                prop_assert_eq!(&now.path, &arrow.path);
-            }
-        }
+        let live = drawn(&events, &Address::default());
+        let at = live.middle_us().map(|us| Moment::Exact { us });
+        prop_assert_eq!(drawn(&events, &Address { at, ..Address::default() }).spots, live.spots);
     }
 }

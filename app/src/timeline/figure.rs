@@ -1,91 +1,15 @@
 //! The data of the diagram: every drawn element with its position and its style. [`super::drawing`] builds the data
-//! from a trace, and [`super::svg`] renders it.
+//! from a trace, and [`super::scene`] turns it into paths and texts.
 
-use std::collections::BTreeSet;
-
-use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
+use wiber_protocol::event::TraceEvent;
 
 use super::{
     labels::Line,
     lanes::{LaneState, Stretch},
     marks::Mark,
-    scale::{Axis, Fold},
     trace::{EventId, Relation},
     writing::Label,
 };
-use crate::view::is_beat;
-
-/// A kind of event that the user can hide.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Layer {
-    Append,
-    Flush,
-    Commit,
-    Apply,
-    Vote,
-    Heartbeat,
-}
-
-impl Layer {
-    pub const ALL: [Self; 6] = [
-        Self::Append,
-        Self::Flush,
-        Self::Commit,
-        Self::Apply,
-        Self::Vote,
-        Self::Heartbeat,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Append => "append",
-            Self::Flush => "flush",
-            Self::Commit => "commit",
-            Self::Apply => "apply",
-            Self::Vote => "vote",
-            Self::Heartbeat => "heartbeats",
-        }
-    }
-
-    /// Returns the kind of the event, or `None` if the user cannot hide events of this kind. Sends and receives can be
-    /// hidden only if their RPC is a vote, a heartbeat or a discovery probe.
-    pub fn of(event: &TraceEvent) -> Option<Self> {
-        match event.kind {
-            EventKind::Append => Some(Self::Append),
-            EventKind::Flush => Some(Self::Flush),
-            EventKind::Commit => Some(Self::Commit),
-            EventKind::Apply => Some(Self::Apply),
-            EventKind::Vote => Some(Self::Vote),
-            EventKind::Send | EventKind::Receive => match event.rpc.as_ref()?.kind {
-                RpcKind::Vote | RpcKind::PreVote => Some(Self::Vote),
-                _ if is_beat(event) => Some(Self::Heartbeat),
-                _ => None,
-            },
-            EventKind::Role | EventKind::Publish | EventKind::Deliver | EventKind::Fault => None,
-        }
-    }
-}
-
-/// The user's choices for the diagram.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Options {
-    pub axis: Axis,
-    /// Whether the lanes are close together, as in the panel of the Cluster page.
-    pub compact: bool,
-    pub hidden: BTreeSet<Layer>,
-    pub selected: Option<EventId>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            axis: Axis::default(),
-            compact: false,
-            hidden: BTreeSet::from([Layer::Heartbeat]),
-            selected: None,
-        }
-    }
-}
 
 /// A message between two nodes, drawn as an arrow.
 #[derive(Clone, Debug, PartialEq)]
@@ -109,34 +33,20 @@ pub struct DrawnArrow {
     pub backwards: bool,
 }
 
-impl DrawnArrow {
-    /// Returns a key that changes when the arrow has to be rendered again.
-    pub fn key(&self) -> (String, &'static str, &'static str, String, Option<Relation>) {
-        (
-            self.rpc_id.clone(),
-            self.kind,
-            self.leg,
-            self.path.clone(),
-            self.relation,
-        )
-    }
-}
-
 /// A message of which only one end is known, the send or the receive. It is drawn as half an arrow.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stub {
-    pub event: EventId,
     pub path: String,
     pub end: StubEnd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StubEnd {
-    /// The message was sent. It may still be on its way, or its receive may be missing in the trace.
+    /// The message was sent. It may still be on its way, or its receive may be outside the diagram.
     InFlight,
     /// The message was sent, but the receiver did not record it in time. It counts as lost.
     Lost,
-    /// The message was received, but its send is not known.
+    /// The message was received, but its send is not in the diagram.
     Unsent,
 }
 
@@ -165,10 +75,10 @@ pub struct Marks {
     pub path: String,
 }
 
-/// The position of a drawn event. It is used to find the event at the pointer.
+/// A drawn event and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Spot {
-    pub event: EventId,
+    pub event: TraceEvent,
     pub lane: usize,
     pub x: f64,
     pub y: f64,
@@ -198,19 +108,20 @@ pub struct Counts {
     pub concurrent: usize,
 }
 
-/// Shows how long ago the last drawn event was, while only hidden events arrive, such as heartbeats.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Quiet {
-    pub x: i64,
-    /// The time since the last drawn event in microseconds, rounded down to a multiple of half a second.
-    pub us: i64,
+/// A hatched band that stands for a gap in the axis. Its texts are empty if it is too narrow for them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Band {
+    pub left: i64,
+    pub right: i64,
+    pub size: String,
+    pub reason: String,
+    pub has_heartbeats: bool,
 }
 
 /// The data of the whole diagram. Positions are in pixels.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Figure {
-    pub left: i64,
-    pub right: i64,
+    pub width: i64,
     pub height: i64,
     pub clients_y: i64,
     pub lanes: Vec<LaneLine>,
@@ -218,8 +129,7 @@ pub struct Figure {
     /// How many events are possible causes of the selected event, possible effects, or neither. `None` if no event in
     /// the trace is selected.
     pub counts: Option<Counts>,
-    pub folds: Vec<Fold>,
-    pub quiet: Option<Quiet>,
+    pub bands: Vec<Band>,
     pub writes: String,
     pub hops: Option<Hops>,
     pub arrows: Vec<DrawnArrow>,
@@ -227,14 +137,35 @@ pub struct Figure {
     pub marks: Vec<Marks>,
     pub labels: Vec<Label>,
     pub ticks: Vec<Tick>,
+    /// The drawn events, ordered by cluster time.
     pub spots: Vec<Spot>,
+    /// The selected event, if it is known. It may be outside the diagram.
+    pub selected: Option<TraceEvent>,
+    /// The least number of events between the drawn ones that the trace lacks.
+    pub missing: u64,
+    /// The nodes whose restart made the Lamport time jump.
+    pub restarted: Vec<String>,
 }
 
 impl Figure {
-    /// Returns true if the diagram has no events to show.
-    pub fn is_empty(&self) -> bool {
-        self.spots.is_empty() && self.quiet.is_none()
+    pub fn spot(&self, id: &EventId) -> Option<&Spot> {
+        self.spots.iter().find(|spot| id.is(&spot.event))
     }
+
+    /// Returns the cluster time of the middle event. A diagram around this time shows the same events.
+    pub fn middle_us(&self) -> Option<i64> {
+        Some(self.spots.get(self.spots.len() / 2)?.event.corrected_us)
+    }
+
+    pub fn events(&self) -> impl Iterator<Item = &TraceEvent> {
+        self.spots.iter().map(|spot| &spot.event)
+    }
+}
+
+/// Rounds to a whole number of pixels.
+#[expect(clippy::cast_possible_truncation, reason = "pixels of one figure")]
+pub(super) fn rounded(px: f64) -> i64 {
+    px.round() as i64
 }
 
 /// Converts a whole number of pixels to `f64`.

@@ -1,7 +1,9 @@
-//! Finds the event or message arrow at the pointer, and the event to which a key moves the keyboard cursor.
+//! Finds the event or message arrow at the pointer, and the event to which a key moves the selection.
+
+use std::cmp::Ordering;
 
 use super::{
-    figure::{DrawnArrow, Figure, Spot},
+    figure::{DrawnArrow, Figure, Spot, rounded},
     labels::Line,
     trace::EventId,
 };
@@ -11,7 +13,7 @@ const EVENT_REACH_PX: f64 = 12.0;
 /// An arrow counts as being at the pointer if it is at most this far away, in pixels.
 const ARROW_REACH_PX: f64 = 7.0;
 
-/// The event or arrow at the pointer or at the keyboard cursor.
+/// The event or arrow at the pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     Event(EventId),
@@ -38,7 +40,7 @@ pub fn at(figure: &Figure, x: f64, y: f64) -> Option<Target> {
         .filter(|(distance, _)| *distance <= EVENT_REACH_PX)
         .min_by(|a, b| a.0.total_cmp(&b.0));
     if let Some((_, spot)) = nearest_spot {
-        return Some(Target::Event(spot.event.clone()));
+        return Some(Target::Event(EventId::of(&spot.event)));
     }
     figure
         .arrows
@@ -57,72 +59,14 @@ fn distance_to(line: &Line, x: f64, y: f64) -> f64 {
     (line.from.0 + along * dx - x).hypot(line.from.1 + along * dy - y)
 }
 
-/// The direction in which a key moves the keyboard cursor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    Earlier,
-    Later,
-    LaneUp,
-    LaneDown,
-    First,
-    Last,
-}
-
-impl Direction {
-    pub fn of_key(key: &str) -> Option<Self> {
-        Some(match key {
-            "ArrowLeft" => Self::Earlier,
-            "ArrowRight" => Self::Later,
-            "ArrowUp" => Self::LaneUp,
-            "ArrowDown" => Self::LaneDown,
-            "Home" => Self::First,
-            "End" => Self::Last,
-            _ => return None,
-        })
-    }
-}
-
-/// Returns the event next to `from` in this direction, or `from` itself if there is none. Returns the newest event if
-/// `from` is not in the diagram.
-pub fn step<'a>(figure: &'a Figure, from: Option<&EventId>, direction: Direction) -> Option<&'a Spot> {
-    let newest = || figure.spots.iter().max_by(|a, b| a.x.total_cmp(&b.x));
-    let Some(here) = from.and_then(|id| figure.spots.iter().find(|spot| spot.event == *id)) else {
-        return newest();
-    };
-    let on_lane = |lane: usize| figure.spots.iter().filter(move |spot| spot.lane == lane);
-    let to_lane = |lane: Option<usize>| {
-        on_lane(lane?).min_by(|a, b| (a.x - here.x).abs().total_cmp(&(b.x - here.x).abs()))
-    };
-    match direction {
-        Direction::Earlier => on_lane(here.lane)
-            .filter(|spot| spot.x < here.x)
-            .max_by(|a, b| a.x.total_cmp(&b.x)),
-        Direction::Later => on_lane(here.lane)
-            .filter(|spot| spot.x > here.x)
-            .min_by(|a, b| a.x.total_cmp(&b.x)),
-        Direction::LaneUp => to_lane(here.lane.checked_sub(1)),
-        Direction::LaneDown => to_lane(Some(here.lane + 1)),
-        Direction::First => figure.spots.iter().min_by(|a, b| a.x.total_cmp(&b.x)),
-        Direction::Last => newest(),
-    }
-    .or(Some(here))
-}
-
-/// Returns the scroll position that makes a point visible, or `None` if the point is already visible.
-///
-/// `from_right` is the distance from the diagram's right end to the point, in pixels. Scroll positions are 0 at the
-/// right end and negative further to the left.
-pub fn scroll_to_show(from_right: f64, view_width: f64, scroll_left: f64) -> Option<f64> {
-    /// Minimum distance between the point and the edge of the visible part, in pixels.
-    const MARGIN_PX: f64 = 64.0;
-    let (nearest, farthest) = (-scroll_left, view_width - scroll_left);
-    if from_right - MARGIN_PX < nearest {
-        Some(-(from_right - MARGIN_PX).max(0.0))
-    } else if from_right + MARGIN_PX > farthest {
-        Some(-(from_right + MARGIN_PX - view_width).max(0.0))
-    } else {
-        None
-    }
+/// Returns the event nearest to `from` on the next lane with events: below if `side` is `Greater`, above if `Less`.
+pub fn across<'a>(figure: &'a Figure, from: &EventId, side: Ordering) -> Option<&'a Spot> {
+    let here = figure.spot(from)?;
+    let beside = figure
+        .spots
+        .iter()
+        .filter(|spot| spot.lane.cmp(&here.lane) == side);
+    beside.min_by_key(|spot| (spot.lane.abs_diff(here.lane), rounded(spot.x - here.x).abs()))
 }
 
 /// Returns the arrow that starts at the event `send`.
@@ -135,13 +79,7 @@ mod tests {
     use wiber_protocol::event::{EventKind, RpcKind};
 
     use super::{
-        super::{
-            drawing::{PreviousDrawing, draw},
-            figure::Options,
-            lanes::Lane,
-            sample::*,
-            trace::Trace,
-        },
+        super::{address::Address, sample::*},
         *,
     };
 
@@ -150,17 +88,7 @@ mod tests {
         sample.mark("n1", EventKind::Publish);
         sample.rpc("n1", "n2", RpcKind::Append);
         sample.mark("n3", EventKind::Flush);
-        let lanes = NODES.map(|name| Lane {
-            name: name.into(),
-            alive: true,
-            ..Lane::default()
-        });
-        draw(
-            &Trace::read(&sample.events()),
-            &lanes,
-            &Options::default(),
-            &mut PreviousDrawing::default(),
-        )
+        drawn(&sample.events(), &Address::default())
     }
 
     #[test]
@@ -169,7 +97,7 @@ mod tests {
         let spot = &figure.spots[0];
         assert_eq!(
             at(&figure, spot.x + 4.0, spot.y - 3.0),
-            Some(Target::Event(spot.event.clone()))
+            Some(Target::Event(EventId::of(&spot.event)))
         );
         let arrow = &figure.arrows[0];
         let middle = (
@@ -184,37 +112,10 @@ mod tests {
     }
 
     #[test]
-    fn steps_move_along_a_lane_and_between_lanes() {
+    fn steps_across_lanes_end_at_the_outer_lanes() {
         let figure = figure();
-        let first = step(&figure, None, Direction::First).unwrap();
-        let lane: Vec<f64> = std::iter::successors(Some(figure.spots[0].event.clone()), |id| {
-            let next = step(&figure, Some(id), Direction::Later).unwrap().event.clone();
-            (next != *id).then_some(next)
-        })
-        .map(|id| figure.spots.iter().find(|spot| spot.event == id).unwrap().x)
-        .collect();
-        assert!(
-            lane.len() == 3 && lane.windows(2).all(|pair| pair[0] < pair[1]),
-            "{lane:?}"
-        );
-        assert_eq!(
-            step(&figure, Some(&first.event), Direction::LaneDown)
-                .unwrap()
-                .lane,
-            first.lane + 1
-        );
-        let bottom = figure.spots.iter().find(|spot| spot.lane == 2).unwrap();
-        assert_eq!(
-            step(&figure, Some(&bottom.event), Direction::LaneDown),
-            Some(bottom)
-        );
-    }
-
-    #[test]
-    fn scrolling_is_needed_only_for_hidden_places() {
-        assert_eq!(scroll_to_show(200.0, 600.0, 0.0), None);
-        assert_eq!(scroll_to_show(900.0, 600.0, 0.0), Some(-364.0));
-        assert_eq!(scroll_to_show(100.0, 600.0, -800.0), Some(-36.0));
-        assert_eq!(scroll_to_show(10.0, 600.0, -800.0), Some(0.0));
+        let top = EventId::of(&figure.spots[0].event);
+        assert_eq!(across(&figure, &top, Ordering::Greater).unwrap().lane, 1);
+        assert_eq!(across(&figure, &top, Ordering::Less), None);
     }
 }

@@ -3,8 +3,6 @@
 //! Older labels are placed before newer ones of the same importance, so most labels stay in place when new events
 //! arrive.
 
-use std::collections::HashMap;
-
 /// A rectangle in the diagram, in pixels.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rect {
@@ -72,10 +70,10 @@ pub struct Candidate {
 }
 
 /// The areas and lines that labels must avoid, grouped by column for a fast search.
-#[derive(Default)]
 pub struct LabelLayout {
-    occupied: HashMap<i64, Vec<Rect>>,
-    lines: HashMap<i64, Vec<Line>>,
+    width: f64,
+    occupied: Vec<Vec<Rect>>,
+    lines: Vec<Vec<Line>>,
     /// The vertical positions of the lanes.
     lanes: Vec<f64>,
 }
@@ -88,10 +86,25 @@ const BAND_REACH_PX: f64 = 4.0;
 const LINES_COVERED: usize = 1;
 
 impl LabelLayout {
+    /// Creates the layout of an empty diagram that is `width` pixels wide.
+    pub fn new(width: f64) -> Self {
+        let columns = bucket(width) + 1;
+        Self {
+            width,
+            occupied: vec![Vec::new(); columns],
+            lines: vec![Vec::new(); columns],
+            lanes: Vec::new(),
+        }
+    }
+
+    fn buckets(&self, left: f64, right: f64) -> std::ops::RangeInclusive<usize> {
+        bucket(left)..=bucket(right.min(self.width))
+    }
+
     /// Marks an area as occupied, so that no label is placed there.
     pub fn occupy(&mut self, rect: Rect) {
-        for bucket in buckets(rect.x, rect.x + rect.width) {
-            self.occupied.entry(bucket).or_default().push(rect);
+        for bucket in self.buckets(rect.x, rect.x + rect.width) {
+            self.occupied[bucket].push(rect);
         }
     }
 
@@ -102,8 +115,8 @@ impl LabelLayout {
 
     pub fn add_line(&mut self, line: Line) {
         let (left, right) = (line.from.0.min(line.to.0), line.from.0.max(line.to.0));
-        for bucket in buckets(left, right) {
-            self.lines.entry(bucket).or_default().push(line);
+        for bucket in self.buckets(left, right) {
+            self.lines[bucket].push(line);
         }
     }
 
@@ -118,23 +131,21 @@ impl LabelLayout {
     }
 
     fn is_free(&self, rect: &Rect) -> bool {
-        if self
-            .lanes
-            .iter()
-            .any(|y| rect.y < y + BAND_REACH_PX && y - BAND_REACH_PX < rect.y + rect.height)
+        if rect.x < 0.0
+            || rect.x + rect.width > self.width
+            || self
+                .lanes
+                .iter()
+                .any(|y| rect.y < y + BAND_REACH_PX && y - BAND_REACH_PX < rect.y + rect.height)
         {
             return false;
         }
         let mut lines: Vec<&Line> = Vec::new();
-        for bucket in buckets(rect.x, rect.x + rect.width) {
-            if self
-                .occupied
-                .get(&bucket)
-                .is_some_and(|occupied| occupied.iter().any(|other| other.touches(rect)))
-            {
+        for bucket in self.buckets(rect.x, rect.x + rect.width) {
+            if self.occupied[bucket].iter().any(|other| other.touches(rect)) {
                 return false;
             }
-            for line in self.lines.get(&bucket).into_iter().flatten() {
+            for line in &self.lines[bucket] {
                 if rect.is_crossed_by(line) && !lines.contains(&line) {
                     lines.push(line);
                     if lines.len() > LINES_COVERED {
@@ -147,9 +158,13 @@ impl LabelLayout {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "pixels of one figure")]
-fn buckets(left: f64, right: f64) -> std::ops::RangeInclusive<i64> {
-    (left / BUCKET_PX).floor() as i64..=(right / BUCKET_PX).floor() as i64
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a negative position becomes 0"
+)]
+fn bucket(x: f64) -> usize {
+    (x / BUCKET_PX) as usize
 }
 
 #[cfg(test)]
@@ -172,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_label_gets_the_first_free_position() {
-        let mut layout = LabelLayout::default();
+        let mut layout = LabelLayout::new(1_000.0);
         layout.occupy(Rect::around(10.0, 10.0, 6.0));
         let placed = layout
             .place([candidate(0.0, 0.0), candidate(0.0, 20.0), candidate(0.0, 60.0)])
@@ -187,14 +202,14 @@ mod tests {
 
     #[test]
     fn a_label_covers_one_line_but_not_two() {
-        let mut layout = LabelLayout::default();
+        let mut layout = LabelLayout::new(1_000.0);
         let steep = |x| Line {
             from: (x, -50.0),
             to: (x + 10.0, 50.0),
         };
         layout.add_line(steep(10.0));
         assert!(layout.place([candidate(0.0, 0.0)]).is_some());
-        let mut layout = LabelLayout::default();
+        let mut layout = LabelLayout::new(1_000.0);
         layout.add_line(steep(10.0));
         layout.add_line(steep(25.0));
         assert!(layout.place([candidate(0.0, 0.0)]).is_none());
@@ -221,7 +236,7 @@ mod tests {
     proptest! {
         #[test]
         fn labels_never_overlap(places in prop::collection::vec(((0.0..900.0_f64), (0.0..200.0_f64), (5.0..160.0_f64)), 0..120)) {
-            let mut layout = LabelLayout::default();
+            let mut layout = LabelLayout::new(1_000.0);
             let mut placed: Vec<Rect> = Vec::new();
             for (x, y, width) in places {
                 let candidates = [(0.0, 0.0), (0.0, 20.0), (20.0, 0.0)].map(|(dx, dy)| Candidate {

@@ -1,14 +1,14 @@
 //! Computes the lanes of the timeline: one line for each node, whose style shows the node's role over time. Pure.
 
 use wiber_protocol::{
-    event::{EventKind, TraceEvent},
+    event::{EventKind, Leg, RpcKind, TraceEvent},
     status::Role,
 };
 
-use super::{
-    scale::{Axis, Places},
-    tell::role_in,
-};
+use super::tell::role_in;
+
+/// A node counts as silent if it has recorded no event for this long, in microseconds, while other nodes have.
+const SILENT_US: i64 = 1_500_000;
 
 /// A node and its current state, as the gateway sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,12 +16,14 @@ pub struct Lane {
     pub name: String,
     /// The Raft id in the node's data directory; `None` if it is not known.
     pub raft_id: Option<String>,
-    /// The node's current role; `None` if the node is not live.
+    /// The node's current role; `None` if the node is not live, or if the diagram shows the past.
     pub role: Option<Role>,
     /// Whether the gateway receives the node's events.
     pub alive: bool,
     /// Whether the node runs without taking part in the cluster: it is not a member, or it is out of service.
     pub is_outside: bool,
+    /// Whether the gateway has dropped a part of the events. A missing receive then proves nothing.
+    pub is_thinned: bool,
 }
 
 /// Returns the pairs of Raft id and node name, for all nodes whose Raft id is known.
@@ -41,6 +43,8 @@ pub enum LaneState {
     Unknown,
     /// The process runs but takes no part in the cluster.
     Outside,
+    /// The node records no events. It may have stopped, or be frozen.
+    Silent,
     /// The process does not run.
     Down,
 }
@@ -51,7 +55,7 @@ impl LaneState {
             Self::Running(role) => role.as_str(),
             Self::Unknown => "unknown",
             Self::Outside => "outside",
-            Self::Down => "down",
+            Self::Silent | Self::Down => "down",
         }
     }
 
@@ -59,7 +63,8 @@ impl LaneState {
     pub fn word(self) -> &'static str {
         match self {
             Self::Running(role) => role.as_str(),
-            Self::Unknown => "running",
+            Self::Unknown => "role unknown",
+            Self::Silent => "no events",
             Self::Outside => "takes no part",
             Self::Down => "not running",
         }
@@ -75,45 +80,44 @@ pub struct Stretch {
 }
 
 /// Splits a lane into sections in which the node's state does not change. The sections cover the lane from `left` to
-/// `right`. `events` must contain all known events of the node in order, even those that are not drawn.
+/// `right`. `known` must contain the events of all nodes in the order of time, even those that are not drawn.
 pub fn stretches(
     lane: &Lane,
-    events: &[&TraceEvent],
-    axis: Axis,
-    places: &Places,
+    known: &[&TraceEvent],
+    x_of: &dyn Fn(&TraceEvent) -> i64,
     (left, right): (i64, i64),
 ) -> Vec<Stretch> {
-    let x_of = |event: &TraceEvent| places.x_at(axis.value(event)).clamp(left, right);
-    let first = if events.is_empty() && !lane.alive {
-        LaneState::Down
-    } else {
-        LaneState::Unknown
-    };
-    let mut changes = vec![(left, first)];
+    let mut changes = vec![(left, LaneState::Unknown)];
     let mut last: Option<&TraceEvent> = None;
-    for event in events {
-        if let Some(last) = last
-            && last.epoch != event.epoch
-        {
+    // Whether another node became the leader after this node's last event.
+    let mut missed_election = false;
+    for &event in known {
+        let new_role = event
+            .detail
+            .as_deref()
+            .filter(|_| event.kind == EventKind::Role)
+            .and_then(role_in);
+        if event.node != lane.name {
+            missed_election |= new_role == Some(Role::Leader);
+            continue;
+        }
+        if let Some(last) = last.filter(|last| last.epoch != event.epoch) {
             changes.push((x_of(last), LaneState::Down));
             changes.push((x_of(event), LaneState::Unknown));
         }
-        if event.kind == EventKind::Role
-            && let Some(role) = event.detail.as_deref().and_then(role_in)
-        {
-            changes.push((x_of(event), LaneState::Running(role)));
-        }
-        last = Some(event);
+        changes.extend(new_role.map(|role| (x_of(event), LaneState::Running(role))));
+        fill_unknown(&mut changes, implied_role(event, lane));
+        (last, missed_election) = (Some(event), false);
     }
-    if let Some(last) = last
-        && !lane.alive
-    {
-        changes.push((x_of(last), LaneState::Down));
+    let is_recent = last
+        .zip(known.last())
+        .is_some_and(|(last, newest)| newest.corrected_us - last.corrected_us < SILENT_US);
+    if !lane.alive {
+        changes.push((last.map_or(left, x_of), LaneState::Down));
+    } else if lane.role.is_none() && (missed_election || !is_recent) {
+        changes.push((last.map_or(left, x_of), LaneState::Silent));
     }
-    // If no event shows the role in the last section, use the node's current role.
-    if let (Some((_, state @ LaneState::Unknown)), Some(role)) = (changes.last_mut(), lane.role) {
-        *state = LaneState::Running(role);
-    }
+    fill_unknown(&mut changes, lane.role);
     let mut stretches: Vec<Stretch> = Vec::new();
     for (place, (from, state)) in changes.iter().enumerate() {
         // If the node's clock went back, the next section may begin before this one. This section is then left out.
@@ -131,18 +135,31 @@ pub fn stretches(
     stretches
 }
 
+/// Gives `role` to the last section, if no event has named its role.
+fn fill_unknown(changes: &mut [(i64, LaneState)], role: Option<Role>) {
+    if let (Some((_, state @ LaneState::Unknown)), Some(role)) = (changes.last_mut(), role) {
+        *state = LaneState::Running(role);
+    }
+}
+
+/// Returns the role that a message implies: only a leader sends appends and heartbeats.
+fn implied_role(event: &TraceEvent, lane: &Lane) -> Option<Role> {
+    let rpc = event.rpc.as_ref()?;
+    let is_from_leader = rpc.leg == Leg::Request && matches!(rpc.kind, RpcKind::Append | RpcKind::Heartbeat);
+    is_from_leader.then_some(match (event.kind, lane.role) {
+        (EventKind::Send, _) => Role::Leader,
+        (_, Some(Role::Learner)) => Role::Learner,
+        _ => Role::Follower,
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::{sample::*, scale::Scale},
-        *,
-    };
+    use super::{super::sample::*, *};
 
     fn states(lane: &Lane, events: &[TraceEvent]) -> Vec<LaneState> {
         let drawn: Vec<&TraceEvent> = events.iter().collect();
-        let places = Scale::default().place(Axis::Lamport, &drawn, &[]);
-        let own: Vec<&TraceEvent> = events.iter().filter(|event| event.node == lane.name).collect();
-        let stretches = stretches(lane, &own, Axis::Lamport, &places, (-20, places.right() + 20));
+        let stretches = stretches(lane, &drawn, &|event| event.corrected_us, (0, i64::MAX));
         assert!(
             stretches.windows(2).all(|pair| pair[0].to <= pair[1].from),
             "{stretches:?}"
@@ -156,7 +173,7 @@ mod tests {
             raft_id: None,
             role,
             alive,
-            is_outside: false,
+            ..Lane::default()
         }
     }
 
@@ -216,6 +233,17 @@ mod tests {
                 LaneState::Down,
                 LaneState::Running(Role::Follower)
             ]
+        );
+    }
+
+    #[test]
+    fn a_past_leader_is_known_by_its_heartbeats_and_ends_with_them() {
+        let mut sample = Sample::default();
+        sample.heartbeats("n1", 1);
+        sample.election("n2", &["n3"]);
+        assert_eq!(
+            states(&lane("n1", None, true), &sample.events()),
+            [LaneState::Running(Role::Leader), LaneState::Silent]
         );
     }
 }

@@ -1,13 +1,34 @@
 //! The SVG paths of event marks and arrows. The marks on the lanes differ in shape, fill or label, so that readers can
 //! tell them apart without colour.
 
-use std::fmt::Write as _;
+use std::fmt;
 
 use wiber_protocol::{event::EventKind, status::Role};
 
-use super::labels::Line;
+use super::{figure::rounded, labels::Line};
 
-/// The shape that marks an event in the diagram.
+/// A point in a path, written with one decimal. Formatting integers is several times faster than formatting floats.
+pub(super) struct Point(pub f64, pub f64);
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (px, end) in [(self.0, " "), (self.1, "")] {
+            let tenths = rounded(px * 10.0);
+            let sign = if tenths < 0 { "-" } else { "" };
+            write!(f, "{sign}{}.{}{end}", tenths.abs() / 10, tenths.abs() % 10)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the SVG path of a circle.
+pub(super) fn circle(x: f64, y: f64, radius: f64) -> String {
+    let (left, right) = (Point(x - radius, y).to_string(), Point(x + radius, y));
+    // A radius that is too small grows until the arc is a half circle (SVG 2, section 9.5.1).
+    format!("M{left}A1 1 0 0 0 {right}A1 1 0 0 0 {left}")
+}
+
+/// The shape that marks an event in the diagram. Later variants cover earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mark {
     /// The start or the end of an arrow between two nodes.
@@ -27,21 +48,6 @@ pub enum Mark {
 }
 
 impl Mark {
-    /// The marks that are drawn on lanes, in drawing order. Later marks cover earlier marks.
-    pub const ON_LANES: [Self; 11] = [
-        Self::Dot,
-        Self::Append,
-        Self::Flush,
-        Self::Commit,
-        Self::Apply,
-        Self::Vote,
-        Self::Leads,
-        Self::Role,
-        Self::Publish,
-        Self::Deliver,
-        Self::Fault,
-    ];
-
     pub fn of(kind: EventKind, role: Option<Role>) -> Self {
         match kind {
             EventKind::Send | EventKind::Receive => Self::Dot,
@@ -77,24 +83,18 @@ impl Mark {
 
     /// Returns the SVG path of the mark, with its centre at (`x`, `y`).
     pub fn path(self, x: f64, y: f64) -> String {
-        let circle = |r: f64| {
-            format!(
-                "M{:.1} {y:.1}a{r} {r} 0 1 0 {d} 0a{r} {r} 0 1 0-{d} 0",
-                x - r,
-                d = 2.0 * r
-            )
-        };
-        let at = format!("M{x:.1} {y:.1}");
+        let circle = |radius| circle(x, y, radius);
+        let at = Point(x, y);
         match self {
             Self::Dot => circle(1.6),
-            Self::Append | Self::Flush => format!("{at}m-3.5-3.5h7v7h-7z"),
+            Self::Append | Self::Flush => format!("M{at}m-3.5-3.5h7v7h-7z"),
             Self::Commit => circle(5.0),
             Self::Apply => circle(3.6),
-            Self::Vote => format!("{at}m0-5.4l5.4 5.4-5.4 5.4-5.4-5.4z"),
-            Self::Leads | Self::Role => format!("{at}m0-7v14"),
-            Self::Publish => format!("{at}m-4-4.4l8.4 4.4-8.4 4.4z"),
-            Self::Deliver => format!("{at}m-4.4 4l4.4-8.4 4.4 8.4z"),
-            Self::Fault => format!("{at}m-4-4l8 8m0-8l-8 8"),
+            Self::Vote => format!("M{at}m0-5.4l5.4 5.4-5.4 5.4-5.4-5.4z"),
+            Self::Leads | Self::Role => format!("M{at}m0-7v14"),
+            Self::Publish => format!("M{at}m-4-4.4l8.4 4.4-8.4 4.4z"),
+            Self::Deliver => format!("M{at}m-4.4 4l4.4-8.4 4.4 8.4z"),
+            Self::Fault => format!("M{at}m-4-4l8 8m0-8l-8 8"),
             Self::Client => circle(3.2),
         }
     }
@@ -115,20 +115,13 @@ pub fn arrow_path(Line { from, to }: Line) -> String {
     );
     let (back_x, back_y) = (-dx * HEAD_LENGTH, -dy * HEAD_LENGTH);
     let (side_x, side_y) = (-dy * HEAD_HALF_WIDTH, dx * HEAD_HALF_WIDTH);
-    let mut path = format!("M{:.1} {:.1}L{:.1} {:.1}", start.0, start.1, tip.0, tip.1);
-    // Writing to a string cannot fail.
-    let _ = write!(
-        path,
-        // The arrowhead is a separate subpath, so that only the arrowhead is filled.
-        "M{:.1} {:.1}l{:.1} {:.1}l{:.1} {:.1}z",
-        tip.0,
-        tip.1,
-        back_x + side_x,
-        back_y + side_y,
-        -2.0 * side_x,
-        -2.0 * side_y
+    let (start, tip) = (Point(start.0, start.1), Point(tip.0, tip.1));
+    let (side, base) = (
+        Point(back_x + side_x, back_y + side_y),
+        Point(-2.0 * side_x, -2.0 * side_y),
     );
-    path
+    // The arrowhead is a separate subpath, so that only the arrowhead is filled.
+    format!("M{start}L{tip}M{tip}l{side}l{base}z")
 }
 
 #[cfg(test)]
@@ -141,7 +134,7 @@ mod tests {
             from: (0.0, 0.0),
             to: (0.0, 100.0),
         });
-        assert_eq!(path, "M0.0 5.0L0.0 95.0M0.0 95.0l-2.3 -5.5l4.6 -0.0z");
+        assert_eq!(path, "M0.0 5.0L0.0 95.0M0.0 95.0l-2.3 -5.5l4.6 0.0z");
     }
 
     #[test]
@@ -149,7 +142,7 @@ mod tests {
         assert_eq!(Mark::Flush.path(10.0, 20.0), "M10.0 20.0m-3.5-3.5h7v7h-7z");
         assert_eq!(
             Mark::Commit.path(10.0, 20.0),
-            "M5.0 20.0a5 5 0 1 0 10 0a5 5 0 1 0-10 0"
+            "M5.0 20.0A1 1 0 0 0 15.0 20.0A1 1 0 0 0 5.0 20.0"
         );
     }
 }

@@ -3,7 +3,14 @@
 use proptest::prelude::*;
 use wiber_protocol::event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent};
 
-use super::trace::EventId;
+use super::{
+    address::Address,
+    drawing::{Size, draw},
+    figure::Figure,
+    lanes::Lane,
+    trace::EventId,
+    window,
+};
 
 pub(super) const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// The time at which the simulated processes start, in microseconds since the Unix epoch.
@@ -224,4 +231,22 @@ pub(super) fn play(steps: &[Step]) -> Sample {
         }
     }
     sample
+}
+
+/// Draws `events` for three running nodes, 1,260 pixels wide.
+pub(super) fn drawn(events: &[TraceEvent], address: &Address) -> Figure {
+    let lanes = NODES.map(|name| Lane {
+        name: name.into(),
+        alive: true,
+        ..Lane::default()
+    });
+    draw(
+        &window::by_time(events.iter().collect()),
+        &lanes,
+        address,
+        Size {
+            width: 1_260,
+            compact: false,
+        },
+    )
 }

@@ -1,57 +1,80 @@
-//! The state that the components of the timeline share: the options, the selected event and the current drawing.
-
-use std::collections::BTreeSet;
+//! The state that the components of the timeline share: the user's choices, the events and the current figure.
+//!
+//! A live timeline draws the live view's trace. A pause copies that trace. Any other moment comes from the gateway.
 
 use leptos::prelude::*;
 use wiber_protocol::event::TraceEvent;
 
 use super::{
-    drawing::{PreviousDrawing, draw},
-    figure::{Figure, Layer, Options},
+    address::{Address, Moment},
+    drawing::{Size, draw, visible},
+    figure::Figure,
+    history::{History, request},
     hit::Target,
     lanes::{Lane, names},
-    scale::Axis,
-    trace::{EventId, Trace},
+    trace::EventId,
+    window,
 };
-use crate::live::Live;
+use crate::{
+    live::{Live, use_live},
+    reactive::memo,
+    rest::{Loaded, Refresh, load},
+    view::NodeView,
+};
+
+/// The width of the diagram that the server renders. It fills a window of 1,440 pixels.
+const RENDERED_PX: i64 = 1_260;
 
 #[derive(Clone, Copy)]
 pub struct State {
     live: StoredValue<Live>,
     pub docked: bool,
-    pub axis: RwSignal<Axis>,
-    pub hidden: RwSignal<BTreeSet<Layer>>,
-    pub selected: RwSignal<Option<EventId>>,
-    /// The event or arrow at the pointer or the keyboard cursor.
+    pub address: RwSignal<Address>,
+    /// The address in the URL and in the request to the gateway. It lags while the user moves the diagram.
+    pub settled: RwSignal<Address>,
+    /// Whether the last change was a move. Consecutive moves share one entry of the browser's history.
+    pub is_moving: StoredValue<bool>,
+    pub is_live: Memo<bool>,
+    pub width: RwSignal<i64>,
+    /// The event or arrow at the pointer.
     pub pointed: RwSignal<Option<Target>>,
-    /// The copy of the trace that is shown during a pause; `None` while the timeline is live.
-    frozen: RwSignal<Option<Frozen>>,
-    lanes: Memo<Vec<Lane>>,
-    previous: StoredValue<PreviousDrawing>,
+    pub history: Loaded<History>,
+    pause: RwSignal<Pause>,
+    pub lanes: Memo<Vec<Lane>>,
     pub figure: RwSignal<Figure>,
+    /// Whether the canvas shows the figure. Otherwise, an SVG image does.
+    pub is_on_canvas: RwSignal<bool>,
 }
 
-/// The events and the nodes as they were when the timeline was paused.
-#[derive(Clone, Debug, PartialEq)]
-struct Frozen {
+/// The events and the nodes as they were when the timeline was last paused.
+#[derive(Default)]
+struct Pause {
     events: Vec<TraceEvent>,
     lanes: Vec<Lane>,
-    at_ms: i64,
+    /// The request that these events make unnecessary.
+    request: String,
 }
 
 impl State {
-    pub fn new(live: Live, docked: bool, axis: Axis, selected: Option<EventId>) -> Self {
+    pub fn new(docked: bool, first: Address) -> Self {
+        let live = use_live();
+        let (address, settled) = (RwSignal::new(first.clone()), RwSignal::new(first));
+        let pause = RwSignal::new(Pause::default());
+        let needed = move || Some(request(&settled.read())).filter(|path| *path != pause.read().request);
         let state = Self {
             live: StoredValue::new(live),
             docked,
-            axis: RwSignal::new(axis),
-            hidden: RwSignal::new(Options::default().hidden),
-            selected: RwSignal::new(selected),
+            address,
+            settled,
+            is_moving: StoredValue::new(false),
+            is_live: memo(move || address.read().at.is_none()),
+            width: RwSignal::new(RENDERED_PX),
             pointed: RwSignal::new(None),
-            frozen: RwSignal::new(None),
-            lanes: Memo::new(move |_| lanes_of(live)),
-            previous: StoredValue::new(PreviousDrawing::default()),
+            history: load(Refresh::Never, move || needed().unwrap_or_default()),
+            pause,
+            lanes: memo(move || live.nodes().into_iter().map(lane_of).collect()),
             figure: RwSignal::new(Figure::default()),
+            is_on_canvas: RwSignal::new(false),
         };
         state.redraw();
         state
@@ -61,154 +84,179 @@ impl State {
         self.live.get_value()
     }
 
-    /// Makes the current effect run again when the options, the selected event, the pause or the states of the nodes
-    /// change.
-    pub fn track_options(self) {
-        self.axis.track();
-        self.hidden.track();
-        self.selected.track();
-        self.frozen.track();
-        self.lanes.track();
-    }
-
-    /// Makes the current effect run again when new events arrive, unless the timeline is paused.
-    pub fn track_trace(self) {
-        if self.is_live() {
-            self.live().trace_mark();
-        }
-    }
-
-    /// Returns the newest event that is neither a heartbeat nor a discovery probe.
-    pub fn newest(self) -> Option<EventId> {
-        self.live().with_trace(|trace| {
-            trace
-                .iter()
-                .rev()
-                .find(|event| !crate::view::is_beat(event))
-                .map(EventId::of)
-        })
-    }
-
-    /// Redraws the diagram. While the timeline is paused, the diagram shows the events that were known when the pause
-    /// began.
     pub fn redraw(self) {
-        let figure = untrack(|| {
-            let options = Options {
-                axis: self.axis.get(),
-                compact: self.docked,
-                hidden: self.hidden.get(),
-                selected: self.selected.get(),
-            };
-            self.with_picture(|events, lanes| {
-                let trace = Trace::read(events.iter().copied());
-                self.previous
-                    .try_update_value(|previous| draw(&trace, lanes, &options, previous))
-                    .unwrap_or_default()
-            })
-        });
-        if self.figure.try_with_untracked(|drawn| *drawn != figure) == Some(true) {
+        let size = Size {
+            width: self.width.get_untracked(),
+            compact: self.docked,
+        };
+        let figure = self.with_events(&|known, lanes, address| draw(known, lanes, address, size));
+        if *self.figure.read_untracked() != figure {
             self.figure.set(figure);
         }
     }
 
-    fn with_picture<R>(self, read: impl FnOnce(&[&TraceEvent], &[Lane]) -> R) -> R {
-        self.frozen.with(|frozen| {
-            if let Some(frozen) = frozen {
-                return read(&frozen.events.iter().collect::<Vec<_>>(), &frozen.lanes);
+    /// Calls `read` with the known events in the order of time, and with their lanes.
+    fn with_events<R>(self, read: &impl Fn(&[&TraceEvent], &[Lane], &Address) -> R) -> R {
+        let (address, pause) = (self.address.read_untracked(), self.pause.read_untracked());
+        let (figure, lanes) = (self.figure.read_untracked(), self.lanes.get_untracked());
+        match (address.at, &*self.history.value.read_untracked()) {
+            (Some(_), Some(history)) => {
+                let known = window::by_time(history.events.iter().collect());
+                read(&known, &untrack(|| self.past_lanes()), &address)
             }
-            let lanes = self.lanes.get();
-            self.live()
-                .with_trace(|trace| read(&trace.iter().collect::<Vec<_>>(), &lanes))
-        })
+            (Some(_), None) => {
+                let lanes = if pause.lanes.is_empty() {
+                    &lanes
+                } else {
+                    &pause.lanes
+                };
+                read(&pause.events.iter().collect::<Vec<_>>(), lanes, &address)
+            }
+            (None, _) => self.live().with_trace(|trace| {
+                // The trace is empty until the socket has brought it again. The picture stays meanwhile.
+                let known = if trace.is_empty() {
+                    figure.events().collect()
+                } else {
+                    window::live(trace)
+                };
+                read(&known, &lanes, &address)
+            }),
+        }
     }
 
-    /// Returns the pairs of Raft id and node name, for all nodes whose Raft id is known.
+    /// Returns lanes that claim nothing about a node, so that only its events decide.
+    fn past_lanes(self) -> Vec<Lane> {
+        let is_thinned = self.is_thinned();
+        let past = |lane| Lane {
+            role: None,
+            alive: true,
+            is_outside: false,
+            is_thinned,
+            ..lane
+        };
+        self.lanes.get().into_iter().map(past).collect()
+    }
+
+    /// Returns whether the gateway has dropped a part of the events at the shown moment.
+    pub fn is_thinned(self) -> bool {
+        let before_us = self
+            .history
+            .value
+            .read()
+            .as_ref()
+            .and_then(|history| history.thinned_before_us);
+        self.address.read().at.is_some_and(|at| Some(at.us()) < before_us)
+    }
+
+    /// Returns the pairs of Raft id and node name.
     pub fn names(self) -> Vec<(String, String)> {
-        self.with_picture(|_, lanes| names(lanes))
+        names(&self.lanes.read_untracked())
     }
 
-    /// Returns the event with this id; `None` if the trace no longer contains it.
-    pub fn event(self, id: &EventId) -> Option<TraceEvent> {
-        let is_it =
-            |event: &TraceEvent| event.seq == id.seq && event.epoch == id.epoch && event.node == id.node;
-        self.with_picture(|events, _| {
-            events
-                .iter()
-                .find(|event| is_it(event))
-                .map(|event| (*event).clone())
-        })
+    /// Changes the address, and adds an entry to the browser's history.
+    pub fn change(self, change: &dyn Fn(&mut Address)) {
+        self.is_moving.set_value(false);
+        change(&mut self.address.write());
+        self.settled.set(self.address.get_untracked());
     }
 
-    /// Returns the event that is nearest to the cluster time `at_us`. Returns `None` if the trace does not reach back
-    /// to that time.
-    pub fn event_near(self, at_us: i64) -> Option<EventId> {
-        self.with_picture(|events, _| {
-            let oldest_us = events.iter().map(|event| event.corrected_us).min()?;
-            let nearest = events
-                .iter()
-                .filter(|event| !crate::view::is_beat(event))
-                .min_by_key(|event| (event.corrected_us - at_us).unsigned_abs())?;
-            (oldest_us <= at_us).then(|| EventId::of(nearest))
-        })
+    pub fn pause(self) {
+        if self.is_live.get_untracked() {
+            self.hold();
+            self.change(&|_| ());
+        }
     }
 
-    /// Returns true if new events are drawn: neither the timeline nor the whole page is paused.
-    pub fn is_live(self) -> bool {
-        self.frozen.with(Option::is_none) && !self.live().paused()
-    }
-
-    /// Returns the time at which the timeline was paused, in milliseconds since the Unix epoch; `None` if it is not
-    /// paused.
-    pub fn frozen_at_ms(self) -> Option<i64> {
-        self.frozen
-            .with(|frozen| frozen.as_ref().map(|frozen| frozen.at_ms))
-    }
-
-    /// Pauses the timeline. From then on, it shows only the events that are known now. Does nothing if the timeline is
-    /// already paused.
-    pub fn freeze(self) {
-        untrack(|| {
-            if self.frozen.with(Option::is_some) {
-                return;
-            }
-            let (events, lanes) = self.with_picture(|events, lanes| {
-                let events = events.iter().map(|event| (*event).clone()).collect();
-                (events, lanes.to_vec())
-            });
-            self.frozen.set(Some(Frozen {
-                events,
-                lanes,
-                at_ms: self.live().heard_at_ms(),
-            }));
+    /// Fixes the address to the drawn events and the selected event.
+    fn hold(self) {
+        let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
+        let (live, was_live) = (self.live(), address.at.is_none());
+        let us = address.at.map(Moment::us).or(figure.middle_us());
+        address.at = Some(Moment::Exact {
+            us: us.unwrap_or(live.heard_at_untracked() * 1_000),
         });
+        address.selected = figure.selected.as_ref().map(EventId::of);
+        if was_live && let Some(last) = figure.spots.last() {
+            // Under load, the trace has moved on since the last drawing.
+            let is_seen = |event: &&TraceEvent| {
+                event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
+            };
+            let events = live.with_trace(|trace| {
+                let events = trace.iter().filter(is_seen).chain(figure.events());
+                window::by_time(events.collect()).into_iter().cloned().collect()
+            });
+            self.pause.set(Pause {
+                events,
+                lanes: self.lanes.get_untracked(),
+                request: request(&address),
+            });
+        }
+        self.address.set(address);
     }
 
-    /// Ends the pause of the timeline and of the whole page. Clears the selection and draws the newest events.
+    /// Ends the pause of the timeline and of the whole page.
     pub fn go_live(self) {
-        self.selected.set(None);
-        self.pointed.set(None);
-        self.frozen.set(None);
-        if untrack(|| self.live().paused()) {
+        self.change(&|address| (address.at, address.selected) = (None, None));
+        if self.live().paused_untracked() {
             self.live().set_paused(false);
         }
     }
 
-    /// Selects the event `id` and pauses the timeline. If `id` is `None`, only clears the selection.
-    pub fn select(self, id: Option<EventId>) {
-        if id.is_some() {
-            self.freeze();
+    /// Pauses the timeline, and selects the event `id` or no event.
+    pub fn select(self, id: Option<&EventId>) {
+        self.hold();
+        self.change(&|address| address.selected = id.cloned());
+    }
+
+    /// Moves the diagram to the cluster time `us`, and selects the event `id` or no event.
+    pub fn move_to(self, us: i64, id: Option<EventId>) {
+        self.hold();
+        let mut address = self.address.write();
+        (address.at, address.selected) = (Some(Moment::Exact { us }), id);
+    }
+
+    /// Moves the diagram by a number of events, to the past if it is negative.
+    pub fn pan(self, events: isize) {
+        let Some(middle_us) = self.figure.read_untracked().middle_us() else {
+            return;
+        };
+        self.hold();
+        if let Some(event) = self.event_from(&|event| event.corrected_us >= middle_us, events) {
+            self.move_to(event.corrected_us, self.address.get_untracked().selected);
         }
-        self.selected.set(id);
+    }
+
+    /// Moves the selection by a number of events. Without a selection, selects the newest drawn event.
+    pub fn step(self, events: isize) {
+        self.hold();
+        let (address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
+        let next = address
+            .selected
+            .and_then(|id| self.event_from(&|event| id.is(event), events));
+        if let Some(event) = next.as_ref().or(figure.events().last()) {
+            let id = EventId::of(event);
+            let unmoved = address.at.filter(|_| figure.spot(&id).is_some());
+            self.move_to(unmoved.map_or(event.corrected_us, Moment::us), Some(id));
+        }
+    }
+
+    /// Returns the visible event `steps` after the first one that `is_start`, or else the outermost one.
+    fn event_from(self, is_start: &dyn Fn(&TraceEvent) -> bool, steps: isize) -> Option<TraceEvent> {
+        self.with_events(&|known, lanes, address| {
+            let events = visible(known, lanes, address);
+            let start = events.iter().position(|event| is_start(event))?;
+            Some(events[start.saturating_add_signed(steps).min(events.len() - 1)].clone())
+        })
     }
 }
 
-fn lanes_of(live: Live) -> Vec<Lane> {
-    let lane = |node: crate::view::NodeView| Lane {
+fn lane_of(node: NodeView) -> Lane {
+    Lane {
         raft_id: node.status.as_ref().map(|status| status.raft_id.to_string()),
         role: node.live_role(),
         alive: node.live,
         is_outside: node.live && !node.takes_part(),
+        is_thinned: false,
         name: node.id,
-    };
-    live.nodes().into_iter().map(lane).collect()
+    }
 }

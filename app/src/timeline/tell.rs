@@ -5,7 +5,7 @@ use wiber_protocol::{
     status::Role,
 };
 
-use crate::words::{NBSP, counted, grouped, millis};
+use crate::words::{NBSP, age, counted, grouped, millis};
 
 /// Returns the label for the arrow of an RPC message. `detail` is the detail text of its send or receive.
 pub fn arrow_word(rpc: &RpcMessage, detail: Option<&str>) -> &'static str {
@@ -160,13 +160,17 @@ pub fn with_node_names(text: &str, names: &[(String, String)]) -> String {
         .fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
 }
 
-/// Formats the time from a send to its receive. The time can be negative, because the nodes' clocks may disagree.
-pub fn format_flight_time(us: i64) -> String {
+/// Formats the time between two events. The time can be negative, because the nodes' clocks may disagree.
+pub fn span(us: i64) -> String {
     let sign = if us < 0 { "−" } else { "" };
-    format!(
-        "{sign}{}{NBSP}ms",
-        millis(super::figure::to_px(us.abs()) / 1_000.0)
-    )
+    if us.abs() < 1_000_000 {
+        format!(
+            "{sign}{}{NBSP}ms",
+            millis(super::figure::to_px(us.abs()) / 1_000.0)
+        )
+    } else {
+        format!("{sign}{}", age((us.unsigned_abs() + 50_000) / 100_000 * 100))
+    }
 }
 
 /// Formats a Lamport time for the label of an arrow. If the time is 100,000 or higher, writes only its last three

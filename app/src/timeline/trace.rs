@@ -27,6 +27,10 @@ pub struct EventId {
 }
 
 impl EventId {
+    pub fn is(&self, event: &TraceEvent) -> bool {
+        event.seq == self.seq && event.epoch == self.epoch && event.node == self.node
+    }
+
     pub fn of(event: &TraceEvent) -> Self {
         Self {
             node: event.node.clone(),
@@ -132,9 +136,7 @@ impl<'a> Trace<'a> {
     }
 
     pub fn find(&self, id: &EventId) -> Option<usize> {
-        self.events
-            .iter()
-            .position(|event| event.seq == id.seq && event.epoch == id.epoch && event.node == id.node)
+        self.events.iter().position(|event| id.is(event))
     }
 
     /// Returns the causal relation of every event to the event at the index `selected`.

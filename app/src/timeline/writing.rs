@@ -1,7 +1,5 @@
 //! Places the texts in the diagram: labels on the arrows, notes beside the lanes, and numbers below the axis. Pure.
 
-use std::collections::BTreeSet;
-
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
@@ -23,7 +21,7 @@ const LINE_HEIGHT: f64 = 14.0;
 /// The distance from the top of a label to the baseline of its text, in pixels.
 const BASELINE: f64 = 11.0;
 /// Minimum distance between two numbers below the axis, in pixels.
-const TICK_SPACE_PX: f64 = 26.0;
+const TICK_SPACE_PX: f64 = 48.0;
 /// Maximum length of a note beside a lane, in characters. The rest of a longer note is replaced by an ellipsis.
 const NOTE_CHARS: usize = 72;
 
@@ -40,7 +38,7 @@ pub enum LabelStyle {
 impl LabelStyle {
     pub fn class(self) -> &'static str {
         match self {
-            Self::Arrow => "arrow",
+            Self::Arrow => "rpc",
             Self::Election => "asks",
             Self::Leader => "leads",
             Self::Note => "note",
@@ -61,14 +59,6 @@ pub struct Label {
 }
 
 impl Label {
-    /// Labels with the same key look the same, so they are not rendered again.
-    pub fn key(&self) -> String {
-        format!(
-            "{:.0} {:.0} {} {} {}",
-            self.x, self.y, self.word, self.number, self.faint
-        )
-    }
-
     /// Returns the rectangle that the label covers.
     pub fn rect(&self) -> Rect {
         Rect {
@@ -134,8 +124,8 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
             );
             let wordings = [
                 (arrow.word.to_owned(), format!("{sent}→{received}")),
-                (arrow.word.to_owned(), sent.clone()),
-                (String::new(), sent),
+                (arrow.word.to_owned(), sent),
+                (arrow.word.to_owned(), String::new()),
             ];
             let (from, to) = (arrow.line.from, arrow.line.to);
             // The more slanted the arrow, the further the label must be from it. Otherwise, the arrow would touch the
@@ -171,12 +161,7 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
 }
 
 /// Places notes about faults, role changes and votes beside the lanes.
-pub fn notes<'a>(
-    layout: &mut LabelLayout,
-    spots: &[Spot],
-    names: &[(String, String)],
-    event_of: impl Fn(&super::trace::EventId) -> Option<&'a TraceEvent>,
-) -> Vec<Label> {
+pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)]) -> Vec<Label> {
     let rank = |kind: EventKind| match kind {
         EventKind::Fault => Some(0),
         EventKind::Role => Some(1),
@@ -185,10 +170,7 @@ pub fn notes<'a>(
     };
     let mut told: Vec<(u8, &Spot, &TraceEvent)> = spots
         .iter()
-        .filter_map(|spot| {
-            let event = event_of(&spot.event)?;
-            Some((rank(event.kind)?, spot, event))
-        })
+        .filter_map(|spot| Some((rank(spot.event.kind)?, spot, &spot.event)))
         .collect();
     sort_by_key(&mut told, |(rank, ..)| *rank);
     told.into_iter()
@@ -247,24 +229,22 @@ fn note_text(event: &TraceEvent, names: &[(String, String)]) -> Option<String> {
     Some(format!("{}…", cut.trim_end()))
 }
 
-/// Returns the numbers below the axis. Numbers from the last call (`remembered`) stay, and new ones are added only to
-/// their right.
-pub fn ticks(places: &Places, axis: Axis, remembered: &mut BTreeSet<i64>) -> Vec<Tick> {
-    let mut ticks: Vec<(i64, i64, String)> = Vec::new();
-    let last_kept = remembered.last().copied();
-    for (value, x) in places.values() {
-        let text = tick_text(value, axis);
-        let kept = remembered.contains(&value);
-        let is_new = last_kept.is_none_or(|last| value > last);
-        let room = ticks.last().is_none_or(|(_, before_x, before)| {
-            to_px(x - before_x) >= f64::midpoint(width("", before), width("", &text)) + TICK_SPACE_PX
-        });
-        if room && (kept || is_new) {
-            ticks.push((value, x, text));
+/// Returns the numbers below the axis, as many as fit into a diagram that ends at `right`.
+pub fn ticks(places: &Places<'_>, axis: Axis, right: i64) -> Vec<Tick> {
+    let longest = places.columns.last().map(|column| tick_text(column.0, axis));
+    let half = width("", &longest.unwrap_or_default()) / 2.0;
+    let mut free_from = 0.0;
+    let mut ticks = Vec::new();
+    for &(value, x) in &places.columns {
+        if to_px(x) - half >= free_from && half <= to_px(right - x) {
+            free_from = to_px(x) + half + TICK_SPACE_PX;
+            ticks.push(Tick {
+                x,
+                text: tick_text(value, axis),
+            });
         }
     }
-    *remembered = ticks.iter().map(|(value, ..)| *value).collect();
-    ticks.into_iter().map(|(_, x, text)| Tick { x, text }).collect()
+    ticks
 }
 
 /// Formats a number below the axis. A Lamport time is written in full. A clock time is written as the seconds within

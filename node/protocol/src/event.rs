@@ -120,11 +120,9 @@ pub struct TraceEvent {
     pub offset: Option<u64>,
     /// The event concerns the entries from this one to `log_index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(target_arch = "wasm32", serde(skip_deserializing))]
     pub first_index: Option<u64>,
     /// The Lamport times of the first and the last record that the event concerns. They rise strictly along the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(target_arch = "wasm32", serde(skip_deserializing))]
     pub record_lamports: Option<[u64; 2]>,
     /// The content of a vote or pre-vote message.
     #[serde(default, skip_serializing_if = "Option::is_none")]

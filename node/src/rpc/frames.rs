@@ -100,6 +100,7 @@ pub(crate) fn describe_request(request: &Request, trace: &Trace, event: &mut Tra
 pub(crate) fn describe_response(response: &Response, event: &mut TraceEvent) {
     match response {
         Response::Vote(reply) | Response::PreVote(reply) => {
+            event.detail = Some(if reply.granted { "granted" } else { "refused" }.to_owned());
             event.ballot = Some(Box::new(Ballot {
                 granted: Some(reply.granted),
                 ..ballot(reply.vote.term, reply.last)

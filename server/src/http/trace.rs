@@ -2,6 +2,7 @@
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
+use wiber_app::timeline::{filter::Filter, history};
 
 use crate::{
     openapi::{Route, Routes, Section},
@@ -40,16 +41,37 @@ struct EventsQuery {
     to_us: Option<u64>,
     /// Maximum number of events. The default is 2,000. An answer never has more than 20,000.
     limit: u64,
+    /// Asks for the events on both sides of this time instead of the newest. Half of them are the nearest events, and
+    /// half are the nearest that pass `hide`, `without` and `topic`.
+    around_us: Option<u64>,
+    /// With `around_us`: the timeline's hidden kinds of events, separated by commas.
+    hide: Option<String>,
+    /// With `around_us`: the timeline's hidden nodes, separated by commas.
+    without: Option<String>,
+    /// With `around_us`: the timeline's topic.
+    topic: Option<String>,
 }
 
 impl FromParams for EventsQuery {
-    const NAMES: &'static [&'static str] = &["from_us", "to_us", "limit"];
+    const NAMES: &'static [&'static str] = &[
+        "from_us",
+        "to_us",
+        "limit",
+        "around_us",
+        "hide",
+        "without",
+        "topic",
+    ];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         Ok(Self {
             from_us: params.number("from_us")?,
             to_us: params.number("to_us")?,
             limit: params.number("limit")?.unwrap_or(DEFAULT_EVENTS),
+            around_us: params.number("around_us")?,
+            hide: params.text("hide")?,
+            without: params.text("without")?,
+            topic: params.text("topic")?,
         })
     }
 }
@@ -61,10 +83,17 @@ async fn events(
     let time = |us| i64::try_from(us).unwrap_or(i64::MAX);
     let period = query.from_us.map_or(i64::MIN, time)..=query.to_us.map_or(i64::MAX, time);
     let limit = usize::try_from(query.limit.min(MAX_EVENTS)).unwrap_or(usize::MAX);
+    let [hide, without, topic] = [query.hide, query.without, query.topic].map(Option::unwrap_or_default);
+    let around = query
+        .around_us
+        .map(|us| (time(us), Filter::parse(&hide, &without, &topic)));
     let page = move || {
-        gateway
-            .cluster
-            .archive(|archive, now_us| archive.page(&period, limit, now_us))
+        gateway.cluster.archive(|archive, now_us| match &around {
+            Some((at_us, filter)) => archive.page_of(&period, now_us, |events| {
+                history::around(events, *at_us, filter, limit)
+            }),
+            None => archive.page(&period, limit, now_us),
+        })
     };
     search(page).await.map(Json)
 }

@@ -82,7 +82,7 @@ pub(crate) struct TracePage {
     /// The time of the oldest event of the last ten minutes.
     oldest_us: Option<i64>,
     newest_us: Option<i64>,
-    /// Whether the period has more than `limit` events. The answer then has the newest ones.
+    /// Whether the period has more events than the answer. Without `around_us`, the answer has the newest ones.
     truncated: bool,
     /// Before this time, the gateway has dropped heartbeats and a part of the traffic. `null` if it has dropped nothing.
     thinned_before_us: Option<i64>,
@@ -175,6 +175,18 @@ impl Archive {
 
     /// Returns the newest `limit` events of `period`.
     pub(crate) fn page(&self, period: &RangeInclusive<i64>, limit: usize, now_us: i64) -> TracePage {
+        self.page_of(period, now_us, |events| {
+            events[events.len().saturating_sub(limit)..].to_vec()
+        })
+    }
+
+    /// Returns the events that `choose` takes from those of `period`. It gets them oldest first.
+    pub(crate) fn page_of<'a>(
+        &'a self,
+        period: &RangeInclusive<i64>,
+        now_us: i64,
+        choose: impl FnOnce(&[&'a TraceEvent]) -> Vec<&'a TraceEvent>,
+    ) -> TracePage {
         let plausible = self.last_ten_minutes(now_us);
         let current = || self.all().filter(|kept| kept.arrived_us >= now_us - KEEP_US);
         let times = || {
@@ -184,15 +196,12 @@ impl Archive {
         };
         let mut found: Vec<&Kept> = current().filter(|kept| period.contains(&kept.at_us)).collect();
         found.sort_by_key(|kept| kept.at_us);
-        let skipped = found.len().saturating_sub(limit);
+        let chosen = choose(&found.iter().map(|kept| &*kept.event).collect::<Vec<_>>());
         TracePage {
-            events: found[skipped..]
-                .iter()
-                .map(|kept| TraceEvent::clone(&kept.event))
-                .collect(),
+            events: chosen.iter().copied().cloned().collect(),
             oldest_us: times().min(),
             newest_us: times().max(),
-            truncated: skipped > 0,
+            truncated: chosen.len() < found.len(),
             thinned_before_us: self
                 .thinned_before_us
                 .filter(|at_us| *at_us > plausible.start() + WINDOW_US),

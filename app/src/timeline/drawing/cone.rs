@@ -3,14 +3,40 @@
 
 use std::fmt::Write as _;
 
+use wiber_protocol::event::TraceEvent;
+
 use super::{
     super::{
         figure::{Cone, Counts},
         scale::Axis,
-        trace::Relation,
+        trace::{EventId, Relation, Trace},
     },
     Drawing,
 };
+
+/// Returns the relation of each drawn event to the event `selected`. Hidden events, such as heartbeats, carry causes too.
+pub(super) fn relations(
+    known: &[&TraceEvent],
+    drawn: &Trace<'_>,
+    selected: &EventId,
+) -> Option<Vec<Relation>> {
+    let own = known.iter().find(|event| selected.is(event))?.lamport;
+    // Lamport times rise along every causal path, so no path between these events leaves this range.
+    let range = drawn.events.first()?.lamport.min(own)..=drawn.events.last()?.lamport.max(own);
+    let all = Trace::read(
+        known
+            .iter()
+            .copied()
+            .filter(|event| range.contains(&event.lamport)),
+    );
+    // Both traces have the same order.
+    let mut rest = all.events.iter().zip(all.cone(all.find(selected)?));
+    drawn
+        .events
+        .iter()
+        .map(|event| Some(rest.find(|(other, _)| *other == event)?.1))
+        .collect()
+}
 
 impl Drawing<'_> {
     pub(super) fn counts(&self) -> Option<Counts> {
@@ -30,17 +56,15 @@ impl Drawing<'_> {
         let relations = self
             .relations
             .as_ref()
-            .filter(|_| self.options.axis != Axis::Raw)?;
+            .filter(|_| self.address.axis != Axis::Raw)?;
         let front = |wanted: Relation, edge: i64, nearer: fn(i64, i64) -> i64| -> Vec<i64> {
             let mut xs = vec![None; self.lanes.len()];
-            for place in &self.drawn {
-                let relation = relations[*place];
+            for (place, &relation) in relations.iter().enumerate() {
                 if relation != wanted && relation != Relation::Selected {
                     continue;
                 }
-                if let (Some(lane), Some(x)) =
-                    (self.lane_of(&self.trace.events[*place].node), self.xs[*place])
-                {
+                if let Some(lane) = self.lane_of(&self.trace.events[place].node) {
+                    let x = self.xs[place];
                     xs[lane] = Some(xs[lane].map_or(x, |known| nearer(known, x)));
                 }
             }
@@ -50,7 +74,7 @@ impl Drawing<'_> {
             front(Relation::Past, left, i64::max),
             front(Relation::Future, right, i64::min),
         );
-        let (top, bottom) = (self.heights.clients_y + 14, last_y + 34);
+        let (top, bottom) = (self.heights.clients_y + 14, last_y + 56);
         let area = |front: &[i64], edge: i64| {
             let mut path = format!("M{edge} {top}");
             for (lane, x) in front.iter().enumerate() {

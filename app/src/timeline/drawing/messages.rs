@@ -1,15 +1,13 @@
 //! Draws the messages: arrows between nodes, half arrows for messages of which only one end is known, and arrows from
 //! and to clients.
 
-use std::fmt::Write as _;
-
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     super::{
         figure::{DrawnArrow, Hops, Stub, StubEnd, to_px},
         labels::Line,
-        marks::{Mark, arrow_path},
+        marks::{Mark, Point, arrow_path},
         tell::{arrow_word, kind_name, leg_name},
         trace::{Arrow, EventId, Relation},
     },
@@ -76,27 +74,23 @@ impl Drawing<'_> {
         let (x, y) = self.point(place)?;
         let peer = self.lane_of(event.peer.as_deref()?)?;
         let towards = (to_px(self.heights.lane_y(peer)) - y).signum() * to_px(self.heights.gap) * 0.36;
-        let event_id = EventId::of(event);
         if event.kind == EventKind::Receive {
             let path = arrow_path(Line {
                 from: (x - 8.0, y + towards),
                 to: (x, y),
             });
             return Some(Stub {
-                event: event_id,
                 path,
                 end: StubEnd::Unsent,
             });
         }
         let (end_x, end_y) = (x + 8.0, y + towards);
         let lost = self.is_lost(event);
-        let mut path = format!("M{x:.1} {y:.1}L{end_x:.1} {end_y:.1}");
+        let mut path = format!("M{}L{}", Point(x, y), Point(end_x, end_y));
         if lost {
-            // Writing to a string cannot fail.
-            let _ = write!(path, "M{:.1} {:.1}l8 8m0-8l-8 8", end_x - 4.0, end_y - 4.0);
+            path.push_str(&Mark::Fault.path(end_x, end_y));
         }
         Some(Stub {
-            event: event_id,
             path,
             end: if lost { StubEnd::Lost } else { StubEnd::InFlight },
         })
@@ -108,25 +102,30 @@ impl Drawing<'_> {
         let Some(peer) = send.peer.as_deref() else {
             return false;
         };
-        let mut told = self
-            .trace
-            .lane(peer)
-            .map(|place| self.trace.events[place].corrected_us);
-        let reaches_back = match told.next() {
-            Some(oldest_us) => oldest_us <= send.corrected_us,
+        if self
+            .known
+            .last()
+            .is_none_or(|newest| newest.corrected_us - send.corrected_us <= IN_FLIGHT_US)
+        {
+            return false;
+        }
+        let of_peer = || self.known.iter().filter(|event| event.node == peer);
+        let reaches_back = match of_peer().next() {
+            Some(oldest) => oldest.corrected_us <= send.corrected_us,
             None => self.lanes.iter().any(|lane| lane.name == peer && !lane.alive),
         };
-        reaches_back && self.newest_us - send.corrected_us > IN_FLIGHT_US
+        let is_thinned = self.lanes.iter().any(|lane| lane.is_thinned);
+        reaches_back && !is_thinned && !of_peer().any(|event| event.rpc == send.rpc)
     }
 
     pub(super) fn hops(&self) -> Option<Hops> {
         let (mut lines, mut ends) = (String::new(), String::new());
         let clients_y = to_px(self.heights.clients_y);
-        for place in &self.drawn {
-            let Some((x, y)) = self.point(*place) else {
+        for (place, event) in self.trace.events.iter().enumerate() {
+            let Some((x, y)) = self.point(place) else {
                 continue;
             };
-            let line = match self.trace.events[*place].kind {
+            let line = match event.kind {
                 EventKind::Publish => Line {
                     from: (x - HOP_PX, clients_y),
                     to: (x, y),

@@ -1,0 +1,78 @@
+//! Keeps the timeline's address and the browser's URL equal.
+
+use std::time::Duration;
+
+use leptos::{leptos_dom::helpers::set_timeout, prelude::*};
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_location, use_navigate},
+};
+
+use super::super::{address::Address, state::State};
+use crate::prefix::prefixed;
+
+/// While the user moves the diagram, the URL and the loaded events follow at this interval. Browsers limit how often a
+/// page may change its URL.
+const SETTLE: Duration = Duration::from_millis(300);
+
+pub(super) fn keep_settled(state: State) {
+    let is_waiting = StoredValue::new(false);
+    let settle = move || {
+        // The timeline may be gone by now.
+        let Some(address) = state.address.try_get_untracked() else {
+            return;
+        };
+        is_waiting.set_value(false);
+        if address != *state.settled.read_untracked() {
+            state.is_moving.set_value(true);
+            state.settled.set(address);
+        }
+    };
+    Effect::new(move |_| {
+        if *state.address.read() != *state.settled.read_untracked() && !is_waiting.get_value() {
+            is_waiting.set_value(true);
+            set_timeout(settle, SETTLE);
+        }
+    });
+    if !state.docked {
+        sync_url(state);
+    }
+}
+
+fn sync_url(state: State) {
+    let (navigate, location) = (use_navigate(), use_location());
+    let (query, pathname) = (location.query, location.pathname);
+    // The URL already belongs to the next page while that page is downloaded.
+    let in_url = move || {
+        let address = Address::parse(&|name| query.read().get(name));
+        pathname
+            .read()
+            .trim_end_matches('/')
+            .ends_with("/timeline")
+            .then_some(address)
+    };
+    Effect::new(move |was_moving: Option<bool>| {
+        let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
+        if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
+            // An event without a time pauses the timeline. Going back to that URL would lead here again.
+            let is_passing = before.selected.is_some() && before.at.is_none();
+            let replace = is_passing || (is_moving && was_moving == Some(true));
+            navigate(
+                &prefixed(&path),
+                NavigateOptions {
+                    resolve: false,
+                    scroll: false,
+                    replace,
+                    ..NavigateOptions::default()
+                },
+            );
+        }
+        is_moving
+    });
+    Effect::new(move |_| {
+        if let Some(wanted) = in_url().filter(|wanted| wanted.path() != state.settled.read_untracked().path())
+        {
+            state.change(&|address| address.clone_from(&wanted));
+        }
+    });
+}

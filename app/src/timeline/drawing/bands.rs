@@ -1,0 +1,90 @@
+//! Gives each gap in the axis its size and its reason.
+
+use super::{
+    super::{
+        figure::Band,
+        scale::{FOLD_PX, Fold, Gap, WIDE_FOLD_PX},
+        tell::span,
+        window::{NEAR_US, between},
+    },
+    Drawing,
+};
+use crate::{view::is_beat, words::compact};
+
+/// After this many microseconds with heartbeats only, a band follows the last event.
+const QUIET_US: i64 = 500_000;
+
+impl Drawing<'_> {
+    pub(super) fn bands(&self) -> Vec<Band> {
+        let bands = self.places.folds.iter().map(|fold| self.band(fold));
+        bands.chain(self.quiet_end()).collect()
+    }
+
+    fn band(&self, fold: &Fold<'_>) -> Band {
+        let mut has_heartbeats = false;
+        let (size, reason) = match fold.gap {
+            Gap::Clocks { us } => (span(us), "clocks differ".to_owned()),
+            Gap::Jump { ticks } => (
+                format!("Lamport +{}", compact(ticks.unsigned_abs())),
+                self.restarted(fold)
+                    .map_or_else(|| "events not shown".to_owned(), |node| node + " restarted"),
+            ),
+            Gap::Period { us } => {
+                has_heartbeats = self.has_only_heartbeats(fold.before.corrected_us, fold.after.corrected_us);
+                (
+                    span(us),
+                    if has_heartbeats { "heartbeats" } else { "shortened" }.to_owned(),
+                )
+            }
+        };
+        let if_wide = |text: String, least_px: i64| {
+            if fold.right - fold.left >= least_px {
+                text
+            } else {
+                String::new()
+            }
+        };
+        Band {
+            left: fold.left,
+            right: fold.right,
+            size: if_wide(size, FOLD_PX),
+            reason: if_wide(reason, WIDE_FOLD_PX),
+            has_heartbeats,
+        }
+    }
+
+    /// Returns the node whose process started during a Lamport jump. A restarted node continues above the Lamport times
+    /// that it had reserved on disk, and its messages raise the times of the other nodes.
+    pub(super) fn restarted(&self, fold: &Fold<'_>) -> Option<String> {
+        let Gap::Jump { .. } = fold.gap else { return None };
+        let during_us = fold.before.corrected_us - NEAR_US..=fold.after.corrected_us;
+        let above = self
+            .known
+            .iter()
+            .filter(|event| event.lamport >= fold.after.lamport);
+        let starts = above.map(|event| (event.epoch + event.corrected_us - event.ts_us, &event.node));
+        let (_, node) = starts
+            .filter(|(start_us, _)| during_us.contains(start_us))
+            .max()?;
+        Some(node.clone())
+    }
+
+    /// Returns the band after the last event. It states no duration, so an idle cluster needs no redraw.
+    fn quiet_end(&self) -> Option<Band> {
+        let (left, last_us) = (self.places.columns.last()?.1, self.period_us.1);
+        let is_quiet = self.known.last()?.corrected_us - last_us >= QUIET_US;
+        let if_wide = |text: &str| if self.width - left >= FOLD_PX { text } else { "" }.to_owned();
+        (self.is_at_end && is_quiet && self.has_only_heartbeats(last_us, i64::MAX)).then(|| Band {
+            left,
+            right: self.width,
+            size: if_wide("then only"),
+            reason: if_wide("heartbeats"),
+            has_heartbeats: true,
+        })
+    }
+
+    fn has_only_heartbeats(&self, after_us: i64, before_us: i64) -> bool {
+        let events = between(self.known, (after_us + 1, before_us - 1));
+        !events.is_empty() && events.iter().all(|event| is_beat(event))
+    }
+}

@@ -1,0 +1,108 @@
+//! The slider over the last ten minutes, with a mark and a link for each election.
+
+use std::sync::Arc;
+
+use leptos::prelude::*;
+
+use super::{
+    address::Moment,
+    controls::choice,
+    figure::to_px,
+    history::{HISTORY_MS, elections},
+    state::State,
+};
+use crate::{
+    reactive::{derived, each_name, memo},
+    ui::{
+        glossary::{Word, explained},
+        percent,
+    },
+};
+
+/// The right end of the slider advances in steps of this many milliseconds, so that an idle page seldom repaints.
+const ADVANCE_MS: i64 = 5_000;
+/// Maximum number of elections with a link. Older ones have only a mark.
+const LINKED_ELECTIONS: usize = 6;
+
+pub fn scrubber(state: State) -> AnyView {
+    let start_ms = memo(move || (state.live().heard_at_ms() / ADVANCE_MS + 1) * ADVANCE_MS - HISTORY_MS);
+    let won = memo(move || elections(&state.live().cluster_events(), start_ms.get()));
+    let marks = derived(move || {
+        let left =
+            |at_ms: i64| percent((to_px(at_ms - start_ms.get()) * 100.0 / to_px(HISTORY_MS)).min(100.0));
+        let marks = won
+            .get()
+            .into_iter()
+            .map(|(_, at_ms)| format!(r#"<i style="left:{}"></i>"#, left(at_ms)));
+        marks.collect::<Vec<_>>().concat()
+    });
+    view! {
+        <div class="scrubber">
+            <div class="election-marks" inner_html=marks></div>
+            {slider(state, start_ms)}
+            <span>"10 min ago"</span>
+            {links(state, won)}
+            <span>"now"</span>
+        </div>
+    }
+    .into_any()
+}
+
+/// The slider's value is the number of milliseconds since `start_ms`. Its right end is the live timeline.
+fn slider(state: State, start_ms: Memo<i64>) -> AnyView {
+    let at_ms = move || state.address.read().at.map(|at| at.us() / 1_000);
+    let value = derived(move || at_ms().map_or(HISTORY_MS, |ms| ms - start_ms.get()).to_string());
+    let spoken =
+        derived(move || at_ms().map_or_else(|| "live".to_owned(), |ms| state.live().time_of_day(ms)));
+    let slide = move |event| match event_target_value(&event).parse::<i64>() {
+        Ok(ms) if ms < HISTORY_MS => state.move_to((start_ms.get_untracked() + ms) * 1_000, None),
+        _ => state.go_live(),
+    };
+    view! {
+        <input
+            type="range"
+            class="needs-wasm"
+            aria-label="Moment in the last ten minutes"
+            aria-valuetext=spoken
+            max=HISTORY_MS
+            step="500"
+            prop:value=value
+            on:input=slide
+        />
+    }
+    .into_any()
+}
+
+fn links(state: State, won: Memo<Vec<(u64, i64)>>) -> AnyView {
+    let label = |election: &(u64, i64)| format!("term {}", election.0);
+    let labels = memo(move || {
+        won.read()
+            .iter()
+            .rev()
+            .take(LINKED_ELECTIONS)
+            .rev()
+            .map(label)
+            .collect()
+    });
+    let links = each_name(labels, move |name| {
+        let election = won
+            .get_untracked()
+            .into_iter()
+            .find(|election| label(election) == name);
+        let at = election.map(|(_, ms)| Moment::Linked { ms });
+        let is_on = derived(move || state.address.read().at == at);
+        choice(
+            state,
+            &name,
+            is_on,
+            Arc::new(move |address| (address.at, address.selected) = (at, None)),
+        )
+    });
+    view! {
+        <div role="group" aria-label="Elections" class:absent=move || won.read().is_empty()>
+            <span class="k">"elections, by "{explained(Word::Term, "term")}</span>
+            {links}
+        </div>
+    }
+    .into_any()
+}

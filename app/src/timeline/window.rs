@@ -1,0 +1,162 @@
+//! Chooses the events of the diagram: as many as fit into its width, around a moment or at the end of the trace. Pure.
+//!
+//! On every axis, the events are one period of cluster time. So a false clock or a lagging Lamport time moves a node's
+//! events sideways, but never pushes other events out of the diagram.
+
+use std::{collections::VecDeque, ops::Range};
+
+use wiber_protocol::event::{EventKind, TraceEvent};
+
+use super::{
+    address::{Address, Moment},
+    scale::{Axis, Scale},
+};
+use crate::{sort::sort_by_key, view::is_beat};
+
+/// Maximum number of events in the diagram, at any width and zoom.
+const EVENTS_DRAWN: usize = 512;
+/// A link to a moment selects no event that is further away than this, in microseconds.
+pub const NEAR_US: i64 = 3_000_000;
+/// The events of a running node reach the page at most this much later than those of the others, in microseconds.
+const LATE_US: i64 = 300_000;
+/// Up to this many events are drawn although another node's events of the same time may be still to come.
+const EARLY_EVENTS: usize = 40;
+
+/// Orders events by cluster time, and removes duplicates.
+pub fn by_time(mut events: Vec<&TraceEvent>) -> Vec<&TraceEvent> {
+    sort_by_key(&mut events, |event| {
+        (event.corrected_us, event.lamport, event.epoch)
+    });
+    events.dedup_by(|a, b| a.seq == b.seq && a == b);
+    events
+}
+
+/// Orders the live events, which are given in the order of their arrival. Nodes send their events in batches, so under
+/// load the newest ones come from a single node. These are left out until the other nodes have caught up.
+pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
+    let mut lasts: Vec<&TraceEvent> = Vec::new();
+    for event in arrived.iter().rev() {
+        if !lasts.iter().any(|last| last.node == event.node) {
+            lasts.push(event);
+        }
+    }
+    let times = || lasts.iter().map(|event| event.corrected_us);
+    let newest_us = times().max().unwrap_or(0);
+    let complete_us = times().filter(|us| newest_us - us < LATE_US).min().unwrap_or(0);
+    let mut events = by_time(arrived.iter().collect());
+    let early = between(&events, (complete_us + 1, newest_us))
+        .iter()
+        .filter(|event| !is_beat(event));
+    // Events far after the newest arrival stem from a false clock that was not corrected yet.
+    let end_us = if early.count() > EARLY_EVENTS {
+        complete_us
+    } else {
+        newest_us + LATE_US
+    };
+    events.truncate(events.partition_point(|event| event.corrected_us <= end_us));
+    events
+}
+
+/// Returns the events from the first to the second cluster time, inclusive. `events` must be ordered by time.
+pub fn between<'a, 'e>(events: &'a [&'e TraceEvent], (from_us, to_us): (i64, i64)) -> &'a [&'e TraceEvent] {
+    let rest = &events[events.partition_point(|event| event.corrected_us < from_us)..];
+    &rest[..rest.partition_point(|event| event.corrected_us <= to_us)]
+}
+
+/// Returns the key that orders events from left to right.
+pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
+    (axis.value(event), event.corrected_us)
+}
+
+/// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
+pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
+    let middle = events.partition_point(|event| middle_us.is_none_or(|us| event.corrected_us < us));
+    let around = |count: usize| {
+        let start = middle.saturating_sub(count / 2).min(events.len() - count);
+        start..start + count
+    };
+    let (mut fitting, mut most) = (events.len().min(1), events.len().min(EVENTS_DRAWN));
+    let mut order: Vec<usize> = around(most).collect();
+    sort_by_key(&mut order, |place| axis_key(scale.axis, events[*place]));
+    while fitting < most {
+        let count = (fitting + most).div_ceil(2);
+        let range = around(count);
+        let inside = order.iter().filter(|place| range.contains(place));
+        if scale.width(&inside.map(|place| events[*place]).collect::<Vec<_>>()) <= width {
+            fitting = count;
+        } else {
+            most = count - 1;
+        }
+    }
+    around(fitting)
+}
+
+/// Returns the event that `address` names, or else the visible event that its link to a moment means.
+pub fn selected<'a>(
+    known: &[&'a TraceEvent],
+    visible: &[&'a TraceEvent],
+    address: &Address,
+) -> Option<&'a TraceEvent> {
+    if let Some(id) = &address.selected {
+        return known.iter().copied().find(|event| id.is(event));
+    }
+    let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
+    // Many events share a millisecond. Links come from *What happened*, which lists the rare kinds.
+    let rank = |event: &&TraceEvent| {
+        let after_us = event.corrected_us - at_us;
+        let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);
+        (!(is_rare && (0..1_000).contains(&after_us)), after_us.abs())
+    };
+    between(visible, (at_us - NEAR_US, at_us + NEAR_US))
+        .iter()
+        .copied()
+        .min_by_key(rank)
+}
+
+/// Counts the gaps in the numbers of each process's events. An RPC that sampling left out counts as one event.
+pub fn missing(events: &[&TraceEvent]) -> u64 {
+    let mut runs: Vec<(&TraceEvent, u64, u64)> = Vec::new();
+    for &event in events {
+        match runs
+            .iter_mut()
+            .find(|(first, ..)| first.epoch == event.epoch && first.node == event.node)
+        {
+            Some((_, low, high)) => (*low, *high) = (event.seq.min(*low), event.seq.max(*high)),
+            None => runs.push((event, event.seq, event.seq)),
+        }
+    }
+    let numbered: u64 = runs.iter().map(|(_, low, high)| high - low + 1).sum();
+    numbered.saturating_sub(events.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::sample::Sample, *};
+
+    #[test]
+    fn a_large_batch_of_one_node_waits_for_the_other_nodes() {
+        let mut sample = Sample::default();
+        sample.mark("n2", EventKind::Append);
+        sample.mark("n1", EventKind::Append);
+        assert_eq!(live(&sample.events().into()).len(), 2);
+        for _ in 0..100 {
+            sample.mark("n1", EventKind::Append);
+        }
+        assert_eq!(live(&sample.events().into()).len(), 1);
+        sample.wait_us(LATE_US);
+        sample.mark("n1", EventKind::Append);
+        assert_eq!(live(&sample.events().into()).len(), 103);
+    }
+
+    #[test]
+    fn gaps_in_the_numbers_count_as_missing_events() {
+        let mut sample = Sample::default();
+        sample.publish("n1", "n2", 1);
+        let events = sample.events();
+        assert_eq!(missing(&events.iter().collect::<Vec<_>>()), 0);
+        assert_eq!(
+            missing(&events.iter().filter(|event| event.seq != 2).collect::<Vec<_>>()),
+            3
+        );
+    }
+}
