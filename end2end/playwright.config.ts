@@ -41,6 +41,7 @@ export default defineConfig({
   },
   projects: [
     { name: 'browser', testDir: 'tests' },
+    { name: 'cost', testDir: 'cost', fullyParallel: false },
     { name: 'installed', testDir: 'installed' },
     { name: 'pictures', testDir: 'pictures' },
   ],

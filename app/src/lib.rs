@@ -8,6 +8,10 @@
 
 // The compiler's default limit is too low for the deeply nested types of Leptos pages.
 #![recursion_limit = "256"]
+#![allow(
+    clippy::large_types_passed_by_value,
+    reason = "closures capture structs of signal handles by copy"
+)]
 
 pub mod api;
 pub mod app;

@@ -97,6 +97,14 @@ impl NodeView {
             .map(|status| status.role)
     }
 
+    /// Drops the topics and groups of the status. The pages get them from the REST API.
+    pub fn drop_lists(&mut self) {
+        if let Some(status) = &mut self.status {
+            status.topics.clear();
+            status.groups.clear();
+        }
+    }
+
     /// Returns whether the node is live and takes part in the cluster.
     pub fn takes_part(&self) -> bool {
         self.live && self.standing.takes_part()

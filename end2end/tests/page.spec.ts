@@ -1,13 +1,23 @@
 // General properties of the pages: they work without wasm and with the keyboard alone, they are accessible, they fit a
-// narrow screen, and their files are small.
-import { createRequire } from 'node:module';
-import { readFileSync } from 'node:fs';
-import type { AxeResults } from 'axe-core';
+// narrow screen.
 import { Dashboard } from '../fixtures/dashboard.ts';
+import { expectGoodLooks, expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-const PLACES = ['/', '/timeline', '/time', '/terminals', '/dm/dm:ada:bob'];
-const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
+const PLACES = [
+  '/',
+  '/dm/dm:ada:bob',
+  '/topics',
+  '/topics/dm:ada:bob',
+  '/topics/dm:ada:bob/groups/none',
+  '/timeline',
+  '/timeline/message',
+  '/timeline/election',
+  '/time',
+  '/faults',
+  '/nodes/n1',
+  '/terminals',
+];
 
 test.describe('without JavaScript', () => {
   test.use({ javaScriptEnabled: false });
@@ -81,70 +91,28 @@ test('the theme follows the system until the user selects one', async ({ cluster
   expect(await paper(), 'background colour after a reload').toBe(light);
 });
 
-for (const colorScheme of ['light', 'dark'] as const) {
-  test(`axe finds no accessibility problems (${colorScheme})`, async ({ cluster, dashboard }) => {
-    await cluster.startNodes();
-    await cluster.publish('dm:ada:bob', 'ada: something to read');
-    await dashboard.page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
-    for (const place of PLACES) {
-      await dashboard.open(place);
-      expect(await violations(dashboard), place).toEqual([]);
-    }
-    await dashboard.open('/');
-    await dashboard.act('n1', 'kill');
-    await expect(dashboard.headline).toContainText('2 of 3 alive');
-    expect(await violations(dashboard), 'with a node down').toEqual([]);
-  });
-}
-
-async function violations(dashboard: Dashboard): Promise<string[]> {
-  await dashboard.page.evaluate(axe);
-  const results = (await dashboard.page.evaluate(() =>
-    (window as unknown as { axe: { run(options: unknown): Promise<unknown> } }).axe.run({
-      runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'],
-    }),
-  )) as AxeResults;
-  return results.violations.flatMap((found) =>
-    found.nodes.map((node) => `${found.id}: ${node.target.join(' ')}: ${node.failureSummary}`),
-  );
-}
-
-for (const width of [360, 390]) {
-  test(`no page scrolls horizontally at a width of ${width} px`, async ({ cluster, dashboard }) => {
-    const leader = await cluster.startNodes();
-    await cluster.publish('dm:ada:bob', `ada: ${'averylongword'.repeat(20)}`);
-    await dashboard.page.setViewportSize({ width, height: 844 });
-    for (const place of PLACES) {
-      await dashboard.open(place);
-      await expectNoSidewaysScroll(dashboard, place);
-    }
-    await dashboard.open('/');
-    await dashboard.act(leader, 'kill');
-    await dashboard.expectLeaderWithin(5_000, { leaderAmong: cluster.ids.filter((id) => id !== leader) });
-    await expectNoSidewaysScroll(dashboard, 'with a node down');
-  });
-}
-
-async function expectNoSidewaysScroll(dashboard: Dashboard, place: string): Promise<void> {
-  const [content, window] = await dashboard.page.evaluate(() => [
-    document.documentElement.scrollWidth,
-    document.documentElement.clientWidth,
-  ]);
-  expect(content, `${place}: content width in a window of ${window} px`).toBeLessThanOrEqual(window!);
-}
-
-test('wasm and js have at most 455 KB and are served compressed and immutable @size', async ({ cluster, page }) => {
-  const BUDGET_BYTES = 455 * 1024;
-  const served = ['.wasm', '.js'].map((end) => page.waitForResponse((response) => response.url().endsWith(end)));
-  await page.goto(cluster.url);
-  let bytes = 0;
-  for (const response of await Promise.all(served)) {
-    const headers = await response.allHeaders();
-    expect(headers['content-encoding']).toBe('br');
-    expect(headers['cache-control']).toContain('immutable');
-    bytes += Number(headers['content-length']);
+test('every page of a stopped cluster is accessible and fits a window of 360 px', async ({ dashboard, page, expectedConsole }) => {
+  test.slow();
+  expectedConsole.push(/status of (404|503)/);
+  await page.setViewportSize({ width: 360, height: 844 });
+  for (const place of PLACES) {
+    await dashboard.open(place);
+    await expectNoSidewaysScroll(page, place);
+    expect.soft(await violations(page), place).toEqual([]);
   }
-  expect(bytes).toBeLessThanOrEqual(BUDGET_BYTES);
+});
+
+test('every page of a running cluster is accessible and fits every window', async ({ cluster, dashboard, page, expectedConsole }) => {
+  // The consumer group does not exist.
+  expectedConsole.push(/status of 404/);
+  await cluster.startNodes();
+  await cluster.publish('dm:ada:bob', `ada: ${'averylongword'.repeat(20)}`);
+  for (const place of PLACES) {
+    await page.setViewportSize({ width: 360, height: 844 });
+    await dashboard.open(place);
+    await expectNoSidewaysScroll(page, place);
+    await expectGoodLooks(page, `page${place.replace(/\W/g, '_')}`);
+  }
 });
 
 test('an unknown path returns 404 and a link to the cluster', async ({ page, expectedConsole }) => {

@@ -4,8 +4,9 @@
 //! same view. After that, a WebSocket keeps the view current.
 //!
 //! Components read signals that are copied from the view. Each node has its own signal, so that a change of one node
-//! repaints only that node's row. The module [`pace`] limits how often numbers are repainted.
+//! repaints only that node's row. The gateway decides how often (`server/src/cluster/page_feed.rs`).
 
+pub mod codec;
 pub mod pace;
 #[cfg(feature = "hydrate")]
 mod socket;
@@ -29,7 +30,7 @@ pub const RATE_SAMPLES: usize = 60;
 /// The state of the page's connection to the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Connection {
-    /// The WebSocket is not open yet. The page shows the data that the server rendered.
+    /// The WebSocket is not open yet, or the tab is hidden. The page shows the data that it has.
     #[default]
     Rendered,
     /// The WebSocket is open, and frames arrive.
@@ -71,6 +72,9 @@ pub struct Live {
     /// The offset of the browser's time zone from UTC in minutes; 0 until the browser reports it.
     utc_offset_min: RwSignal<i32>,
     rates: RwSignal<VecDeque<f64>>,
+    /// How far the gateway's clock was ahead of the browser's when the newest frame arrived.
+    #[cfg(feature = "hydrate")]
+    clock_offset_ms: StoredValue<Option<i64>>,
     seconds_shown: RwSignal<u32>,
     hidden: RwSignal<bool>,
     /// The number of components that show trace events now.
@@ -106,6 +110,7 @@ fn rendered_view() -> ClusterView {
         if let Some(service) = use_context::<Arc<dyn ClusterService>>() {
             let mut view = service.view();
             view.keep_newest_trace(RENDERED_TRACE_EVENTS, RENDERED_TRACE_EVENTS / 8);
+            view.nodes.iter_mut().for_each(NodeView::drop_lists);
             return view;
         }
     }
@@ -128,6 +133,8 @@ impl Live {
             heard_at_ms: RwSignal::new(view.at_ms),
             utc_offset_min: RwSignal::new(0),
             rates: RwSignal::new(VecDeque::new()),
+            #[cfg(feature = "hydrate")]
+            clock_offset_ms: StoredValue::new(None),
             seconds_shown: RwSignal::new(0),
             hidden: RwSignal::new(false),
             trace_readers: RwSignal::new(0),
@@ -214,7 +221,7 @@ impl Live {
     }
 
     /// Returns the current time of the gateway's clock, in milliseconds since the Unix epoch. In the browser, the value
-    /// is updated at least four times a second.
+    /// is updated at least once a second.
     pub fn now_ms(self) -> i64 {
         self.now_ms.get()
     }
@@ -274,7 +281,6 @@ impl Live {
     /// a new snapshot.
     pub fn take_change(self, seq: u64, at_ms: i64, change: Change) -> Result<(), SequenceGap> {
         let events = change.trace.len() as u64;
-        let happened = !change.cluster_events.is_empty();
         self.view
             .try_update_value(|view| view.apply(seq, at_ms, change))
             .unwrap_or(Err(SequenceGap))?;
@@ -282,9 +288,8 @@ impl Live {
         if events > 0 {
             self.trace.update(|mark| mark.arrived += events);
         }
-        if happened && !self.paused.get_untracked() {
-            self.cluster_events
-                .set(self.view.with_value(|view| view.cluster_events.clone()));
+        if !self.paused.get_untracked() {
+            self.paint();
         }
         Ok(())
     }
@@ -293,19 +298,6 @@ impl Live {
     fn set_clock(self, at_ms: i64) {
         self.heard_at_ms.set(at_ms);
         self.now_ms.set(at_ms);
-    }
-
-    /// Returns true if a node's state has changed since the last repaint, so that the page must be repainted at once.
-    pub fn is_urgent(self) -> bool {
-        self.view.with_value(|view| {
-            self.cells.with_untracked(|cells| {
-                view.nodes.len() != cells.len()
-                    || view.nodes.iter().zip(cells).any(|(node, cell)| {
-                        cell.view
-                            .with_untracked(|painted| pace::node_state_changed(painted, node))
-                    })
-            })
-        })
     }
 
     /// Copies the newest view to the signals that components read. Skips unchanged values, so that only changed

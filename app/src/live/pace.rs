@@ -1,58 +1,16 @@
-//! Decides when the page is repainted. Numbers are repainted at most four times a second, so that they are readable. A
-//! change of a node's state is repainted at once. Pure: the caller passes the time.
+//! Tells the changes that a page must show at once from those that can wait.
 
 use wiber_protocol::status::ClockStatus;
 
 use crate::view::NodeView;
 
-/// Minimum time between two repaints of numbers, in milliseconds.
-pub const PAINT_INTERVAL_MS: f64 = 250.0;
-
-/// When to paint a change that has just arrived.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Paint {
-    Now,
-    /// Paint the change after `ms` milliseconds. The caller sets a timer.
-    After {
-        ms: f64,
-    },
-    /// Do nothing: a timer is already set, and it will paint the change.
-    TimerSet,
-}
-
-/// Limits how often the page is repainted.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Pace {
-    last_ms: Option<f64>,
-    timer_set: bool,
-}
-
-impl Pace {
-    /// Decides when to paint a change. `now_ms` is the current time of a monotonic clock. An `urgent` change is painted
-    /// at once.
-    pub fn decide(&mut self, now_ms: f64, urgent: bool) -> Paint {
-        let wait_ms = self.last_ms.map_or(0.0, |last| last + PAINT_INTERVAL_MS - now_ms);
-        if urgent || wait_ms <= 0.0 {
-            self.last_ms = Some(now_ms);
-            return Paint::Now;
-        }
-        if self.timer_set {
-            return Paint::TimerSet;
-        }
-        self.timer_set = true;
-        Paint::After { ms: wait_ms }
-    }
-
-    /// Records that the timer has ended and the page is repainted at `now_ms`.
-    pub fn painted(&mut self, now_ms: f64) {
-        self.last_ms = Some(now_ms);
-        self.timer_set = false;
-    }
-}
+/// The longest time between two frames on `/live/page`, in milliseconds.
+pub const IDLE_FRAME_MS: u32 = 2_000;
 
 /// Returns true if the node's state has changed since it was painted. New log positions and latencies do not count.
 pub fn node_state_changed(painted: &NodeView, now: &NodeView) -> bool {
-    if painted.process != now.process || painted.live != now.live || painted.standing != now.standing {
+    let flags = |node: &NodeView| [node.live, node.deposed, node.frozen, node.slow_flush_us.is_some()];
+    if painted.process != now.process || flags(painted) != flags(now) || painted.standing != now.standing {
         return true;
     }
     match (&painted.status, &now.status) {
@@ -88,23 +46,6 @@ mod tests {
     use wiber_protocol::status::{Falseticker, NodeStatus, Role};
 
     use super::*;
-
-    #[test]
-    fn numbers_are_painted_at_most_four_times_a_second() {
-        let mut pace = Pace::default();
-        assert_eq!(pace.decide(1_000.0, false), Paint::Now);
-        assert_eq!(pace.decide(1_100.0, false), Paint::After { ms: 150.0 });
-        assert_eq!(pace.decide(1_200.0, false), Paint::TimerSet);
-        pace.painted(1_250.0);
-        assert_eq!(pace.decide(1_251.0, false), Paint::After { ms: 249.0 });
-    }
-
-    #[test]
-    fn an_urgent_change_is_painted_at_once() {
-        let mut pace = Pace::default();
-        assert_eq!(pace.decide(0.0, false), Paint::Now);
-        assert_eq!(pace.decide(1.0, true), Paint::Now);
-    }
 
     #[test]
     fn a_new_role_changes_the_state_and_a_new_position_does_not() {

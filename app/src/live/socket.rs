@@ -1,161 +1,114 @@
-//! Keeps the live view current. Opens the WebSocket `/live/cluster` and applies its frames. Reopens the WebSocket if it
-//! closes, if no frame arrives in time, or if a change is missing. Runs only in the browser.
+//! Keeps the live view current through the WebSocket `/live/page`. Reopens the WebSocket if it closes or if no frame
+//! arrives in time. A hidden tab has no WebSocket and no timer. Runs only in the browser.
 
-use std::{cell::RefCell, rc::Rc};
-
-use futures_util::{StreamExt, future::Either};
+use futures_util::{
+    StreamExt,
+    future::{Either, abortable, join, select},
+};
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 
 use super::{
     Connection, Live, RATE_SAMPLES,
-    pace::{Pace, Paint},
+    codec::{Decoder, PageFrame},
+    pace::IDLE_FRAME_MS,
 };
 use crate::{
+    reactive::memo,
     reconnect::{Backoff, socket_url},
-    view::{HEARTBEAT_MS, LiveFrame},
+    view::LiveFrame,
 };
 
-/// If no frame arrives within this time (four heartbeat intervals), the connection counts as lost.
-#[expect(clippy::cast_possible_truncation, reason = "a second")]
-const FRAME_TIMEOUT_MS: u32 = 4 * HEARTBEAT_MS as u32;
-/// The interval between two samples of the commit rate.
-const SAMPLE_MS: f64 = 1_000.0;
-/// The interval at which the ages on the page are updated, in milliseconds.
-const TICK_MS: u32 = 250;
+/// If no frame arrives within this time, the connection counts as lost.
+const FRAME_TIMEOUT_MS: u32 = 2 * IDLE_FRAME_MS + 500;
 
-/// Starts the tasks that read the WebSocket and advance the gateway's clock. They run as long as the page is open.
+/// Reads the WebSocket and advances the gateway's clock whenever the page is visible.
 pub(super) fn keep_current(live: Live) {
     #[expect(clippy::cast_possible_truncation, reason = "minutes, less than a day of them")]
     live.utc_offset_min
         .set(-js_sys::Date::new_0().get_timezone_offset() as i32);
-    spawn_local(async move {
-        let pace = Rc::new(RefCell::new(Pace::default()));
-        let mut backoff = Backoff::default();
-        loop {
-            match read_frames(live, &pace).await {
-                // Only a change is missing. The connection still works, so it is not shown as lost.
-                End::Gap => backoff.reset(),
-                End::Lost { had_worked } => {
-                    if had_worked {
-                        backoff.reset();
-                    }
-                    live.connection.set(Connection::Lost);
-                }
-            }
-            TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await;
+    live.hidden.set(document().hidden());
+    window_event_listener_untyped("visibilitychange", move |_| live.hidden.set(document().hidden()));
+    let with_trace = memo(move || live.trace_readers.get() > 0);
+    Effect::new(move |_| {
+        if live.hidden.get() {
+            return live.connection.set(Connection::Rendered);
         }
+        let path = format!("/live/page?trace={}", with_trace.get());
+        let (tasks, handle) = abortable(join(stay_connected(live, path), tick(live)));
+        spawn_local(async {
+            // The tasks end only when they are aborted.
+            let _ = tasks.await;
+        });
+        on_cleanup(move || handle.abort());
     });
-    spawn_local(tick(live));
 }
 
-/// The reason why the WebSocket has to be reopened.
-enum End {
-    /// A change is missing, so the page needs a new snapshot.
-    Gap,
-    /// The connection failed. `had_worked` is true if frames had arrived before and all of them were readable.
-    Lost { had_worked: bool },
-}
-
-/// Opens the WebSocket and applies its frames until the connection fails or a change is missing.
-async fn read_frames(live: Live, pace: &Rc<RefCell<Pace>>) -> End {
-    let Some(mut socket) = socket_url("/live/cluster").and_then(|url| WebSocket::open(&url).ok()) else {
-        return End::Lost { had_worked: false };
-    };
-    let mut had_worked = false;
+async fn stay_connected(live: Live, path: String) {
+    let mut backoff = Backoff::default();
     loop {
-        let timeout = TimeoutFuture::new(FRAME_TIMEOUT_MS);
-        let message = match futures_util::future::select(socket.next(), timeout).await {
-            Either::Left((Some(Ok(Message::Text(text))), _)) => text,
-            Either::Left((Some(Ok(Message::Bytes(_))), _)) => continue,
-            Either::Left((Some(Err(_)) | None, _)) | Either::Right(_) => return End::Lost { had_worked },
-        };
-        match serde_json::from_str::<LiveFrame>(&message) {
-            Ok(LiveFrame::Snapshot { view }) => live.take_snapshot(view),
-            Ok(LiveFrame::Change { seq, at_ms, change }) => {
-                if live.take_change(seq, at_ms, change).is_err() {
-                    return End::Gap;
-                }
-                paint_in_time(live, pace);
-            }
-            Err(error) => {
-                leptos::logging::warn!("unreadable frame on /live/cluster, reconnecting: {error}");
-                return End::Lost { had_worked: false };
-            }
+        if let Some(socket) = socket_url(&path).and_then(|url| WebSocket::open(&url).ok()) {
+            read_frames(live, socket, &mut backoff).await;
         }
-        had_worked = true;
+        live.connection.set(Connection::Lost);
+        TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await;
+    }
+}
+
+/// Applies the frames of `socket` until the connection fails.
+async fn read_frames(live: Live, mut socket: WebSocket, backoff: &mut Backoff) {
+    let mut decoder = Decoder::default();
+    while let Either::Left((Some(Ok(Message::Bytes(message))), _)) =
+        select(socket.next(), TimeoutFuture::new(FRAME_TIMEOUT_MS)).await
+    {
+        if let Err(error) = apply(live, &mut decoder, &message) {
+            return leptos::logging::warn!("unusable frame on /live/page, reconnecting: {error}");
+        }
+        backoff.reset();
         if live.connection.get_untracked() != Connection::Live {
             live.connection.set(Connection::Live);
         }
     }
 }
 
-/// Repaints the page now or later, as [`Pace`] decides.
-fn paint_in_time(live: Live, pace: &Rc<RefCell<Pace>>) {
-    // A hidden page is not repainted. When the page becomes visible again, the next frame repaints it.
-    if live.paused.get_untracked() || document().hidden() {
-        return;
-    }
-    let urgent = live.is_urgent();
-    let decided = pace.borrow_mut().decide(monotonic_ms(), urgent);
-    match decided {
-        Paint::Now => live.paint(),
-        Paint::After { ms } => {
-            let pace = Rc::clone(pace);
-            spawn_local(async move {
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    clippy::cast_sign_loss,
-                    reason = "at most 250"
-                )]
-                TimeoutFuture::new(ms.ceil() as u32).await;
-                pace.borrow_mut().painted(monotonic_ms());
-                if !live.paused.get_untracked() {
-                    live.paint();
-                }
-            });
+fn apply(live: Live, decoder: &mut Decoder, message: &[u8]) -> Result<(), String> {
+    let json = decoder.decode(message).ok_or("it cannot be decompressed")?;
+    let frame: PageFrame = serde_json::from_str(&json).map_err(|error| error.to_string())?;
+    match live.view.with_value(|view| frame.completed(view)) {
+        LiveFrame::Snapshot { view } => live.take_snapshot(view),
+        LiveFrame::Change { seq, at_ms, change } => {
+            live.take_change(seq, at_ms, change)
+                .map_err(|_| "an earlier frame is missing")?;
         }
-        Paint::TimerSet => {}
     }
+    live.clock_offset_ms
+        .set_value(Some(live.heard_at_untracked() - browser_ms()));
+    Ok(())
 }
 
-/// Advances the estimate of the gateway's clock between two frames, and samples the commit rate once a second.
+/// Once a second, advances the estimate of the gateway's clock and samples the commit rate.
 async fn tick(live: Live) {
-    let mut base_ms = monotonic_ms();
-    let mut heard_at_ms = live.heard_at_ms.get_untracked();
-    let mut sampled_ms = base_ms;
+    let rendered_offset_ms = live.now_ms.get_untracked() - browser_ms();
     loop {
-        TimeoutFuture::new(TICK_MS).await;
-        let monotonic_now_ms = monotonic_ms();
-        if monotonic_now_ms - sampled_ms >= SAMPLE_MS && live.connection.get_untracked() == Connection::Live {
-            sampled_ms = monotonic_now_ms;
-            if !live.paused.get_untracked() {
-                live.seconds_shown.update(|seconds| *seconds += 1);
-            }
-            let rate = live.view.with_value(|view| view.records_per_s);
+        TimeoutFuture::new(1_000).await;
+        live.now_ms
+            .set(browser_ms() + live.clock_offset_ms.get_value().unwrap_or(rendered_offset_ms));
+        if live.connection.get_untracked() == Connection::Live && !live.paused.get_untracked() {
+            live.seconds_shown.update(|seconds| *seconds += 1);
+            let rate = live.records_per_s.get_untracked();
             live.rates.update(|rates| {
+                if rates.len() == RATE_SAMPLES {
+                    rates.pop_front();
+                }
                 rates.push_back(rate);
-                let excess = rates.len().saturating_sub(RATE_SAMPLES);
-                rates.drain(..excess);
             });
-        }
-        let heard_now_ms = live.heard_at_ms.get_untracked();
-        if heard_now_ms == heard_at_ms {
-            #[expect(
-                clippy::cast_possible_truncation,
-                reason = "milliseconds since the page was opened"
-            )]
-            live.now_ms.set(heard_at_ms + (monotonic_now_ms - base_ms) as i64);
-        } else {
-            heard_at_ms = heard_now_ms;
-            base_ms = monotonic_now_ms;
         }
     }
 }
 
-fn monotonic_ms() -> f64 {
-    web_sys::window()
-        .and_then(|window| window.performance())
-        .map_or(0.0, |performance| performance.now())
+/// Returns the browser's wall clock. Unlike its monotonic clock, it advances while the machine sleeps.
+#[expect(clippy::cast_possible_truncation, reason = "whole milliseconds since 1970")]
+fn browser_ms() -> i64 {
+    js_sys::Date::now() as i64
 }

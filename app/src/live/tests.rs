@@ -34,18 +34,11 @@ fn commit(live: Live, id: &str) -> u64 {
 }
 
 #[test]
-fn a_new_position_waits_for_paint_and_a_new_role_is_urgent() {
+fn a_change_is_painted_at_once() {
     let (_owner, live) = leader_and_follower();
     let further = at_positions(live_node("n2", Role::Follower, 1), [6; 4]);
     assert_eq!(live.take_change(2, 1_041_010, moved(further)), Ok(()));
-    assert!(!live.is_urgent());
-    assert_eq!(commit(live, "n2"), 5);
-    live.paint();
     assert_eq!(commit(live, "n2"), 6);
-
-    let elected = at_positions(live_node("n2", Role::Leader, 2), [6; 4]);
-    assert_eq!(live.take_change(3, 1_041_020, moved(elected)), Ok(()));
-    assert!(live.is_urgent());
 }
 
 #[test]

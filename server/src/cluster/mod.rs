@@ -12,6 +12,7 @@ mod evidence;
 mod fault_news;
 mod fold;
 mod pace;
+mod page_feed;
 mod rate;
 
 use std::{
@@ -34,7 +35,7 @@ use wiber_protocol::{
 };
 
 use self::fold::Fold;
-pub(crate) use self::{event_texts::GatewayAction, fold::Topology};
+pub(crate) use self::{event_texts::GatewayAction, fold::Topology, page_feed::PageFeed};
 use crate::trace::Archive;
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
@@ -54,8 +55,8 @@ pub(crate) struct Cluster {
 
 struct Inner {
     fold: Mutex<Fold>,
-    /// Sends each change to all browsers, as the JSON text of a WebSocket frame.
-    changes: broadcast::Sender<Arc<str>>,
+    /// Sends each change to all browsers.
+    changes: broadcast::Sender<Arc<LiveFrame>>,
     /// The ids of the clusters that the connected nodes belong to.
     cluster_ids: watch::Sender<BTreeSet<ClusterId>>,
     topology: watch::Sender<Topology>,
@@ -102,13 +103,10 @@ impl Cluster {
         self.inner.fold.lock().any_runs()
     }
 
-    /// Returns a snapshot of the view as the JSON text of a WebSocket frame, and a receiver for all later changes.
-    pub(crate) fn subscribe(&self) -> (String, broadcast::Receiver<Arc<str>>) {
-        let (view, changes) = {
-            let fold = self.inner.fold.lock();
-            (fold.view().clone(), self.inner.changes.subscribe())
-        };
-        (to_json(&LiveFrame::Snapshot { view }), changes)
+    /// Returns the view, and a receiver for all later changes.
+    pub(crate) fn subscribe(&self) -> (ClusterView, broadcast::Receiver<Arc<LiveFrame>>) {
+        let fold = self.inner.fold.lock();
+        (fold.view().clone(), self.inner.changes.subscribe())
     }
 
     /// Updates the view with a status from a node's event stream.
@@ -252,7 +250,7 @@ impl Cluster {
             return;
         };
         if self.inner.changes.receiver_count() > 0 {
-            let frame: Arc<str> = to_json(&LiveFrame::Change { seq, at_ms, change }).into();
+            let frame = Arc::new(LiveFrame::Change { seq, at_ms, change });
             // Sending fails only if the last browser has just disconnected.
             let _ = self.inner.changes.send(frame);
         }
@@ -266,8 +264,4 @@ fn replace<T: PartialEq>(sender: &watch::Sender<T>, now: T) {
         *value = now;
         is_changed
     });
-}
-
-fn to_json(frame: &LiveFrame) -> String {
-    serde_json::to_string(frame).expect("a frame has string keys only and no failing serializer")
 }

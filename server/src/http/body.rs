@@ -89,25 +89,6 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// The body of an HTML form.
-pub(super) struct FormBody<T>(pub(super) T);
-
-impl<T: FromParams, S: Send + Sync> FromRequest<S> for FormBody<T> {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        let RawBody(bytes) = RawBody::from_request(request, state).await?;
-        Params::read_form(&bytes).map(Self)
-    }
-}
-
-impl<T: FromParams + JsonSchema> Describe for FormBody<T> {
-    fn describe(operation: &mut Operation<'_>) {
-        let schema = operation.params::<T>();
-        operation.body("application/x-www-form-urlencoded", &schema);
-    }
-}
-
 impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.body(

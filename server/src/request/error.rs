@@ -50,10 +50,6 @@ impl ApiError {
         self
     }
 
-    pub(crate) fn status(&self) -> StatusCode {
-        self.status
-    }
-
     pub(crate) fn into_detail(self) -> String {
         self.detail
     }

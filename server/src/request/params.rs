@@ -76,11 +76,6 @@ impl Params {
         Self { values, noun: "key" }.read()
     }
 
-    /// Reads a `T` from the body of an HTML form.
-    pub(crate) fn read_form<T: FromParams>(body: &[u8]) -> Result<T, ApiError> {
-        Self::of_query(url::form_urlencoded::parse(body).into_owned().collect()).read()
-    }
-
     /// Reads a `T` from each object in the required array `name`. An error has the `index` of its object.
     pub(crate) fn objects<T: FromParams>(&self, name: &str) -> Result<Vec<T>, ApiError> {
         let accepted = "an array of objects";

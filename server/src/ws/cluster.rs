@@ -2,10 +2,11 @@
 //! too slow to receive every change gets a new snapshot.
 
 use async_stream::stream;
-use axum::{extract::State, extract::ws::Utf8Bytes, response::Response};
+use axum::{extract::State, response::Response};
 use tokio::sync::broadcast::error::RecvError;
+use wiber_app::view::LiveFrame;
 
-use super::{LiveState, Upgrade};
+use super::{LiveState, Upgrade, json};
 use crate::request::{ApiError, NoParams, QueryOf};
 
 pub(super) async fn open(
@@ -16,11 +17,11 @@ pub(super) async fn open(
     let cluster = gateway.cluster.clone();
     let frames = stream! {
         loop {
-            let (snapshot, mut changes) = cluster.subscribe();
-            yield Utf8Bytes::from(snapshot);
+            let (view, mut changes) = cluster.subscribe();
+            yield json(&LiveFrame::Snapshot { view });
             loop {
                 match changes.recv().await {
-                    Ok(change) => yield Utf8Bytes::from(&*change),
+                    Ok(change) => yield json(&*change),
                     Err(RecvError::Lagged(_)) => break,
                     Err(RecvError::Closed) => return,
                 }

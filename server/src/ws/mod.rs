@@ -1,4 +1,4 @@
-//! The WebSocket routes, which send text frames to the browser. Some also receive messages.
+//! The WebSocket routes, which send frames to the browser. Some also receive messages.
 //!
 //! The gateway produces new frames only after it has written the earlier ones to the socket. So a slow browser does not
 //! use up the gateway's memory ([`pump`]).
@@ -7,6 +7,7 @@ mod cluster;
 mod convo;
 mod logs;
 mod member;
+mod page;
 mod pump;
 mod records;
 mod topic;
@@ -14,18 +15,21 @@ mod topic;
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    extract::{FromRequestParts, WebSocketUpgrade, ws::Utf8Bytes},
+    extract::{
+        FromRequestParts, WebSocketUpgrade,
+        ws::{Message, Utf8Bytes},
+    },
     http::{StatusCode, request::Parts},
     response::Response,
 };
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use wiber_app::view::LiveFrame;
+use wiber_app::{live::codec::PageFrame, view::LiveFrame};
 
 use crate::{
     openapi::{Describe, Operation, Route, Routes, Section},
@@ -61,6 +65,13 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
             Route::get("/live/cluster", "follow_cluster")
                 .summary(Section::Sockets, "Follow the cluster")
                 .frames::<LiveFrame>(),
+        )
+        .add(
+            page::open,
+            Route::get("/live/page", "follow_page")
+                .summary(Section::Sockets, "Follow the cluster, compressed")
+                .details("For the dashboard of the same version. The binary messages are parts of one deflate stream.")
+                .frames::<PageFrame>(),
         )
         .add(
             logs::open,
@@ -123,7 +134,7 @@ impl Sockets {
         upgrade: Upgrade,
         frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        self.open(upgrade, frames, None)
+        self.open(upgrade, frames.map(Message::Text), None)
     }
 
     /// Accepts a WebSocket upgrade and sends `frames` until they end. Text messages from the browser go to the channel
@@ -134,13 +145,13 @@ impl Sockets {
         frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
         input: mpsc::Sender<Utf8Bytes>,
     ) -> Result<Response, ApiError> {
-        self.open(upgrade, frames, Some(input))
+        self.open(upgrade, frames.map(Message::Text), Some(input))
     }
 
     fn open(
         &self,
         upgrade: Upgrade,
-        frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
+        frames: impl Stream<Item = Message> + Send + 'static,
         input: Option<mpsc::Sender<Utf8Bytes>>,
     ) -> Result<Response, ApiError> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {

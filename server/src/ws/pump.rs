@@ -26,7 +26,7 @@ const MAX_BATCH: usize = 64;
 /// to the channel `input`. If `input` is `None`, they are ignored. Also ends when the user's token is `revoked`.
 pub(super) async fn pump(
     socket: WebSocket,
-    frames: impl Stream<Item = Utf8Bytes>,
+    frames: impl Stream<Item = Message>,
     input: Option<mpsc::Sender<Utf8Bytes>>,
     closing: CancellationToken,
     revoked: CancellationToken,
@@ -62,7 +62,7 @@ pub(super) async fn pump(
                 Some(Err(_)) | None => return,
             },
             batch = frames.next() => match batch {
-                Some(batch) => batch.into_iter().map(Message::Text).collect(),
+                Some(batch) => batch,
                 None => break (close_code::NORMAL, ""),
             },
             _ = pings.tick() => {

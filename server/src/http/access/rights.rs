@@ -33,6 +33,7 @@ const LOOK: &[(&str, &str)] = &[
     ("GET", "/api/openapi.json"),
     ("GET", "/api/docs"),
     ("GET", "/live/cluster"),
+    ("GET", "/live/page"),
     ("GET", "/ws/node/{id}/logs"),
 ];
 

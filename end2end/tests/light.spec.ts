@@ -1,0 +1,48 @@
+// The page downloads little, and rests while nothing happens. `cost/` measures the times.
+import { codeBytes, setHidden, watchSockets } from '../fixtures/cost.ts';
+import { expect, test } from '../fixtures/test.ts';
+
+test('the first page has at most 450 KB of code, compressed and immutable @size', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  const served = ['.wasm', '.js'].map((end) => page.waitForResponse((response) => response.url().endsWith(end)));
+  await dashboard.open();
+  for (const response of await Promise.all(served)) {
+    const headers = await response.allHeaders();
+    expect(headers['content-encoding']).toBe('br');
+    expect(headers['cache-control']).toContain('immutable');
+  }
+  expect(await codeBytes(page)).toBeLessThanOrEqual(450 * 1024);
+});
+
+test('another page is downloaded when it is opened, also after a failure', async ({ dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/Failed to fetch|ERR_FAILED/);
+  const go = (name: string) => page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click();
+  await dashboard.open();
+  await page.route('**/*.wasm', (route) => route.abort());
+  await go('Time');
+  await expect(page.getByRole('alert').filter({ hasText: 'could not be downloaded' })).toBeVisible();
+  await page.unrouteAll();
+  await go('Cluster');
+  await expect(dashboard.headline).toContainText('Three nodes');
+  await go('Time');
+  await expect(dashboard.headline).toContainText(/clock/i);
+});
+
+test('an idle cluster sends little, and a hidden tab gets nothing until it returns', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  const sockets = watchSockets(page);
+  await dashboard.openConversation('dm:ada:bob', 'ada');
+  await expect(async () => {
+    const before = sockets.bytes;
+    await page.waitForTimeout(2_000);
+    expect(sockets.bytes - before, 'bytes in two seconds').toBeLessThan(3_000);
+  }).toPass();
+
+  await setHidden(page, true);
+  await expect.poll(() => sockets.open).toBe(0);
+  await cluster.publish('dm:ada:bob', 'bob: while you were away');
+  await fetch(`${cluster.url}/api/nodes/n1/kill`, { method: 'POST' });
+  await setHidden(page, false);
+  await expect(dashboard.headline).toContainText('2 of 3 alive');
+  await expect(dashboard.message('while you were away')).toBeVisible();
+});

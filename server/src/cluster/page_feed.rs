@@ -1,0 +1,243 @@
+//! Merges the changes of the view into as few frames as one page needs. Does no I/O and reads no clock.
+//!
+//! A page repaints for every frame, often on the cluster's own machine. So the frames decide what an open page costs:
+//!
+//! | change | sent |
+//! |---|---|
+//! | a node's state, a line of *What happened* | at once |
+//! | log positions | at once, but only once a second while they keep changing |
+//! | trace events, if the page shows them | at once, but at most ten times a second |
+//! | heartbeats, ages and latencies | every two seconds |
+//!
+//! All changed nodes are sent together, so the page shows only views that the gateway has had.
+
+use std::{mem::take, time::Duration};
+
+use tokio::time::Instant;
+use wiber_app::{
+    live::{
+        codec::PageFrame,
+        pace::{IDLE_FRAME_MS, node_state_changed},
+    },
+    view::{Change, ClusterView, LiveFrame, NodeView, is_beat},
+};
+
+use super::pace::{Urgency, of_status};
+
+const IDLE_INTERVAL: Duration = Duration::from_millis(IDLE_FRAME_MS as u64);
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+/// How many frames with log positions may be sent ahead of [`BUSY_INTERVAL`].
+const BURST: u32 = 6;
+const TRACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The frames for one page.
+pub(crate) struct PageFeed {
+    with_trace: bool,
+    seq: u64,
+    /// The nodes as the page knows them.
+    sent: Vec<NodeView>,
+    waiting: Change,
+    urgency: Urgency,
+    nodes_sent_at: Instant,
+    trace_sent_at: Instant,
+    /// The time at which the whole burst is available again.
+    rested_at: Instant,
+}
+
+impl PageFeed {
+    /// Returns the feed and its first frame.
+    pub(crate) fn new(mut view: ClusterView, with_trace: bool, now: Instant) -> (Self, PageFrame) {
+        if !with_trace {
+            view.trace.clear();
+        }
+        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        let feed = Self {
+            with_trace,
+            seq: view.seq,
+            sent: view.nodes.clone(),
+            waiting: Change::default(),
+            urgency: Urgency::None,
+            nodes_sent_at: now,
+            trace_sent_at: now,
+            rested_at: now,
+        };
+        let frame = LiveFrame::Snapshot { view };
+        (
+            feed,
+            PageFrame {
+                frame,
+                same_tail: Vec::new(),
+            },
+        )
+    }
+
+    pub(crate) fn add(&mut self, change: &Change) {
+        let Change {
+            nodes,
+            removed,
+            records_per_s,
+            cluster_events,
+            trace,
+        } = change;
+        let waiting = &mut self.waiting;
+        waiting.nodes.retain(|node| !removed.contains(&node.id));
+        self.sent.retain(|node| !removed.contains(&node.id));
+        for node in nodes {
+            let sent = self.sent.iter().find(|sent| sent.id == node.id);
+            self.urgency = self.urgency.max(urgency(sent, node));
+            put(&mut waiting.nodes, node.clone());
+        }
+        if !removed.is_empty() || !cluster_events.is_empty() {
+            self.urgency = Urgency::Immediate;
+        }
+        waiting.removed.extend_from_slice(removed);
+        waiting.cluster_events.extend_from_slice(cluster_events);
+        waiting.records_per_s = records_per_s.or(waiting.records_per_s);
+        if self.with_trace {
+            waiting.trace.extend_from_slice(trace);
+        }
+    }
+
+    /// Returns when the next frame must be sent. That time may have passed.
+    pub(crate) fn due(&self) -> Instant {
+        if self.waiting.trace.iter().all(is_beat) {
+            return self.nodes_due();
+        }
+        self.nodes_due().min(self.trace_sent_at + TRACE_INTERVAL)
+    }
+
+    fn nodes_due(&self) -> Instant {
+        self.nodes_sent_at
+            + match self.urgency {
+                Urgency::Immediate => Duration::ZERO,
+                Urgency::Progress => {
+                    (self.rested_at - self.nodes_sent_at).saturating_sub(BURST * BUSY_INTERVAL)
+                }
+                Urgency::Idle | Urgency::None => IDLE_INTERVAL,
+            }
+    }
+
+    /// Returns the frame that is due.
+    pub(crate) fn take(&mut self, now: Instant, at_ms: i64) -> PageFrame {
+        let mut change = if self.nodes_due() <= now {
+            if take(&mut self.urgency) == Urgency::Progress {
+                self.rested_at = self.rested_at.max(now) + BUSY_INTERVAL;
+            }
+            self.nodes_sent_at = now;
+            take(&mut self.waiting)
+        } else {
+            Change {
+                trace: take(&mut self.waiting.trace),
+                ..Change::default()
+            }
+        };
+        let mut same_tail = Vec::new();
+        for node in &mut change.nodes {
+            node.drop_lists();
+            let old = put(&mut self.sent, node.clone()).and_then(|old| old.status);
+            if let (Some(old), Some(new)) = (old, &mut node.status)
+                && old.tail == new.tail
+            {
+                new.tail.clear();
+                same_tail.push(node.id.clone());
+            }
+        }
+        self.trace_sent_at = now;
+        self.seq += 1;
+        PageFrame {
+            frame: LiveFrame::Change {
+                seq: self.seq,
+                at_ms,
+                change,
+            },
+            same_tail,
+        }
+    }
+}
+
+fn urgency(sent: Option<&NodeView>, node: &NodeView) -> Urgency {
+    match (sent, &node.status) {
+        (Some(sent), Some(status)) if !node_state_changed(sent, node) => {
+            of_status(sent.status.as_ref(), status)
+        }
+        _ => Urgency::Immediate,
+    }
+}
+
+/// Adds `node`, or replaces and returns the node of that name.
+fn put(nodes: &mut Vec<NodeView>, node: NodeView) -> Option<NodeView> {
+    if let Some(known) = nodes.iter_mut().find(|known| known.id == node.id) {
+        return Some(std::mem::replace(known, node));
+    }
+    nodes.push(node);
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::status::{EntryMark, NodeStatus};
+
+    use super::*;
+
+    fn node(term: u64, index: u64, uptime_ms: u64) -> NodeView {
+        let tail = vec![EntryMark {
+            index,
+            ..EntryMark::default()
+        }];
+        let status = NodeStatus {
+            term,
+            commit_index: index,
+            uptime_ms,
+            tail,
+            ..NodeStatus::default()
+        };
+        NodeView {
+            status: Some(status),
+            ..NodeView::default()
+        }
+    }
+
+    /// Changes a node ten times a second for four seconds. Returns the tenths at which the page got a frame.
+    fn frames(node_at: fn(u64) -> NodeView) -> Vec<u64> {
+        let start = Instant::now();
+        let mut page = ClusterView {
+            nodes: vec![node_at(0)],
+            ..ClusterView::default()
+        };
+        let (mut feed, _) = PageFeed::new(page.clone(), false, start);
+        let mut sent = Vec::new();
+        for tenth in 1..=40 {
+            let now = start + Duration::from_millis(100 * tenth);
+            feed.add(&Change {
+                nodes: vec![node_at(tenth)],
+                ..Change::default()
+            });
+            if feed.due() <= now
+                && let LiveFrame::Change { seq, at_ms, change } = feed.take(now, 0).completed(&page)
+            {
+                page.apply(seq, at_ms, change).unwrap();
+                assert_eq!(page.nodes, [node_at(tenth)]);
+                sent.push(tenth);
+            }
+        }
+        sent
+    }
+
+    #[test]
+    fn an_idle_cluster_causes_a_frame_every_two_seconds() {
+        assert_eq!(frames(|tenth| node(1, 1, tenth)), [20, 40]);
+    }
+
+    #[test]
+    fn positions_are_sent_at_once_until_they_keep_changing() {
+        assert_eq!(
+            frames(|tenth| node(1, tenth, 0)),
+            [1, 2, 3, 4, 5, 6, 7, 11, 21, 31]
+        );
+    }
+
+    #[test]
+    fn a_new_term_does_not_wait_under_load() {
+        assert!(frames(|tenth| node(tenth / 25, tenth, 0)).contains(&25));
+    }
+}

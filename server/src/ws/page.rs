@@ -1,0 +1,65 @@
+//! The WebSocket `/live/page`: the cluster view for the dashboard, in fewer frames than `/live/cluster` and compressed.
+
+use async_stream::stream;
+use axum::{
+    extract::{State, ws::Message},
+    response::Response,
+};
+use schemars::JsonSchema;
+use tokio::{
+    sync::broadcast::error::RecvError,
+    time::{Instant, timeout_at},
+};
+use wiber_app::{live::codec::Encoder, view::LiveFrame};
+
+use super::{LiveState, Upgrade, json};
+use crate::{
+    cluster::{PageFeed, now_ms},
+    request::{ApiError, FromParams, Params, QueryOf},
+};
+
+#[derive(JsonSchema)]
+pub(super) struct PageQuery {
+    /// Whether the frames contain trace events.
+    #[schemars(default)]
+    trace: bool,
+}
+
+impl FromParams for PageQuery {
+    const NAMES: &'static [&'static str] = &["trace"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            trace: params.flag("trace")?,
+        })
+    }
+}
+
+pub(super) async fn open(
+    State(LiveState { gateway, sockets }): State<LiveState>,
+    QueryOf(PageQuery { trace }): QueryOf<PageQuery>,
+    upgrade: Upgrade,
+) -> Result<Response, ApiError> {
+    let messages = stream! {
+        let mut encoder = Encoder::default();
+        loop {
+            let (mut view, mut changes) = gateway.cluster.subscribe();
+            view.at_ms = now_ms();
+            let (mut feed, snapshot) = PageFeed::new(view, trace, Instant::now());
+            yield Message::binary(encoder.encode(&json(&snapshot)));
+            loop {
+                match timeout_at(feed.due(), changes.recv()).await {
+                    Ok(Ok(frame)) => {
+                        if let LiveFrame::Change { change, .. } = &*frame {
+                            feed.add(change);
+                        }
+                    }
+                    Ok(Err(RecvError::Lagged(_))) => break,
+                    Ok(Err(RecvError::Closed)) => return,
+                    Err(_due) => yield Message::binary(encoder.encode(&json(&feed.take(Instant::now(), now_ms())))),
+                }
+            }
+        }
+    };
+    sockets.open(upgrade, messages, None)
+}
