@@ -201,7 +201,6 @@ impl Node {
         let clients = Arc::new(Clients {
             replica: replica.clone(),
             stamper: Arc::new(stamper),
-            coordinators: Arc::default(),
             trace,
             counters: local.counters.clone(),
             cursors: Arc::default(),

@@ -8,14 +8,17 @@
 //! once, so two members may process the same record. If a record has no delivery attempts left, the new leader waits
 //! for the acknowledgement timeout, and then makes the record a dead letter.
 
+mod holdings;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::RangeInclusive,
     time::Duration,
 };
 
-use wiber_protocol::group_op::MAX_OP_RANGES;
+use wiber_protocol::{group_op::MAX_OP_RANGES, group_report::GroupEventKind};
 
+use super::history::History;
 use crate::{
     platform::mutant::{self, Mutant},
     state::{GroupState, Offsets},
@@ -118,6 +121,7 @@ struct Member {
     held: usize,
     /// How many more records the member may receive.
     remaining: u64,
+    received: u64,
 }
 
 impl Member {
@@ -138,8 +142,7 @@ struct PendingAck {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coordinator {
     members: BTreeMap<MemberId, Member>,
-    /// Identifies the member that joined last.
-    last_member: MemberId,
+    pub(super) history: History,
     /// The records that members hold, by offset.
     pending_acks: BTreeMap<u64, PendingAck>,
     /// The records whose last delivery failed, by offset. Each has the member that held the record, and the reason.
@@ -164,14 +167,15 @@ impl Coordinator {
 
     pub(crate) fn join(&mut self, capacity: impl Into<MemberLimits>) -> MemberId {
         let MemberLimits { max_in_flight, limit } = capacity.into();
-        self.last_member += 1;
+        self.history.last_member += 1;
         let member = Member {
             max_in_flight,
             held: 0,
             remaining: limit,
+            received: 0,
         };
-        self.members.insert(self.last_member, member);
-        self.last_member
+        self.members.insert(self.history.last_member, member);
+        self.history.last_member
     }
 
     pub(crate) fn leave(&mut self, member: MemberId) {
@@ -232,6 +236,11 @@ impl Coordinator {
             .map(|(offset, pending_ack)| (*offset, *pending_ack))
             .collect();
         for (offset, pending_ack) in end {
+            if pending_ack.deadline <= now && view.group.deliveries(offset) == pending_ack.delivery {
+                let member = Some(pending_ack.member);
+                self.history
+                    .note(now, GroupEventKind::TimedOut, member, None, offset);
+            }
             self.pending_acks.remove(&offset);
             self.release(pending_ack.member);
             self.failed
@@ -337,6 +346,7 @@ impl Coordinator {
                 continue;
             };
             member.held += 1;
+            member.received += 1;
             member.remaining = member.remaining.saturating_sub(1);
             let pending_ack = PendingAck {
                 member: *id,
@@ -344,7 +354,10 @@ impl Coordinator {
                 deadline,
             };
             self.pending_acks.insert(delivered.offset, pending_ack);
-            self.failed.remove(&delivered.offset);
+            let failure = self.failed.remove(&delivered.offset);
+            if delivered.delivery > 1 {
+                self.history.note_redelivery(now, *id, delivered.offset, failure);
+            }
             self.last_served = *id;
             assignments.entry(*id).or_default().push(*delivered);
         }

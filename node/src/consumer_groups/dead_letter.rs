@@ -16,7 +16,7 @@ const HASH_DIGITS: usize = 16;
 
 /// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If the name is too long, a hash replaces
 /// the end of `<topic>`.
-pub(super) fn dead_letter_topic(topic: &str, group: &str) -> String {
+pub(crate) fn dead_letter_topic(topic: &str, group: &str) -> String {
     let name = format!("dead.{topic}.{group}");
     if name.len() <= MAX_TOPIC_BYTES {
         return name;

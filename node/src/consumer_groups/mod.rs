@@ -11,14 +11,17 @@
 
 mod coordinator;
 mod dead_letter;
+mod history;
 mod opening;
 mod proposal;
+mod report;
 mod task;
 #[cfg(test)]
 mod tests;
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -31,12 +34,14 @@ use tokio::{
     sync::{Notify, mpsc, oneshot},
     time::Instant,
 };
+use wiber_protocol::group_report::GroupReport;
 
-use self::task::Task;
 pub(crate) use self::{
     coordinator::{DeliveredRecord, MemberId, MemberLimits},
+    dead_letter::dead_letter_topic,
     opening::{NewGroup, OpenError, open},
 };
+use self::{report::IdleHistories, task::Task};
 use crate::{publish::Stamper, replica::Replica};
 
 /// Maximum number of members of a group. Further members are rejected.
@@ -162,10 +167,14 @@ enum Request {
         offset: u64,
         reply: oneshot::Sender<bool>,
     },
+    Report {
+        reply: oneshot::Sender<Option<GroupReport>>,
+    },
 }
 
 /// The coordinator's side of a membership.
 struct MemberChannel {
+    address: Option<SocketAddr>,
     assignments: mpsc::Sender<Assignment>,
     shared: Arc<Shared>,
 }
@@ -177,6 +186,7 @@ type Key = (Arc<str>, Arc<str>);
 #[derive(Default)]
 pub struct Coordinators {
     running: Mutex<BTreeMap<Key, Running>>,
+    idle: Mutex<IdleHistories>,
     /// The latest term in which this node ran a coordinator, and when the first one in that term started.
     first_start: Mutex<Option<(u64, Instant)>>,
 }
@@ -226,6 +236,7 @@ impl Coordinators {
         term: u64,
         (topic, group): (&str, &str),
         capacity: MemberLimits,
+        address: Option<SocketAddr>,
     ) -> Result<(Membership, MemberHandle), JoinError> {
         let key: Key = (topic.into(), group.into());
         for _ in 0..JOIN_ATTEMPTS {
@@ -240,6 +251,7 @@ impl Coordinators {
             let request = Request::Join {
                 capacity,
                 member: MemberChannel {
+                    address,
                     assignments,
                     shared: shared.clone(),
                 },

@@ -36,8 +36,8 @@ pub(super) struct Proposer {
 pub(super) struct Proposed {
     pub plan: Plan,
     pub result: PublishResult,
-    /// The number of dead letters, which are the last records of the submission.
-    pub dead_letters: usize,
+    /// The original offsets of the dead letters, which are the last records of the submission.
+    pub dead_letters: Vec<u64>,
     /// True if a dead letter is missing because its original record could not be read.
     pub is_missing_dead_letters: bool,
 }
@@ -80,9 +80,14 @@ impl Proposer {
             let offsets = plan.ranges();
             records.push(self.op(GroupAction::Deliver { offsets }));
         }
-        let changes = records.len();
         let is_missing_dead_letters = self.add_dead_letters(&plan, &mut records).await;
-        let dead_letters = records.len() - changes;
+        let dead_letters = records
+            .iter()
+            .filter_map(|record| match record.group_op.as_ref()?.action {
+                GroupAction::DeadLetter { offset, .. } => Some(offset),
+                _ => None,
+            })
+            .collect();
         let result = if records.is_empty() || self.is_outdated(&self.replica.state.read()) {
             PublishResult::Committed(Vec::new())
         } else {

@@ -7,6 +7,8 @@
 //! When new log entries are applied, the task checks which records were acknowledged. It pauses between two checks, so
 //! that a busy log does not cause a check for every entry.
 
+mod reporting;
+
 use std::{
     collections::BTreeMap,
     pin::Pin,
@@ -18,7 +20,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until},
 };
-use wiber_protocol::rpc::PublishOutcome;
+use wiber_protocol::{group_report::GroupEventKind, rpc::PublishOutcome};
 
 use super::{
     Assignment, Coordinators, JoinError, Key, MAX_MEMBERS, MemberChannel, MemberId, MembershipEnd, Request,
@@ -63,6 +65,8 @@ pub(super) struct Task {
 struct MemberSlot {
     member: MemberChannel,
     skipped: Option<(u64, u64)>,
+    /// Counted from the start of the task.
+    joined: Duration,
 }
 
 impl MemberSlot {
@@ -97,7 +101,8 @@ impl Task {
             term: running.term,
             key,
         };
-        let core = Coordinator::new(coordinators.led_for(running.term));
+        let mut core = Coordinator::new(coordinators.led_for(running.term));
+        core.history = coordinators.idle.lock().take(&proposer.key, running.term);
         Self {
             coordinators,
             proposer,
@@ -112,6 +117,11 @@ impl Task {
 
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let end = self.coordinate(&mut requests).await;
+        if end.is_none() {
+            let (key, history) = (self.proposer.key.clone(), self.core.into_history());
+            let mut idle = self.coordinators.idle.lock();
+            idle.keep(key, self.running.term, self.began, history);
+        }
         // Drop the join requests that still wait. Their senders try again, which starts a new coordinator.
         drop(requests);
         self.coordinators
@@ -207,6 +217,7 @@ impl Task {
         self.members.retain(|id, slot| {
             let has_left = slot.has_left();
             if has_left {
+                reporting::note_leaving(core, &self.proposer, self.began.elapsed(), *id, slot);
                 core.leave(*id);
             }
             !has_left
@@ -251,7 +262,11 @@ impl Task {
                 let slot = MemberSlot {
                     member,
                     skipped: None,
+                    joined: self.now(),
                 };
+                self.core
+                    .history
+                    .note_member(slot.joined, GroupEventKind::Joined, id, slot.address(), &[]);
                 self.members.insert(id, slot);
                 self.had_members = true;
                 self.running.members.store(self.members.len(), Relaxed);
@@ -265,8 +280,15 @@ impl Task {
             } => {
                 // Look for new acknowledgements first, because the record may already be acknowledged.
                 self.check(false);
-                let _ = reply.send(self.core.nack(member, offset));
+                let was_held = self.core.nack(member, offset);
+                if was_held {
+                    self.core
+                        .history
+                        .note(self.now(), GroupEventKind::Nacked, Some(member), None, offset);
+                }
+                let _ = reply.send(was_held);
             }
+            Request::Report { reply } => drop(reply.send(self.report())),
         }
     }
 
@@ -277,7 +299,8 @@ impl Task {
             self.retry_at = now + RETRY_DELAY;
             return;
         };
-        let dead_letters = outcomes.iter().rev().take(proposed.dead_letters);
+        self.note_dead_letters(now, &proposed.dead_letters, outcomes);
+        let dead_letters = outcomes.iter().rev().take(proposed.dead_letters.len());
         let refused = dead_letters.filter(|outcome| {
             matches!(
                 outcome,

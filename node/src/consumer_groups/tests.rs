@@ -1,6 +1,7 @@
 //! Tests the coordinator against a replicated state in memory, without clock or network.
 
 mod dead_letters;
+mod events;
 mod gaps;
 mod histories;
 mod leaders;

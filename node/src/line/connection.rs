@@ -8,7 +8,7 @@ mod commands;
 mod message;
 mod submitting;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::BufMut;
 use tokio::{
@@ -65,28 +65,41 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
         tracing::debug!(target: "publish", "cannot set up a client connection: {error}");
         return;
     }
+    let address = stream.peer_addr().ok();
     if let Some((read, write, rights)) = gate.admit_lines(stream).await {
-        run_with(rights, read, write, clients).await;
+        run_with(rights, address, read, write, clients).await;
     }
 }
 
 /// Serves one client that has all rights.
 pub async fn run(read: Input, write: Output, clients: Arc<Clients>) {
-    run_with(Rights::All, read, write, clients).await;
+    run_with(Rights::All, None, read, write, clients).await;
 }
 
 /// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another
 /// node. Clients that connect after that are told the reason.
-async fn run_with(rights: Rights, read: Input, write: Output, clients: Arc<Clients>) {
+async fn run_with(
+    rights: Rights,
+    address: Option<SocketAddr>,
+    read: Input,
+    write: Output,
+    clients: Arc<Clients>,
+) {
     let replica = clients.replica.clone();
     tokio::select! {
         biased;
         () = replica.await_end_of_service() => {}
-        () = serve(rights, read, write, clients) => {}
+        () = serve(rights, address, read, write, clients) => {}
     }
 }
 
-async fn serve(rights: Rights, read: Input, write: Output, clients: Arc<Clients>) {
+async fn serve(
+    rights: Rights,
+    address: Option<SocketAddr>,
+    read: Input,
+    write: Output,
+    clients: Arc<Clients>,
+) {
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let reader = Reader {
         clients: clients.clone(),
@@ -101,7 +114,7 @@ async fn serve(rights: Rights, read: Input, write: Output, clients: Arc<Clients>
         read_bytes: IDLE_READ_BYTES,
         large_input: None,
     };
-    let mut responder = std::pin::pin!(responder::run(write, queue, clients, rights));
+    let mut responder = std::pin::pin!(responder::run(write, queue, clients, rights, address));
     tokio::select! {
         biased;
         // The client can no longer receive answers, so no further command is read.

@@ -9,7 +9,7 @@ mod reads;
 mod steps;
 mod topics;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
 use wiber_protocol::line::Reply;
@@ -49,13 +49,20 @@ impl From<std::io::Error> for Disconnected {
 
 /// Answers the commands of a client. Returns when the client sends no more commands and has all answers, or when the
 /// connection is lost.
-pub(super) async fn run(write: Output, steps: mpsc::Receiver<Step>, clients: Arc<Clients>, rights: Rights) {
+pub(super) async fn run(
+    write: Output,
+    steps: mpsc::Receiver<Step>,
+    clients: Arc<Clients>,
+    rights: Rights,
+    address: Option<SocketAddr>,
+) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let mut responder = Responder {
         write,
         out: Vec::new(),
         clients,
         rights,
+        address,
         pages,
         subscriptions: BTreeMap::new(),
         last_number: 0,
@@ -72,6 +79,8 @@ struct Responder {
     out: Vec<u8>,
     clients: Arc<Clients>,
     rights: Rights,
+    /// The client's address, if it has one.
+    address: Option<SocketAddr>,
     pages: mpsc::Sender<Delivery>,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.

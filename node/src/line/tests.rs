@@ -28,7 +28,6 @@ fn clients() -> Arc<Clients> {
     Arc::new(Clients {
         replica: ReplicaCell::default(),
         stamper: Arc::new(Stamper::new(name(), clock.clone(), lamport.clone(), 1)),
-        coordinators: Arc::default(),
         trace: Trace::new(name(), 0, clock, lamport, 1),
         counters: Arc::default(),
         cursors: Arc::default(),

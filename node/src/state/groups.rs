@@ -106,7 +106,7 @@ impl GroupState {
     }
 
     /// Returns the highest offset that was delivered or is done.
-    fn highest(&self) -> u64 {
+    pub fn highest(&self) -> u64 {
         let delivered = self.deliveries.last_key_value().map(|(offset, _)| *offset);
         let done = self.done.last().copied();
         delivered.max(done).unwrap_or(self.next_offset.saturating_sub(1))

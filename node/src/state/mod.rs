@@ -17,6 +17,7 @@ mod groups;
 mod index_segment;
 mod jobs;
 mod journal;
+mod listing;
 mod matching;
 mod places;
 mod recent;

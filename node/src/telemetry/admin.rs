@@ -7,6 +7,8 @@
 //! /log      the log entries and segments around ?index=, without message bodies
 //! /events   status changes and the trace, as server-sent events
 //! /metrics  all metrics, in Prometheus' text format
+//! /topics   an overview of the topics
+//! /groups   the consumer groups of a topic, with their members
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
@@ -28,6 +30,7 @@ mod post;
 mod prometheus;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::{future::Future, io, pin::Pin, sync::Arc, time::Duration};
 
@@ -125,6 +128,8 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/readyz", get(readyz))
         .route("/status", get(status))
         .route("/log", get(log::handle))
+        .route("/topics", get(topics::overview))
+        .route("/groups", get(topics::groups))
         .route("/events", get(events::handle))
         .route("/metrics", get(prometheus::handle))
         .route("/members", get(members::get).post(members::post))

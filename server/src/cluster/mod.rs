@@ -103,6 +103,22 @@ impl Cluster {
         self.inner.fold.lock().any_runs()
     }
 
+    /// Returns the running members, the leader first.
+    pub(crate) fn members_from_leader(&self) -> Vec<NodeSpec> {
+        let fold = self.inner.fold.lock();
+        let view = fold.view();
+        let members = view.nodes.iter().filter(|node| node.takes_part());
+        let mut members: Vec<_> = members
+            .map(|node| NodeSpec {
+                id: node.id.clone(),
+                host: node.host.clone(),
+                port: node.port,
+            })
+            .collect();
+        members.sort_by_key(|node| view.leader().is_none_or(|leader| leader.id != node.id));
+        members
+    }
+
     /// Returns the view, and a receiver for all later changes.
     pub(crate) fn subscribe(&self) -> (ClusterView, broadcast::Receiver<Arc<LiveFrame>>) {
         let fold = self.inner.fold.lock();

@@ -15,6 +15,7 @@ mod keys;
 mod listing;
 mod message_headers;
 mod monitoring;
+mod overview;
 mod page;
 mod page_data;
 mod prefix;
@@ -52,6 +53,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(faults::routes())
         .merge(keys::routes())
         .merge(listing::routes())
+        .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())
         .merge(inspect::routes())

@@ -2,7 +2,7 @@
 //! the groups.
 
 use wiber_protocol::{
-    line::{GroupLine, MAX_IN_FLIGHT, Reply, SubscribeStart},
+    line::{MAX_IN_FLIGHT, Reply, SubscribeStart},
     pattern::Pattern,
 };
 
@@ -12,7 +12,7 @@ use crate::{
     leadership::Leader,
     line::{member::Member, subscription::Form},
     replica::Replica,
-    state::{MAX_GROUPS, State},
+    state::MAX_GROUPS,
 };
 
 /// The default for `--max-in-flight`, the maximum number of unacknowledged records that a member holds at once.
@@ -68,8 +68,8 @@ impl Responder {
             max_in_flight: max_in_flight as usize,
             limit: member.limit.unwrap_or(u64::MAX),
         };
-        let coordinators = self.clients.coordinators.clone();
-        let joined = coordinators.join(&replica, &stamper, term, names, capacity);
+        let coordinators = replica.coordinators.clone();
+        let joined = coordinators.join(&replica, &stamper, term, names, capacity, self.address);
         let (membership, handle) = match joined.await {
             Ok(joined) => joined,
             Err(JoinError::Full) => {
@@ -129,6 +129,7 @@ impl Responder {
         if replica.state.read().groups.get(topic, group).is_some() {
             return Ok(Ok(1));
         }
+        replica.coordinators.forget_history(topic, group);
         self.first_offset(replica, topic, start).await
     }
 
@@ -175,11 +176,12 @@ impl Responder {
         };
         self.await_caught_up(&replica).await?;
         let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        let mut lines = group_lines(&replica.state.read(), pattern.as_ref());
+        let is_requested = |topic: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(topic));
+        let mut lines = replica.state.read().group_lines(is_requested);
         lines.retain(|line| self.rights.lists(&line.topic));
         if matches!(replica.leader(), Leader::Own { .. }) {
             for line in &mut lines {
-                let members = self.clients.coordinators.members(&line.topic, &line.group);
+                let members = replica.coordinators.members(&line.topic, &line.group);
                 line.members = Some(members as u64);
             }
         }
@@ -190,22 +192,4 @@ impl Responder {
         Reply::GroupsEnd { count }.write(&mut self.out);
         Ok(())
     }
-}
-
-fn group_lines(state: &State, pattern: Option<&Pattern>) -> Vec<GroupLine> {
-    let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
-    let all = state.groups.iter().filter(|(topic, ..)| is_requested(topic));
-    all.map(|(topic, group, of)| GroupLine {
-        topic: topic.to_owned(),
-        group: group.to_owned(),
-        next_offset: of.next_offset(),
-        outstanding: of.outstanding(),
-        lag: of.lag(state.offsets(topic)),
-        redelivered: of.redelivered(),
-        dead_letters: of.dead_letters(),
-        ack_timeout_ms: of.settings.ack_timeout_ms,
-        max_deliveries: of.settings.max_deliveries,
-        members: None,
-    })
-    .collect()
 }

@@ -6,12 +6,12 @@ use std::{
 };
 
 use wiber_protocol::{
-    line::{Reply, TopicDetails, TopicLine},
+    line::{Reply, TopicDetails},
     pattern::Pattern,
 };
 
 use super::{Disconnected, FLUSH_BYTES, Responder};
-use crate::state::{State, Table, Topic};
+use crate::{rates::Rate, state::State};
 
 /// A listing releases the state's lock after this many names, so that a search among millions does not delay commits.
 const NAMES_PER_LOCK: usize = 2_048;
@@ -81,7 +81,7 @@ impl Page<'_> {
         };
         for (seen, (name, topic)) in (1..).zip(state.topics.starting_at(start)) {
             if topic.exists() && is_requested(name) {
-                self.lines.push(describe(state, name, topic));
+                self.lines.push(state.topic_details(name, topic, Rate::default()));
             }
             if is_one_topic || !name.starts_with(prefix) || self.lines.len() as u64 >= self.limit {
                 break;
@@ -93,20 +93,4 @@ impl Page<'_> {
         }
         ControlFlow::Break(())
     }
-}
-
-/// Returns the line of a topic, without its rates.
-fn describe(state: &State, name: &str, topic: &Topic) -> TopicDetails {
-    let mut details = TopicDetails::from(TopicLine {
-        topic: name.to_owned(),
-        high_watermark: topic.high_watermark,
-        log_start_offset: topic.log_start_offset,
-        bytes: topic.bytes(),
-        ..TopicLine::default()
-    });
-    details.records = topic.records();
-    details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
-    details.delayed = Some(state.delayed.count_in(name)).filter(|delayed| *delayed > 0);
-    details.settings = topic.settings().cloned();
-    details
 }

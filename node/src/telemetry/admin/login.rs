@@ -33,7 +33,9 @@ fn authorize(caller: &Caller, request: &Request) -> Result<(), (StatusCode, Stri
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let needed = match request.uri().path() {
         "/healthz" | "/readyz" => return Ok(()),
-        "/status" | "/log" | "/events" | "/metrics" | "/members" if is_read => ClusterRight::Monitor,
+        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" if is_read => {
+            ClusterRight::Monitor
+        }
         "/backup" => ClusterRight::Backup,
         _ => ClusterRight::Operate,
     };

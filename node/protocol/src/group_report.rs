@@ -1,0 +1,194 @@
+//! The document `/groups` of the admin port: how far the consumer groups of a topic have read, and what their members
+//! hold. It contains no message. Times are cluster time, in milliseconds since the Unix epoch.
+
+use serde::{Deserialize, Serialize};
+
+use crate::line::GroupLine;
+
+/// Maximum number of groups in a report. The groups with the smallest lag are left out.
+pub const MAX_REPORTED_GROUPS: usize = 100;
+/// A group is behind if more than this many records wait for their first delivery…
+const BEHIND_RECORDS: u64 = 100;
+/// …and the topic needs more than this many seconds to receive as many.
+const BEHIND_SECONDS: f64 = 10.0;
+
+/// The consumer groups of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TopicGroups {
+    pub at_ms: i64,
+    /// False if the nodes tell only the `summary` of each group, because of their version or the gateway's rights.
+    pub is_detailed: bool,
+    pub log_start_offset: u64,
+    pub high_watermark: u64,
+    pub records_per_s: f64,
+    /// When some records were published: those at round distances from the newest, and the groups' oldest open ones.
+    pub times: Vec<RecordTime>,
+    /// The number of groups, including those that are left out.
+    pub group_count: u64,
+    /// Sorted by name.
+    pub groups: Vec<GroupReport>,
+}
+
+/// The publish time of a record.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RecordTime {
+    pub offset: u64,
+    pub at_ms: i64,
+}
+
+/// The details of a consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupReport {
+    pub summary: GroupLine,
+    /// No record from this offset on was delivered.
+    pub undelivered_from: u64,
+    /// The records that were delivered and are not acknowledged.
+    pub pending: Vec<PendingRecords>,
+    /// Only in the leader's report about a single group.
+    pub members: Vec<GroupMember>,
+    /// The newest events in the leader's term, oldest first. Only in the leader's report about a single group.
+    pub events: Vec<GroupEvent>,
+    pub dead_topic: String,
+    /// The newest stored dead letters, oldest first. The gateway adds them. `null` if they were not read.
+    pub dead: Option<Vec<DeadLetter>>,
+}
+
+/// Consecutive offsets, both ends included.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OffsetRange {
+    pub first: u64,
+    pub last: u64,
+}
+
+/// Consecutive records that wait for their acknowledgements.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PendingRecords {
+    pub offsets: OffsetRange,
+    /// The delivery attempt, from 1.
+    pub delivery: u32,
+    /// The member that holds the records, if known.
+    pub member: Option<u64>,
+    /// The time until the member's acknowledgement timeout.
+    pub remaining_ms: u64,
+    /// Whether the delivery has failed, so that the records wait for another member.
+    pub has_failed: bool,
+}
+
+/// A connected member of a consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupMember {
+    /// The leader numbers the members in the order in which they join.
+    pub number: u64,
+    pub address: Option<String>,
+    pub joined_ms: i64,
+    pub max_in_flight: u64,
+    /// The number of deliveries to this member.
+    pub received: u64,
+}
+
+/// An event in a consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupEvent {
+    /// Rises with each event.
+    pub number: u64,
+    pub at_ms: i64,
+    pub kind: GroupEventKind,
+    pub member: Option<u64>,
+    /// The address of a member that joined or left.
+    pub address: Option<String>,
+    /// The member that held the records before, if known.
+    pub from: Option<u64>,
+    /// The number of records. `offsets` may name only some of them.
+    pub count: u64,
+    pub offsets: Vec<OffsetRange>,
+}
+
+/// What happened in a consumer group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum GroupEventKind {
+    Joined,
+    /// The member left while it held the records.
+    Left,
+    /// The member received the records of a member that had left.
+    TookOver,
+    TimedOut,
+    Nacked,
+    /// The member received records after a timeout, a `NACK` or a change of the leader.
+    Redelivered,
+    DeadLettered,
+    /// An event of a newer version.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A record that a group has given up.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeadLetter {
+    /// The offset of the original record.
+    pub offset: u64,
+    /// The offset of the copy in the dead-letter topic.
+    pub dead_offset: u64,
+    pub at_ms: i64,
+    pub deliveries: u32,
+    /// `ack_timeout`, `nack`, `member_left` or `not_acknowledged`.
+    pub reason: String,
+}
+
+/// Whether a group keeps up with its topic. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    Fine,
+    /// Many records wait for their first delivery.
+    Behind,
+    /// Records wait, and no member is connected.
+    NoMember,
+}
+
+impl Health {
+    #[expect(clippy::cast_precision_loss, reason = "compared with an estimate")]
+    pub fn of(group: &GroupLine, records_per_s: f64) -> Self {
+        let waiting = group.lag.saturating_sub(group.outstanding);
+        if group.members == Some(0) && group.lag > 0 {
+            Self::NoMember
+        } else if waiting > BEHIND_RECORDS && waiting as f64 > records_per_s * BEHIND_SECONDS {
+            Self::Behind
+        } else {
+            Self::Fine
+        }
+    }
+}
+
+impl OffsetRange {
+    pub fn single(offset: u64) -> Self {
+        Self {
+            first: offset,
+            last: offset,
+        }
+    }
+
+    pub fn count(&self) -> u64 {
+        self.last + 1 - self.first
+    }
+
+    pub fn contains(&self, offset: u64) -> bool {
+        (self.first..=self.last).contains(&offset)
+    }
+}
+
+/// Keeps the [`MAX_REPORTED_GROUPS`] groups with the largest lag, sorted by name.
+pub fn keep_most_lagging(groups: &mut Vec<GroupLine>) {
+    groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+    groups.truncate(MAX_REPORTED_GROUPS);
+    groups.sort_by(|a, b| a.group.cmp(&b.group));
+}

@@ -1,0 +1,164 @@
+//! The routes `/api/overview` and `/api/topics/{topic}/groups`. They pass on reports from the leader's admin port.
+//!
+//! A node may be too old for these reports, or deny them to the gateway's user. The gateway then makes a plainer report
+//! from the listings of the client port.
+
+mod cache;
+mod dead_letters;
+mod groups;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{Json, extract::State, http::StatusCode};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+use wiber_app::{rest::encoded, service::ServiceError};
+use wiber_net::admin;
+use wiber_protocol::{
+    group_report::DeadLetter,
+    overview::{Overview, OverviewQuery, Scan, TopicOrder},
+};
+
+use self::cache::Cache;
+use crate::{
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+};
+
+/// How long a node may take for a report. Then the next node is asked.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// An overview is reused for this time per topic, which is one second for 20,000 topics. So the share of a node's time
+/// that open pages take does not grow with the number of topics.
+const REUSE_US_PER_TOPIC: u64 = 50;
+/// An overview from listings is reused for this many times as long as it took.
+const LISTED_REUSE_FACTOR: u32 = 20;
+/// An overview from listings ends after this many pages of 1,000 topics.
+const MAX_LISTED_PAGES: usize = 20;
+/// Maximum length of `filter` and `after`, in bytes. Every name is shorter.
+const MAX_QUERY_BYTES: usize = 1_024;
+
+#[derive(Clone)]
+struct Reports {
+    gateway: GatewayState,
+    overviews: Arc<Cache<Overview>>,
+    dead_letters: Arc<Cache<Vec<DeadLetter>>>,
+}
+
+pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            overview,
+            Route::get("/api/overview", "get_overview")
+                .summary(Section::Topics, "Rank and search topics")
+                .details("Totals of all topics, and up to 50 topics with their groups."),
+        )
+        .add(
+            groups::report,
+            Route::get("/api/topics/{topic}/groups", "get_topic_groups")
+                .summary(Section::Groups, "Inspect groups")
+                .details("An unknown topic has no groups. Times are cluster time, in Unix milliseconds."),
+        )
+        .with_state(Reports { gateway, overviews: Arc::default(), dead_letters: Arc::default() })
+        .add(
+            dead_letters::republish,
+            Route::post("/api/topics/{topic}/republish", "republish_dead_letter")
+                .summary(Section::Groups, "Publish a dead letter again")
+                .details(
+                    "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
+                     own headers. Repeating the request within ten minutes stores nothing.",
+                )
+                .errors(&[409, 410, 504, 507]),
+        )
+}
+
+impl FromParams for OverviewQuery {
+    const NAMES: &'static [&'static str] = &["filter", "sort", "after"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        let text = |name| {
+            let text = params.parsed(name, "a text of at most 1,024 bytes", |value| {
+                value
+                    .as_str()
+                    .filter(|text| text.len() <= MAX_QUERY_BYTES)
+                    .map(str::to_owned)
+            });
+            text.map(Option::unwrap_or_default)
+        };
+        Ok(Self {
+            filter: text("filter")?,
+            sort: params
+                .one_of("sort", &TopicOrder::ALL.map(|order| (order.name(), order)))?
+                .unwrap_or_default(),
+            after: text("after")?,
+        })
+    }
+}
+
+async fn overview(
+    State(reports): State<Reports>,
+    QueryOf(query): QueryOf<OverviewQuery>,
+) -> Result<Json<Overview>, ApiError> {
+    let sort = query.sort.name();
+    let path = format!(
+        "/topics?sort={sort}&filter={}&after={}",
+        encoded(&query.filter),
+        encoded(&query.after)
+    );
+    if let Some((overview, age)) = reports.overviews.get(&path) {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        return Ok(Json(Overview { age_ms, ..overview }));
+    }
+    let (reuse, overview) = if let Some(overview) = ask::<Overview>(&reports.gateway, &path).await? {
+        (
+            Duration::from_micros(overview.all.topics * REUSE_US_PER_TOPIC),
+            overview,
+        )
+    } else {
+        let began = Instant::now();
+        let overview = from_listings(&reports.gateway, query).await?;
+        (began.elapsed() * LISTED_REUSE_FACTOR, overview)
+    };
+    reports.overviews.put(path, overview.clone(), reuse);
+    Ok(Json(overview))
+}
+
+async fn from_listings(gateway: &GatewayState, query: OverviewQuery) -> Result<Overview, ApiError> {
+    let client = gateway.messages.running_client()?;
+    let mut scan = Scan::new(query, client.groups(None).await?);
+    let mut pages = client.topic_pages(None);
+    for _ in 0..MAX_LISTED_PAGES {
+        let Some(page) = pages.next().await? else {
+            return Ok(scan.finish());
+        };
+        for topic in &page {
+            scan.add_listed(topic);
+        }
+    }
+    Ok(Overview {
+        is_partial: true,
+        ..scan.finish()
+    })
+}
+
+/// Gets a report from the leader, or else from another member. Returns `None` if the nodes give no such report.
+async fn ask<T: DeserializeOwned>(gateway: &GatewayState, path: &str) -> Result<Option<T>, ApiError> {
+    let mut failure = None;
+    for node in gateway.cluster.members_from_leader() {
+        let mut request = admin::get("/");
+        *request.uri_mut() = path
+            .parse()
+            .map_err(|_| ApiError::invalid("The query is too long."))?;
+        let reason = match admin::fetch(&node, request, REPORT_TIMEOUT).await {
+            Ok((StatusCode::OK, body)) => match serde_json::from_slice(&body) {
+                Ok(report) => return Ok(Some(report)),
+                Err(error) => error.to_string(),
+            },
+            Ok((StatusCode::NOT_FOUND | StatusCode::FORBIDDEN, _)) => return Ok(None),
+            Err(error) if error.is_denied() => return Ok(None),
+            Ok((status, _)) => status.to_string(),
+            Err(error) => error.to_string(),
+        };
+        failure = Some(format!("{} gave no report: {reason}.", node.id));
+    }
+    failure.map_or(Ok(None), |reason| Err(ServiceError::Unavailable(reason).into()))
+}
