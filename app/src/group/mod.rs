@@ -1,8 +1,120 @@
-//! To be built.
+//! Consumer groups: the page of one group, and the figures about groups on the page of a topic.
+
+mod dead_letters;
+mod events;
+mod headline;
+mod members;
+mod moving;
+pub mod page;
+pub(crate) mod parts;
+mod readers;
+pub(crate) mod scale;
+mod settings;
+mod states;
+#[cfg(test)]
+mod tests;
+mod track;
+mod trend;
 
 use leptos::prelude::*;
+use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
-#[component]
-pub fn GroupPage() -> impl IntoView {
-    view! { <h1>"group"</h1> }
+pub use self::{
+    headline::trouble,
+    page::GroupPage,
+    readers::readers,
+    states::{squares, states},
+};
+use crate::{
+    reactive::memo,
+    rest::{self, Loaded, Refresh, encoded},
+};
+
+/// The consumer groups of a topic, loaded once a second.
+#[derive(Clone, Copy)]
+pub struct Groups {
+    topic: Memo<String>,
+    report: Loaded<TopicGroups>,
+}
+
+pub fn use_groups(topic: Memo<String>) -> Groups {
+    Groups::load(topic, None)
+}
+
+impl Groups {
+    fn load(topic: Memo<String>, only: Option<Memo<String>>) -> Self {
+        let report = rest::load(Refresh::Seconds(1), move || {
+            let (topic, only) = (topic.get(), only.map(|name| name.get()));
+            // The router empties the names while it leaves the page.
+            if topic.is_empty() || only.as_deref() == Some("") {
+                return String::new();
+            }
+            let query = only.map(|name| format!("?group={}", encoded(&name)));
+            format!(
+                "/api/topics/{}/groups{}",
+                encoded(&topic),
+                query.unwrap_or_default()
+            )
+        });
+        Self { topic, report }
+    }
+
+    /// Returns the default value while there is no report.
+    fn read<T: Default>(self, read: impl FnOnce(&TopicGroups) -> T) -> T {
+        self.report.value.read().as_ref().map(read).unwrap_or_default()
+    }
+
+    fn names(self) -> Vec<String> {
+        self.read(|topic| {
+            topic
+                .groups
+                .iter()
+                .map(|group| group.summary.group.clone())
+                .collect()
+        })
+    }
+
+    fn group(self, name: String) -> Group {
+        Group {
+            all: self,
+            name: memo(move || name.clone()),
+        }
+    }
+}
+
+/// One of the [`Groups`].
+#[derive(Clone, Copy)]
+struct Group {
+    all: Groups,
+    name: Memo<String>,
+}
+
+impl Group {
+    /// Returns the default value while the report lacks this group.
+    fn read<T: Default>(self, read: impl FnOnce(&TopicGroups, &GroupReport) -> T) -> T {
+        let name = self.name.get();
+        self.all.read(|topic| {
+            let group = topic.groups.iter().find(|group| group.summary.group == name);
+            group.map(|group| read(topic, group)).unwrap_or_default()
+        })
+    }
+
+    fn text(
+        self,
+        read: impl Fn(&TopicGroups, &GroupReport) -> String + Send + Sync + 'static,
+    ) -> Memo<String> {
+        memo(move || self.read(&read))
+    }
+
+    fn href(self) -> Memo<String> {
+        memo(move || crate::pages::group(&self.all.topic.get(), &self.name.get()))
+    }
+
+    fn api_path(self) -> String {
+        format!(
+            "/api/groups/{}/{}",
+            encoded(&self.all.topic.get()),
+            encoded(&self.name.get())
+        )
+    }
 }

@@ -1,8 +1,97 @@
-//! To be built.
+//! The page `/topics`. A node filters and ranks the topics, so the page never holds more than one page of them.
+
+mod finder;
+mod lede;
+mod table;
+mod texts;
 
 use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_query_map;
+use wiber_protocol::overview::{Overview, OverviewQuery, TopicOrder};
+
+use crate::{
+    group::parts::{link, span, stale_note, text_if},
+    prefix::prefixed,
+    reactive::memo,
+    rest::{self, Loaded, Refresh, encoded},
+};
+
+/// The query of the page's URL, and the answer to it.
+#[derive(Clone, Copy)]
+struct List {
+    query: Memo<OverviewQuery>,
+    overview: Loaded<Overview>,
+}
+
+impl List {
+    /// Returns the default value while there is no answer.
+    fn read<T: Default>(self, read: impl FnOnce(&Overview) -> T) -> T {
+        self.overview.value.read().as_ref().map(read).unwrap_or_default()
+    }
+}
+
+/// Appends the parameters that differ from their defaults.
+fn with_query(path: &str, filter: &str, sort: TopicOrder, after: &str) -> String {
+    let sort = text_if(sort != TopicOrder::default(), sort.name());
+    let mut url = path.to_owned();
+    for (name, value) in [("filter", filter), ("sort", &sort), ("after", after)] {
+        if !value.is_empty() {
+            url = format!(
+                "{url}{}{name}={}",
+                if url == path { '?' } else { '&' },
+                encoded(value)
+            );
+        }
+    }
+    url
+}
+
+fn href(filter: &str, sort: TopicOrder, after: &str) -> String {
+    with_query(&prefixed("/topics"), filter, sort, after)
+}
 
 #[component]
 pub fn TopicsPage() -> impl IntoView {
-    view! { <h1>"topics"</h1> }
+    let params = use_query_map();
+    let query = memo(move || {
+        let [filter, sort, after] =
+            ["filter", "sort", "after"].map(|name| params.read().get(name).unwrap_or_default());
+        OverviewQuery {
+            filter: filter.trim().to_owned(),
+            sort: TopicOrder::ALL
+                .into_iter()
+                .find(|order| order.name() == sort)
+                .unwrap_or_default(),
+            after,
+        }
+    });
+    let overview = rest::load(Refresh::Seconds(2), move || {
+        query.with(|query| with_query("/api/overview", &query.filter, query.sort, &query.after))
+    });
+    let list = List { query, overview };
+    let stale = stale_note(overview.error, memo(move || list.read(|_| true)));
+    view! {
+        <Title text="Topics · Wiber" />
+        <div class="topics-page">{vec![lede::lede(list), stale, finder::finder(list), table::table(list), paging(list)]}</div>
+    }
+}
+
+fn paging(list: List) -> AnyView {
+    let page = move |after: &str| list.query.with(|query| href(&query.filter, query.sort, after));
+    let next = move || list.read(|overview| overview.next_after.clone());
+    let parts = vec![
+        span("q", memo(move || list.read(texts::extent))),
+        link(
+            "",
+            memo(move || page("")),
+            memo(move || text_if(!list.query.read().after.is_empty(), "First page")),
+        ),
+        link(
+            "",
+            memo(move || page(&next().unwrap_or_default())),
+            memo(move || text_if(next().is_some(), "Next page")),
+        ),
+    ];
+    view! { <nav class="paging" aria-label="More topics">{parts}</nav> }.into_any()
 }

@@ -48,7 +48,7 @@ impl Coordinator {
             let key = |run: &PendingRecords| (run.delivery, run.member, run.remaining_ms, run.has_failed);
             match all.last_mut() {
                 Some(run) if run.offsets.last + 1 == offset && key(run) == key(&next) => {
-                    run.offsets.last = offset
+                    run.offsets.last = offset;
                 }
                 _ => all.push(next),
             }

@@ -124,7 +124,7 @@ pub(super) async fn groups(
                 at_ms: found.record.corrected_us / 1_000,
             })),
             Err(error) => {
-                tracing::debug!(target: "admin", "cannot read the time of offset {offset} of {topic}: {error}")
+                tracing::debug!(target: "admin", "cannot read the time of offset {offset} of {topic}: {error}");
             }
         }
     }

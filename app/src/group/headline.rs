@@ -1,0 +1,110 @@
+//! The state of a group in a clause, and its explanation.
+
+use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
+
+use super::{Groups, events, parts::text_if, track::pending_count};
+use crate::words::{counted, grouped};
+
+pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
+    Health::of(&group.summary, topic.records_per_s)
+}
+
+pub(super) fn has_dead_letters(group: &GroupReport) -> bool {
+    group.dead.as_ref().is_none_or(|letters| !letters.is_empty())
+}
+
+pub(super) fn messages(count: u64) -> String {
+    counted(count, "message", "messages")
+}
+
+/// Returns a clause about the group that is worst off, if any group needs attention.
+pub fn trouble(groups: Groups) -> Option<String> {
+    groups.read(|topic| {
+        let group = topic
+            .groups
+            .iter()
+            .max_by_key(|group| (health(topic, group), has_dead_letters(group), group.summary.lag))?;
+        let verb = if health(topic, group) == Health::Behind {
+            "is"
+        } else {
+            "has"
+        };
+        Some(format!(
+            "{} {verb} {}",
+            group.summary.group,
+            problem(topic, group)?
+        ))
+    })
+}
+
+pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String> {
+    match health(topic, group) {
+        Health::NoMember => Some("no member".to_owned()),
+        Health::Behind => Some(format!("{} behind", messages(group.summary.lag))),
+        Health::Fine => has_dead_letters(group)
+            .then(|| counted(group.summary.dead_letters, "dead letter", "dead letters")),
+    }
+}
+
+/// Returns the clause about a group that has no [`problem`].
+pub(super) fn normal_state(topic: &TopicGroups, group: &GroupReport) -> String {
+    let clause = match group.summary.lag {
+        0 => "up to date".to_owned(),
+        lag => format!("{} to go", messages(lag)),
+    };
+    text_if(problem(topic, group).is_none(), clause)
+}
+
+pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
+    let (summary, pending) = (&group.summary, pending_count(group));
+    let state = match summary.members {
+        None => {
+            "No leader answers, so nothing is delivered. The group’s position is safe in the log.".to_owned()
+        }
+        Some(0) if summary.lag == 0 => "No member is connected, and no message waits.".to_owned(),
+        Some(0) => format!(
+            "The topic keeps {} for the next member that joins.",
+            messages(summary.lag)
+        ),
+        Some(_) if !topic.is_detailed => "The members share the topic’s messages.".to_owned(),
+        Some(members) => {
+            let who = if members == 1 {
+                "Its only member has".to_owned()
+            } else {
+                format!("Its {} members have", grouped(members))
+            };
+            format!(
+                "{who} {} to acknowledge.{}",
+                messages(pending),
+                advice(topic, group)
+            )
+        }
+    };
+    let lost = group
+        .events
+        .iter()
+        .rfind(|event| event.kind == GroupEventKind::Left && event.count > 0);
+    match lost {
+        Some(left) => format!("{state} {}", events::loss(group, left)),
+        None => state,
+    }
+}
+
+fn advice(topic: &TopicGroups, group: &GroupReport) -> String {
+    /// The nodes deliver this many messages from the oldest unacknowledged one on.
+    const WINDOW: u64 = 1_024;
+    let capacity: u64 = group.members.iter().map(|member| member.max_in_flight).sum();
+    if health(topic, group) != Health::Behind {
+        String::new()
+    } else if group.summary.outstanding >= WINDOW {
+        format!(
+            " No further message is delivered until offset {} is done.",
+            grouped(group.summary.next_offset)
+        )
+    } else {
+        text_if(
+            pending_count(group) >= capacity,
+            " No member takes more at once, so another member would help.",
+        )
+    }
+}

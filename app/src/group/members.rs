@@ -1,0 +1,178 @@
+//! The figure "What its members hold": each member's messages, by the time since their delivery.
+
+use leptos::prelude::*;
+use wiber_protocol::group_report::{GroupReport, PendingRecords, TopicGroups};
+
+use super::{
+    Group,
+    events::offsets,
+    parts::{cell, drawing, paragraph, section, setting_ms, span, text_if, when},
+    scale::share,
+};
+use crate::{
+    live::use_live,
+    reactive::{each_name, memo},
+    words::{counted, grouped},
+};
+
+/// Maximum number of rows. Members that joined later are only counted.
+const MAX_ROWS: usize = 100;
+/// The acknowledgement timeout is drawn in this many steps.
+const STEPS: u64 = 40;
+
+/// Returns why the report has no members and events, if it cannot have any.
+pub(super) fn unknown_reason(topic: &TopicGroups, group: &GroupReport) -> Option<&'static str> {
+    if group.summary.members.is_none() {
+        Some("Unknown: only a leader knows this, and none answers.")
+    } else {
+        (!topic.is_detailed)
+            .then_some("Unknown: the leader runs an older version, or does not tell this gateway.")
+    }
+}
+
+fn held(group: &GroupReport, member: u64) -> Vec<&PendingRecords> {
+    group
+        .pending
+        .iter()
+        .filter(|run| run.member == Some(member))
+        .collect()
+}
+
+fn count(runs: &[&PendingRecords]) -> u64 {
+    runs.iter().map(|run| run.offsets.count()).sum()
+}
+
+fn named(runs: &[&PendingRecords]) -> String {
+    offsets(
+        &runs.iter().map(|run| run.offsets.clone()).collect::<Vec<_>>(),
+        count(runs),
+    )
+}
+
+/// Draws a column for each step in which a member received messages that it still holds.
+fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> String {
+    let step_of = |run: &PendingRecords| {
+        (timeout_ms.saturating_sub(run.remaining_ms) * STEPS / timeout_ms.max(1)).min(STEPS - 1)
+    };
+    let columns = (0..STEPS).filter_map(|step| {
+        let messages: u64 = runs
+            .iter()
+            .filter(|run| step_of(run) == step)
+            .map(|run| run.offsets.count())
+            .sum();
+        (messages > 0).then(|| {
+            format!(
+                r#"<i style="left:{:.1}%;height:{:.0}%"></i>"#,
+                share(step, STEPS),
+                share(messages, count(runs))
+            )
+        })
+    });
+    columns.collect()
+}
+
+fn note(topic: &TopicGroups, group: &GroupReport) -> String {
+    if let Some(reason) = unknown_reason(topic, group) {
+        return reason.to_owned();
+    }
+    let waiting: Vec<_> = group.pending.iter().filter(|run| run.has_failed).collect();
+    let left_out = group.members.len().saturating_sub(MAX_ROWS) as u64;
+    [
+        text_if(group.members.is_empty(), "No member is connected. "),
+        text_if(
+            left_out > 0,
+            format!("Not shown: {}. ", counted(left_out, "member", "members")),
+        ),
+        text_if(
+            !waiting.is_empty(),
+            format!("Waiting for a free member: {}.", named(&waiting)),
+        ),
+    ]
+    .concat()
+}
+
+pub(super) fn members(group: Group) -> AnyView {
+    let numbers: Memo<Vec<String>> = memo(move || {
+        group.read(|_, group| {
+            group
+                .members
+                .iter()
+                .take(MAX_ROWS)
+                .map(|member| member.number.to_string())
+                .collect()
+        })
+    });
+    let rows = each_name(numbers, move |number| {
+        row(group, number.parse().unwrap_or_default())
+    });
+    let timeout = group.text(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
+    let content = view! {
+        <div class="set">
+            <table class="group-table" hidden=move || numbers.read().is_empty()>
+                <thead>
+                    <tr>
+                        <th class="name-column">"member"</th>
+                        <th class="scale-column"><div class="hold-axis">"delivered "{span("alarm", timeout)}</div></th>
+                        <th class="figure-column">"in flight"</th>
+                        <th class="figure-column">"received"</th>
+                    </tr>
+                </thead>
+                <tbody>{rows}</tbody>
+            </table>
+            {paragraph("no-rows", group.text(note))}
+        </div>
+    };
+    let hint = "A member is a connected consumer. Messages move right until it acknowledges.";
+    section(
+        "group-members",
+        "What its members hold",
+        hint.into_any(),
+        vec![content.into_any()],
+    )
+}
+
+fn row(group: Group, number: u64) -> AnyView {
+    let live = use_live();
+    let member = move |group: &GroupReport| {
+        group
+            .members
+            .iter()
+            .find(|member| member.number == number)
+            .cloned()
+            .unwrap_or_default()
+    };
+    let origin = group.text(move |topic, group| {
+        let member = member(group);
+        format!(
+            "{} since\u{a0}{}",
+            member.address.unwrap_or_default(),
+            when(live, member.joined_ms, topic.at_ms)
+        )
+    });
+    let holds = group.text(move |_, group| {
+        let runs = held(group, number);
+        match runs.iter().map(|run| run.delivery).max() {
+            None => "holds nothing".to_owned(),
+            Some(1) => named(&runs),
+            Some(most) => format!("{}; delivered up to {most} times", named(&runs)),
+        }
+    });
+    let columns = group.text(move |_, group| columns(&held(group, number), group.summary.ack_timeout_ms));
+    let in_flight = group.text(move |_, group| {
+        format!(
+            "{} of {}",
+            count(&held(group, number)),
+            member(group).max_in_flight
+        )
+    });
+    let received = group.text(move |_, group| grouped(member(group).received));
+    view! {
+        <tr>
+            <th scope="row"><div class="row-name">{format!("member {number}")}</div>{paragraph("small qq", origin)}</th>
+            <td class="scale-column">{drawing("hold-track", columns)}{paragraph("small q", holds)}</td>
+            {cell("num", "in flight", in_flight)}
+            {cell("num", "received", received)}
+        </tr>
+    }
+    .into_any()
+}

@@ -1,0 +1,150 @@
+//! The figure "Where it stands", with the form that moves a group.
+
+use leptos::{ev::SubmitEvent, prelude::*};
+use serde::{Serialize, de::IgnoredAny};
+use wiber_protocol::group_report::{GroupReport, TopicGroups};
+
+use super::{
+    Group,
+    parts::{Operation, drawing, section, span, text_if},
+    readers,
+    scale::Scale,
+};
+use crate::{
+    reactive::memo,
+    rest::{self, Body},
+    role::{UserRole, may},
+    words::grouped,
+};
+
+#[derive(Serialize)]
+struct Seek {
+    next_offset: u64,
+}
+
+/// Returns the offset that the user has typed, if the group can continue there.
+pub(super) fn target(topic: &TopicGroups, typed: &str) -> Option<u64> {
+    let Scale { start, end } = Scale::of(topic);
+    match typed.trim() {
+        "start" => Some(start),
+        "end" => Some(end),
+        number => number
+            .replace(',', "")
+            .parse()
+            .ok()
+            .filter(|offset| (start..=end).contains(offset)),
+    }
+}
+
+pub(super) fn consequence(topic: &TopicGroups, group: &GroupReport, typed: &str) -> String {
+    let Scale { start, end } = Scale::of(topic);
+    let Some(target) = target(topic, typed) else {
+        return format!(
+            "Enter an offset from {} to {}, or click the line.",
+            grouped(start),
+            grouped(end)
+        );
+    };
+    let range = |first: u64, end: u64| match end.saturating_sub(first) {
+        0 | 1 => format!("Offset {}", grouped(first)),
+        _ => format!("Offsets {}–{}", grouped(first), grouped(end - 1)),
+    };
+    let (next, undelivered) = (group.summary.next_offset.max(start), group.undelivered_from);
+    [
+        text_if(
+            target > next,
+            format!(
+                "{} will be skipped, even if not acknowledged. ",
+                range(next, target)
+            ),
+        ),
+        text_if(
+            target < undelivered,
+            format!(
+                "{} will be delivered again, even if acknowledged. ",
+                range(target, undelivered)
+            ),
+        ),
+        "Other groups are not affected.".to_owned(),
+    ]
+    .concat()
+}
+
+fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> String {
+    let scale = Scale::of(topic);
+    target(topic, typed).map_or_else(String::new, |target| {
+        scale.bar("is-skipped", group.summary.next_offset, target, "skipped")
+            + &scale.bar(
+                "is-waiting",
+                target,
+                group.undelivered_from,
+                "to be delivered again",
+            )
+    })
+}
+
+pub(super) fn position(group: Group) -> AnyView {
+    let (typed, moving) = (RwSignal::new(String::new()), Operation::default());
+    let (mut rows, mut form) = (vec![readers::row(group)], None);
+    if may(UserRole::Operate) {
+        let submit = move |event: SubmitEvent| {
+            event.prevent_default();
+            if let Some(next_offset) = group.all.read(|topic| target(topic, &typed.get())) {
+                let path = group.api_path() + "/seek";
+                moving.start(async move {
+                    rest::send::<IgnoredAny>("POST", &path, Some(Body::json(&Seek { next_offset }))).await?;
+                    group.all.report.reload();
+                    typed.try_set(String::new());
+                    Ok(format!("Moved to offset {}.", grouped(next_offset)))
+                });
+            }
+        };
+        let consequence = span(
+            "q",
+            group.text(move |topic, group| consequence(topic, group, &typed.get())),
+        );
+        rows.push(controls(group, typed));
+        form = Some(
+            view! { <form id="move" class="small needs-wasm" on:submit=submit>{consequence}" "{moving.note()}</form> },
+        );
+    }
+    let hint = "The newest message is at the right; older ones are drawn smaller. Done means acknowledged or skipped.";
+    section(
+        "group-readers",
+        "Where it stands",
+        hint.into_any(),
+        vec![readers::table(group.all, rows), form.into_any()],
+    )
+}
+
+fn controls(group: Group, typed: RwSignal<String>) -> AnyView {
+    let is_disabled = memo(move || {
+        group
+            .all
+            .read(|topic| target(topic, &typed.get()))
+            .is_none()
+            .to_string()
+    });
+    let preview = drawing(
+        "lag-track",
+        group.text(move |topic, group| preview(topic, group, &typed.get())),
+    );
+    let choice = |word: &'static str| {
+        view! { <button class="word" on:click=move |_| typed.set(word.to_owned())>"the "{word}</button> }
+            .into_any()
+    };
+    let field = view! {
+        <input form="move" placeholder="offset" autocomplete="off" aria-describedby="move" prop:value=typed on:input=move |event| typed.set(event_target_value(&event)) />
+    }
+    .into_any();
+    let button = view! { <button class="btn" form="move" aria-describedby="move" aria-disabled=is_disabled>"Move"</button> }.into_any();
+    let pick = move |event| typed.set(grouped(readers::clicked_offset(group.all, &event)));
+    view! {
+        <tr class="aside-row needs-wasm">
+            <th scope="row"><label>"move to"{field}</label></th>
+            <td class="scale-column"><div class="pickable" on:click=pick>{preview}</div></td>
+            <td colspan="6"><div class="actions">{vec![choice("start"), choice("end"), button]}</div></td>
+        </tr>
+    }
+    .into_any()
+}

@@ -1,0 +1,104 @@
+//! The page `/topics/:topic/groups/:group`.
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_params_map;
+
+use super::{
+    Group, Groups,
+    dead_letters::dead_letters,
+    events::events,
+    headline,
+    members::members,
+    moving::position,
+    parts::{Operation, link, paragraph, span, stale_note},
+    settings::{deletion, settings},
+    trend::trend,
+};
+use crate::{
+    pages,
+    reactive::memo,
+    ui::{headline::separator, title_text},
+};
+
+#[component]
+pub fn GroupPage() -> impl IntoView {
+    let params = use_params_map();
+    let [topic, name] =
+        ["topic", "group"].map(|key| memo(move || params.read().get(key).unwrap_or_default()));
+    let group = Group {
+        all: Groups::load(topic, Some(name)),
+        name,
+    };
+    let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
+    Effect::new(move |_| {
+        if exists.get() {
+            deleting.result.set(None);
+        }
+    });
+    view! {
+        <Title text=title_text(move || format!("{} on {} · Wiber", name.get(), topic.get())) />
+        <div class="group-page">
+            {lede(group, exists, deleting)}
+            {stale_note(group.all.report.error, exists)}
+            {move || exists.get().then(|| untrack(|| figures(group, deleting)))}
+        </div>
+    }
+}
+
+fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
+    let Groups { topic, report } = group.all;
+    let absence = move || {
+        if report.error.read().is_some() {
+            ("state unknown", "The page keeps trying.")
+        } else if report.value.read().is_none() {
+            ("loading", "Asking the leader.")
+        } else if matches!(deleting.result.get(), Some(Ok(_))) {
+            (
+                "deleted",
+                "The topic’s messages stay. A member that joins under this name creates a new group.",
+            )
+        } else {
+            (
+                "no such group",
+                "A consumer group is created by its first member.",
+            )
+        }
+    };
+    let state = memo(move || {
+        if exists.get() {
+            group.read(headline::normal_state)
+        } else {
+            absence().0.to_owned()
+        }
+    });
+    let gloss = memo(move || {
+        if exists.get() {
+            group.read(headline::explanation)
+        } else {
+            absence().1.to_owned()
+        }
+    });
+    let problem = memo(move || group.read(headline::problem).unwrap_or_default());
+    view! {
+        <div class="lede">
+            <h1>
+                {group.name}<span class="qq">" on "</span>{link("", memo(move || pages::topic(&topic.get())), topic)}
+                {separator()}{span("alarm", problem)}{span("", state)}
+            </h1>
+            {paragraph("gloss", gloss)}
+        </div>
+    }
+    .into_any()
+}
+
+fn figures(group: Group, deleting: Operation) -> AnyView {
+    view! {
+        {position(group)}
+        <div class="two">
+            <div>{vec![members(group), events(group)]}</div>
+            <div>{vec![dead_letters(group), trend(group), settings(group), deletion(group, deleting)]}</div>
+        </div>
+    }
+    .into_any()
+}

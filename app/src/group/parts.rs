@@ -1,0 +1,141 @@
+//! Small views that the pages of topics and groups share. Their elements stay while their texts change.
+
+use leptos::prelude::*;
+
+use crate::{
+    api::ApiError,
+    live::{Connection, Live, use_live},
+    reactive::memo,
+    words::{duration, grouped},
+};
+
+pub(crate) fn span(class: &'static str, text: Memo<String>) -> AnyView {
+    view! { <span class=class hidden=move || text.read().is_empty()>{text}</span> }.into_any()
+}
+
+pub(crate) fn paragraph(class: &'static str, text: Memo<String>) -> AnyView {
+    view! { <p class=class hidden=move || text.read().is_empty()>{text}</p> }.into_any()
+}
+
+pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) -> AnyView {
+    view! { <a class=class href=href hidden=move || text.read().is_empty()>{text}</a> }.into_any()
+}
+
+/// A table cell. Narrow screens show `label` beside the text.
+pub(crate) fn cell(class: &'static str, label: &'static str, text: Memo<String>) -> AnyView {
+    view! { <td class=class data-label=label data-none=move || text.get() == NONE>{text}</td> }.into_any()
+}
+
+/// A drawing of facts that are also stated in words. `html` must contain no text of users.
+pub(crate) fn drawing(class: &'static str, html: Memo<String>) -> AnyView {
+    view! { <div class=class aria-hidden="true" inner_html=move || html.get()></div> }.into_any()
+}
+
+pub(super) fn section(
+    class: &'static str,
+    title: &'static str,
+    hint: AnyView,
+    content: Vec<AnyView>,
+) -> AnyView {
+    view! {
+        <section class=class aria-label=title>
+            <div class="title"><h2>{title}</h2><p>{hint}</p></div>
+            {content}
+        </section>
+    }
+    .into_any()
+}
+
+/// The text of a cell without a value.
+pub(crate) const NONE: &str = "–";
+
+pub(crate) fn count_or_none(count: u64) -> String {
+    if count == 0 {
+        NONE.to_owned()
+    } else {
+        grouped(count)
+    }
+}
+
+pub(crate) fn text_if(condition: bool, text: impl Into<String>) -> String {
+    if condition { text.into() } else { String::new() }
+}
+
+/// Formats a duration that was configured, and may be less than a second.
+pub(crate) fn setting_ms(ms: u64) -> String {
+    if ms < 10_000 && !ms.is_multiple_of(1_000) {
+        format!("{}\u{a0}ms", grouped(ms))
+    } else {
+        duration(ms)
+    }
+}
+
+/// Formats a time of day to the second, or the age of a time that is not within a day before `now_ms`.
+pub(super) fn when(live: Live, at_ms: i64, now_ms: i64) -> String {
+    match (now_ms - at_ms) / 86_400_000 {
+        ..1 => live.time_of_day(at_ms).chars().take(8).collect(),
+        days => format!("{days} d ago"),
+    }
+}
+
+/// Says why the loaded figures are missing or old.
+pub(crate) fn stale_note(error: RwSignal<Option<ApiError>>, has_value: Memo<bool>) -> AnyView {
+    let live = use_live();
+    let text = memo(move || {
+        let reason = match error.get() {
+            Some(error) => error.detail,
+            None if live.connection() == Connection::Lost => "The gateway does not answer.".to_owned(),
+            None if live.paused() => "The page is paused.".to_owned(),
+            None => return String::new(),
+        };
+        text_if(has_value.get(), "These figures are not current. ") + &reason
+    });
+    view! { <div class="stale-figures" role="status">{paragraph("alarm", text)}</div> }.into_any()
+}
+
+/// A request that a button starts, and its result in words.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Operation {
+    pub(crate) is_running: RwSignal<bool>,
+    pub(crate) result: RwSignal<Option<Result<String, ApiError>>>,
+}
+
+impl Operation {
+    /// Does nothing while an earlier request runs.
+    pub(crate) fn start(self, request: impl Future<Output = Result<String, ApiError>> + 'static) {
+        if self.is_running.get_untracked() {
+            return;
+        }
+        self.is_running.set(true);
+        self.result.set(None);
+        leptos::task::spawn_local(async move {
+            // The component may be gone by then.
+            self.result.try_set(Some(request.await));
+            self.is_running.try_set(false);
+        });
+    }
+
+    pub(crate) fn note(self) -> AnyView {
+        let notes = vec![
+            span(
+                "q",
+                memo(move || text_if(self.is_running.get(), "Waiting for the cluster…")),
+            ),
+            span(
+                "committed",
+                memo(move || self.result.get().and_then(Result::ok).unwrap_or_default()),
+            ),
+            span(
+                "alarm",
+                memo(move || {
+                    self.result
+                        .get()
+                        .and_then(Result::err)
+                        .map(|error| error.detail)
+                        .unwrap_or_default()
+                }),
+            ),
+        ];
+        view! { <span class="small" role="status">{notes}</span> }.into_any()
+    }
+}

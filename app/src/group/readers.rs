@@ -1,0 +1,204 @@
+//! The figure "Who has read how far": a row for each group, on one scale.
+
+use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
+use leptos_router::{NavigateOptions, hooks::use_navigate};
+use wiber_protocol::group_report::{GroupReport, Health, TopicGroups};
+
+use super::{
+    Group, Groups,
+    headline::{has_dead_letters, health},
+    parts::{NONE, cell, count_or_none, drawing, link, paragraph, section, span, text_if},
+    scale::Scale,
+    track,
+};
+use crate::{
+    pages,
+    reactive::{each_name, memo},
+    sort::sort_by_key,
+    ui::glossary::{Word, explained},
+    words::{counted, grouped},
+};
+
+/// The figure shows this many groups, those in trouble first, until the user asks for all.
+const FIRST_ROWS: usize = 6;
+
+/// Shows all groups of a topic. `shown` has the first and the last offset of the list of messages.
+pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
+    let shows_all = RwSignal::new(false);
+    let count = memo(move || groups.read(|topic| topic.groups.len()));
+    let names = memo(move || groups.read(|topic| worst_first(topic, shows_all.get())));
+    let rows = vec![
+        each_name(names, move |name| row(groups.group(name))),
+        list_row(groups, shown),
+    ];
+    let label = memo(move || {
+        if shows_all.get() {
+            "show fewer groups".to_owned()
+        } else {
+            format!("show all {} groups", count.get())
+        }
+    });
+    let has_few = move || count.get() <= FIRST_ROWS;
+    let figure = view! {
+        <div hidden=move || count.get() == 0>
+            {table(groups, rows)}
+            <button class="word needs-wasm" hidden=has_few on:click=move |_| shows_all.set(!shows_all.get())>{label}</button>
+        </div>
+    };
+    let hint = memo(move || {
+        groups.read(|topic| match topic.group_count {
+            0 => "No consumer group reads this topic. A group is created by its first member.",
+            _ => "The newest message is near, at the right. Older ones are drawn smaller, as in perspective.",
+        }).to_owned()
+    });
+    let note = memo(move || {
+        if let Some(error) = groups.report.error.get() {
+            return format!("The current state of the groups is not known. {}", error.detail);
+        }
+        let left_out = groups.read(|topic| topic.group_count.saturating_sub(topic.groups.len() as u64));
+        text_if(
+            left_out > 0,
+            format!(
+                "Not shown: {} with less lag.",
+                counted(left_out, "group", "groups")
+            ),
+        )
+    });
+    section(
+        "group-readers",
+        "Who has read how far",
+        span("", hint),
+        vec![figure.into_any(), paragraph("small q", note)],
+    )
+}
+
+fn worst_first(topic: &TopicGroups, shows_all: bool) -> Vec<String> {
+    let mut groups: Vec<_> = topic.groups.iter().collect();
+    if groups.len() > FIRST_ROWS {
+        sort_by_key(&mut groups, |group| {
+            (health(topic, group) == Health::Fine, !has_dead_letters(group))
+        });
+    }
+    let count = if shows_all { groups.len() } else { FIRST_ROWS };
+    groups
+        .iter()
+        .take(count)
+        .map(|group| group.summary.group.clone())
+        .collect()
+}
+
+pub(super) fn table(groups: Groups, rows: Vec<AnyView>) -> AnyView {
+    let columns = vec![
+        explained(Word::Lag, "lag"),
+        "oldest".into_any(),
+        explained(Word::InFlight, "in flight"),
+        "members".into_any(),
+        explained(Word::Redelivery, "redelivered"),
+        explained(Word::DeadLetter, "dead letters"),
+    ];
+    let columns = columns
+        .into_iter()
+        .map(|name| view! { <th class="figure-column">{name}</th> })
+        .collect_view();
+    view! {
+        <table class="group-table set">
+            <thead>
+                <tr>
+                    <td class="name-column">"published … ago"<br />"messages since"</td>
+                    <td class="scale-column">{drawing("lag-axis", memo(move || groups.read(track::axis)))}</td>
+                    {columns}
+                </tr>
+            </thead>
+            <tbody>{rows}</tbody>
+        </table>
+    }
+    .into_any()
+}
+
+pub(super) fn row(group: Group) -> AnyView {
+    type Figure = fn(&TopicGroups, &GroupReport) -> Option<String>;
+    let figure = |class, label, read: Figure| {
+        cell(
+            class,
+            label,
+            group.text(move |topic, group| read(topic, group).unwrap_or_else(|| "unknown".to_owned())),
+        )
+    };
+    let figures = vec![
+        figure("num", "lag", |_, group| Some(grouped(group.summary.lag))),
+        figure("num", "oldest", |topic, group| match group.summary.lag {
+            0 => Some(NONE.to_owned()),
+            _ => track::age_of(topic, group.summary.next_offset.max(topic.log_start_offset)),
+        }),
+        figure("num", "in flight", |topic, group| {
+            let held = group.pending.iter().filter(|run| !run.has_failed);
+            topic
+                .is_detailed
+                .then(|| count_or_none(held.map(|run| run.offsets.count()).sum()))
+        }),
+        figure("num", "members", |_, group| group.summary.members.map(grouped)),
+        figure("num", "redelivered", |_, group| {
+            Some(count_or_none(group.summary.redelivered))
+        }),
+        figure("num alarm", "dead letters", |_, group| {
+            Some(count_or_none(group.summary.dead_letters))
+        }),
+    ];
+    let trouble = group.text(|topic, group| {
+        match health(topic, group) {
+            Health::Fine => "",
+            Health::Behind => "behind",
+            Health::NoMember => "no member",
+        }
+        .to_owned()
+    });
+    view! {
+        <tr>
+            <th scope="row">{link("row-name", group.href(), group.name)}" "{span("small alarm nw", trouble)}</th>
+            <td class="scale-column">{drawing("lag-track", group.text(track::progress))}</td>
+            {figures}
+        </tr>
+    }
+    .into_any()
+}
+
+/// Shows the list of messages as one more reader.
+fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
+    let bar = memo(move || {
+        let scale = groups.read(Scale::of);
+        // A live list is newer than the report.
+        let bar = shown.get().map(|(first, last)| {
+            let ahead = (last + 1).saturating_sub(scale.end);
+            scale.bar("is-listed", first.saturating_sub(ahead), last + 1, "")
+        });
+        bar.unwrap_or_default()
+    });
+    let (navigate, href) = (use_navigate(), memo(move || pages::topic(&groups.topic.get())));
+    let open = move |event| {
+        let options = NavigateOptions {
+            resolve: false,
+            scroll: false,
+            ..NavigateOptions::default()
+        };
+        navigate(
+            &format!("{}?offset={}", href.get(), clicked_offset(groups, &event)),
+            options,
+        );
+    };
+    view! {
+        <tr class="aside-row" hidden=move || shown.get().is_none()>
+            <th scope="row">"the list below"</th>
+            <td class="scale-column"><div class="pickable" on:click=open>{drawing("lag-track", bar)}</div></td>
+            <td colspan="6" class="click-hint"><span class="needs-wasm">"click the line to read there"</span></td>
+        </tr>
+    }
+    .into_any()
+}
+
+/// Returns the offset under a click on an element of the class `pickable`.
+pub(super) fn clicked_offset(groups: Groups, event: &MouseEvent) -> u64 {
+    let width = event_target::<Element>(event).client_width().max(1);
+    groups
+        .read(Scale::of)
+        .offset_at(100.0 * f64::from(event.offset_x()) / f64::from(width))
+}

@@ -1,0 +1,141 @@
+//! The state of one message in each group, as squares and in words.
+
+use leptos::prelude::*;
+use wiber_protocol::group_report::{GroupReport, TopicGroups};
+
+use super::{
+    Groups,
+    parts::{link, span, text_if},
+};
+use crate::{
+    reactive::{each_name, memo},
+    words::counted,
+};
+
+/// With more groups than this, a message has one square for each state that occurs.
+const MAX_SQUARES: usize = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// Acknowledged or skipped.
+    Done,
+    InFlight,
+    /// A delivery has failed.
+    Waiting,
+    Undelivered,
+    Dead,
+    /// The nodes tell no details.
+    Unknown,
+}
+
+impl State {
+    const ALL: [Self; 6] = [
+        Self::Done,
+        Self::InFlight,
+        Self::Waiting,
+        Self::Undelivered,
+        Self::Dead,
+        Self::Unknown,
+    ];
+
+    pub(super) fn of(topic: &TopicGroups, group: &GroupReport, offset: u64) -> Self {
+        match group.pending.iter().find(|run| run.offsets.contains(offset)) {
+            Some(run) if run.has_failed => Self::Waiting,
+            Some(_) => Self::InFlight,
+            // The message is newer than the report.
+            None if offset > topic.high_watermark => Self::Unknown,
+            None if offset >= group.undelivered_from => Self::Undelivered,
+            None if group.dead.iter().flatten().any(|letter| letter.offset == offset) => Self::Dead,
+            None if topic.is_detailed || offset < group.summary.next_offset => Self::Done,
+            None => Self::Unknown,
+        }
+    }
+
+    fn words(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::InFlight => "in flight",
+            Self::Waiting => "to be delivered again",
+            Self::Undelivered => "not delivered yet",
+            Self::Dead => "dead letter",
+            Self::Unknown => "not known",
+        }
+    }
+
+    fn square(self) -> String {
+        let name = match self {
+            Self::Done => "done",
+            Self::InFlight => "held",
+            Self::Waiting => "waiting",
+            Self::Undelivered => "undelivered",
+            Self::Dead => "dead",
+            Self::Unknown => "unknown",
+        };
+        format!(r#"<i class="is-{name}"></i>"#)
+    }
+}
+
+/// Returns each square of a message, with the groups that it stands for.
+pub(super) fn summary(topic: &TopicGroups, offset: u64) -> Vec<(State, String)> {
+    let states: Vec<_> = topic
+        .groups
+        .iter()
+        .map(|group| State::of(topic, group, offset))
+        .collect();
+    if states.len() <= MAX_SQUARES {
+        return states
+            .into_iter()
+            .zip(topic.groups.iter().map(|group| group.summary.group.clone()))
+            .collect();
+    }
+    let occurring = State::ALL.into_iter().filter_map(|state| {
+        let count = states.iter().filter(|other| **other == state).count();
+        (count > 0).then(|| (state, counted(count as u64, "group", "groups")))
+    });
+    occurring.collect()
+}
+
+/// Shows a square for each group.
+pub fn squares(groups: Groups, offset: u64) -> AnyView {
+    let all = move || groups.read(|topic| summary(topic, offset)).into_iter();
+    let label = memo(move || {
+        all()
+            .map(|(state, who)| format!("{who}: {}", state.words()))
+            .collect::<Vec<_>>()
+            .join(", ")
+    });
+    let html = move || {
+        label.track();
+        untrack(all).map(|(state, _)| state.square()).collect::<String>()
+    };
+    view! {
+        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=html></span>
+    }
+    .into_any()
+}
+
+/// Lists the state of a message in each group.
+pub fn states(groups: Groups, offset: u64) -> AnyView {
+    let lines = each_name(memo(move || groups.names()), move |name| {
+        let group = groups.group(name);
+        let square = group.text(move |topic, group| State::of(topic, group, offset).square());
+        let words = group.text(move |topic, group| {
+            let words = State::of(topic, group, offset).words();
+            let run = group.pending.iter().find(|run| run.offsets.contains(offset));
+            match run.and_then(|run| Some((run.member?, run.delivery))) {
+                Some((member, delivery)) => format!("{words} at member {member}, delivery {delivery}"),
+                None => words.to_owned(),
+            }
+        });
+        view! {
+            <div>
+                <span class="group-squares" inner_html=move || square.get()></span>
+                {link("", group.href(), group.name)}" "{span("q", words)}
+            </div>
+        }
+        .into_any()
+    });
+    let none =
+        memo(move || groups.read(|topic| text_if(topic.groups.is_empty(), "no group reads this topic")));
+    view! { <div class="group-states">{lines}{span("q", none)}</div> }.into_any()
+}

@@ -1,0 +1,155 @@
+//! The table of topics, with the names of the families in its margin.
+
+use leptos::prelude::*;
+use wiber_protocol::overview::{TopicFamily, TopicOrder, TopicRow};
+
+use super::{List, href, texts};
+use crate::{
+    group::parts::{cell, count_or_none, drawing, link, paragraph, span, text_if},
+    pages,
+    reactive::{each_name, memo},
+    ui::glossary::{Word, explained},
+    words::{bytes, counted, grouped},
+};
+
+pub(super) fn table(list: List) -> AnyView {
+    let prefixes: Memo<Vec<String>> = memo(move || {
+        list.read(|overview| {
+            overview
+                .families
+                .iter()
+                .map(|family| family.prefix.clone())
+                .collect()
+        })
+    });
+    let is_plain = memo(move || prefixes.read().iter().all(String::is_empty));
+    let lag = vec![
+        explained(Word::Lag, "lag"),
+        " of its ".into_any(),
+        explained(Word::Group, "groups"),
+        drawing("lag-axis", memo(texts::lag_axis)),
+    ];
+    let columns = vec![
+        ("", "topic".into_any()),
+        ("number", "messages/s".into_any()),
+        ("number long", "messages".into_any()),
+        ("number", "size".into_any()),
+        ("number long", explained(Word::Offset, "newest offset")),
+        ("lags", lag.into_any()),
+        ("number", explained(Word::DeadLetter, "dead letters")),
+        ("kept", "keeps".into_any()),
+    ];
+    let columns = columns
+        .into_iter()
+        .map(|(class, name)| view! { <th class=class>{name}</th> })
+        .collect_view();
+    view! {
+        <table class="set" hidden=move || prefixes.read().is_empty()>
+            <thead><tr><th class="family" hidden=is_plain>"family"</th>{columns}</tr></thead>
+            {each_name(prefixes, move |prefix| family(list, prefix, is_plain))}
+        </table>
+    }
+    .into_any()
+}
+
+fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
+    let (title, all) = if prefix.is_empty() {
+        ("others".to_owned(), href("", TopicOrder::Name, ""))
+    } else {
+        (
+            prefix.clone(),
+            href(&format!("^{prefix}"), TopicOrder::default(), ""),
+        )
+    };
+    let family = memo(move || {
+        list.read(|overview| {
+            overview
+                .families
+                .iter()
+                .find(|family| family.prefix == prefix)
+                .cloned()
+        })
+        .unwrap_or_default()
+    });
+    let names = memo(move || {
+        family
+            .read()
+            .rows
+            .iter()
+            .map(|row| row.details.topic.clone())
+            .collect()
+    });
+    let rest = move || texts::rest(&family.read());
+    let has_rest = move || rest().topics > 0 && !is_plain.get();
+    let figures = vec![
+        cell(
+            "num",
+            "messages/s",
+            memo(move || texts::rate(rest().records_per_s)),
+        ),
+        cell("num", "messages", memo(move || grouped(rest().records))),
+        cell("num", "size", memo(move || bytes(rest().bytes))),
+    ];
+    let more = view! {
+        <tr class="rest" hidden=move || !has_rest()>
+            <th scope="row"><a href=all>{memo(move || format!("{} more", grouped(rest().topics)))}</a></th>
+            {figures}
+            <td colspan="4" data-none=""></td>
+        </tr>
+    }
+    .into_any();
+    let count = span(
+        "small qq",
+        memo(move || counted(family.read().totals.topics, "topic", "topics")),
+    );
+    view! {
+        <tbody>
+            <tr hidden=is_plain><th class="family" scope="rowgroup" rowspan="0">{title}" "{count}</th></tr>
+            {each_name(names, move |name| row(family, name))}
+            {more}
+        </tbody>
+    }
+    .into_any()
+}
+
+fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
+    let href = pages::topic(&name);
+    let (prefix, own) = name.split_at(family.read_untracked().prefix.len());
+    let title =
+        view! { <a href=href><span class="qq">{prefix.to_owned()}</span>{own.to_owned()}</a> }.into_any();
+    let row = memo(move || {
+        family
+            .read()
+            .rows
+            .iter()
+            .find(|row| row.details.topic == name)
+            .cloned()
+            .unwrap_or_default()
+    });
+    let text = |read: fn(&TopicRow) -> String| memo(move || read(&row.read()));
+    let worst = text(|row| {
+        row.groups
+            .first()
+            .map(|group| pages::group(&group.topic, &group.group))
+            .unwrap_or_default()
+    });
+    let lags = view! {
+        <td class="lags" data-none=move || row.read().groups.is_empty()>
+            <div data-label="lag of" class:alarm=move || texts::lags(&row.read())>
+                {link("small", worst, text(texts::lag_label))}{drawing("lag-dots", text(texts::lag_dots))}
+            </div>
+        </td>
+    };
+    let full = span("alarm", text(|row| text_if(row.is_full, "full: ")));
+    let cells = vec![
+        cell("num", "messages/s", text(|row| texts::rate(row.details.records_per_s))),
+        cell("num", "messages", text(|row| grouped(row.details.records))),
+        cell("num", "size", text(|row| bytes(row.details.bytes))),
+        cell("num", "newest offset", text(|row| count_or_none(row.details.high_watermark))),
+        lags.into_any(),
+        cell("num alarm", "dead letters", text(|row| count_or_none(row.dead_letters))),
+        view! { <td class="kept small q" data-label="keeps">{full}{text(|row| texts::kept(row.details.settings.as_ref()))}</td> }.into_any(),
+    ];
+    view! { <tr><th scope="row">{title}{paragraph("small qq", text(texts::note))}</th>{cells}</tr> }
+        .into_any()
+}

@@ -1,0 +1,234 @@
+//! The words and the small drawings of the list of topics.
+
+use wiber_protocol::{
+    group_report::Health,
+    line::check_topic,
+    overview::{Overview, TopicFamily, TopicOrder, TopicRow, TopicTotals},
+    pattern::Pattern,
+    topic_op::{Discard, TopicSettings},
+};
+
+use crate::{
+    group::{
+        parts::{setting_ms, text_if},
+        scale::position,
+    },
+    words::{bytes, compact, counted, duration, grouped, per_second},
+};
+
+/// The lag at the left end of the scale. Larger lags are drawn there too.
+const LAG_SPAN: u64 = 1_000_000;
+
+pub(super) fn order(order: TopicOrder) -> &'static str {
+    match order {
+        TopicOrder::Attention => "trouble first",
+        TopicOrder::Rate => "busiest",
+        TopicOrder::Lag => "furthest behind",
+        TopicOrder::Size => "largest",
+        TopicOrder::Newest => "last written",
+        TopicOrder::Name => "name",
+    }
+}
+
+/// Returns whether a filter can be the name of a topic that has a URL.
+pub(super) fn is_name(filter: &str) -> bool {
+    check_topic(filter).is_ok()
+        && !filter.starts_with('^')
+        && !matches!(filter, "." | "..")
+        && Pattern::new(filter).is_ok_and(|pattern| pattern.is_literal())
+}
+
+pub(super) fn rate(per_s: f64) -> String {
+    per_second(if per_s < 0.05 { 0.0 } else { per_s }).replace("/s", "")
+}
+
+/// Returns the group in trouble, and the words between its name and the topic's name. A full topic has neither.
+pub(super) fn trouble(row: &TopicRow) -> (String, String) {
+    let Some(group) = row.groups.first().filter(|_| !row.is_full) else {
+        return Default::default();
+    };
+    let words = match Health::of(group, row.details.records_per_s) {
+        Health::NoMember => " has no member on ".to_owned(),
+        Health::Behind => " is behind on ".to_owned(),
+        Health::Fine => format!(
+            " gave up on {} of ",
+            counted(group.dead_letters, "message", "messages")
+        ),
+    };
+    (group.group.clone(), words)
+}
+
+pub(super) fn remarks(overview: &Overview) -> String {
+    let mut groups = overview
+        .families
+        .iter()
+        .flat_map(|family| &family.rows)
+        .flat_map(|row| &row.groups);
+    [
+        text_if(
+            groups.any(|group| group.members.is_none()),
+            "No leader answers, so the groups receive nothing. ",
+        ),
+        text_if(
+            overview.is_partial,
+            "These nodes give no overview, so the list covers only the first names. ",
+        ),
+        text_if(
+            overview.trouble.is_empty(),
+            "A topic is a named sequence of messages, created by its first message. ",
+        ),
+    ]
+    .concat()
+}
+
+/// Says which part of the matching topics the page shows.
+pub(super) fn extent(overview: &Overview) -> String {
+    let shown: u64 = overview
+        .families
+        .iter()
+        .map(|family| family.rows.len() as u64)
+        .sum();
+    let all = counted(overview.matching, "topic", "topics");
+    let extent = match (shown, overview.skipped) {
+        _ if overview.all.topics == 0 => "Enter a name above to open or create the first topic.".to_owned(),
+        (0, 0) => "No topic matches.".to_owned(),
+        (0, _) => "No further topics.".to_owned(),
+        (_, 0) => format!("{shown} of {all}."),
+        (_, skipped) => format!("{}–{} of {all}.", grouped(skipped + 1), grouped(skipped + shown)),
+    };
+    extent
+        + &text_if(
+            overview.age_ms >= 1_000,
+            format!(" As of {} ago.", duration(overview.age_ms)),
+        )
+}
+
+/// Returns the totals of the family's topics that have no row.
+pub(super) fn rest(family: &TopicFamily) -> TopicTotals {
+    let mut rest = family.totals.clone();
+    for row in &family.rows {
+        rest.topics -= 1;
+        rest.records -= row.details.records;
+        rest.bytes -= row.details.bytes;
+        rest.records_per_s -= row.details.records_per_s;
+    }
+    rest
+}
+
+/// Returns the line below a topic's name.
+pub(super) fn note(row: &TopicRow) -> String {
+    let description = row
+        .details
+        .settings
+        .as_ref()
+        .map(|settings| settings.description.clone());
+    joined(vec![
+        description.filter(|text| !text.is_empty()),
+        row.details.keys.map(|keys| counted(keys, "key", "keys")),
+        row.details
+            .delayed
+            .map(|count| format!("{} delayed", grouped(count))),
+    ])
+}
+
+/// Describes what a topic keeps.
+pub(super) fn kept(settings: Option<&TopicSettings>) -> String {
+    let Some(settings) = settings else {
+        return "the cluster’s default".to_owned();
+    };
+    let bounds = joined(vec![
+        settings.max_age_ms.map(setting_ms),
+        settings.max_bytes.map(bytes),
+        settings
+            .max_records
+            .map(|max| counted(max, "message", "messages")),
+        settings
+            .keep_per_key
+            .map(|max| format!("{} per key", grouped(max))),
+    ]);
+    let refuses = settings.discard == Discard::New && settings.max_bytes.or(settings.max_records).is_some();
+    [
+        text_if(bounds.is_empty(), "everything"),
+        bounds,
+        text_if(refuses, ", refuses more"),
+        text_if(settings.deny_delete, ", protected"),
+    ]
+    .concat()
+}
+
+fn joined(parts: Vec<Option<String>>) -> String {
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Returns whether a group of the topic does not keep up.
+pub(super) fn lags(row: &TopicRow) -> bool {
+    row.groups
+        .iter()
+        .any(|group| Health::of(group, row.details.records_per_s) != Health::Fine)
+}
+
+/// Names the group that is worst off, with its lag.
+pub(super) fn lag_label(row: &TopicRow) -> String {
+    let label = row.groups.first().map(|group| {
+        let others = text_if(row.group_count > 1, format!(" (+{})", row.group_count - 1));
+        format!(
+            "{} {}{}{others}",
+            group.group,
+            compact(group.lag),
+            text_if(group.members == Some(0), ", no member")
+        )
+    });
+    label.unwrap_or_default()
+}
+
+pub(super) fn lag_dots(row: &TopicRow) -> String {
+    let dots = row.groups.iter().rev().map(|group| {
+        let class = match Health::of(group, row.details.records_per_s) {
+            Health::Fine => "",
+            Health::Behind => "is-behind",
+            Health::NoMember => "is-unread",
+        };
+        format!(
+            r#"<i class="{class}" style="left:{:.0}%"></i>"#,
+            position(group.lag, LAG_SPAN)
+        )
+    });
+    dots.collect::<Vec<_>>().concat()
+}
+
+pub(super) fn lag_axis() -> String {
+    [(0, "0"), (1_000, "1,000"), (LAG_SPAN, "1 M")]
+        .map(|(lag, label)| {
+            format!(
+                r#"<span style="left:{:.0}%">{label}</span>"#,
+                position(lag, LAG_SPAN)
+            )
+        })
+        .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_name_can_be_opened() {
+        assert!(is_name("orders.eu") && is_name("a/b?"));
+        assert!(
+            !["", "..", "^dm:", "orders.*", "two words"]
+                .into_iter()
+                .any(is_name)
+        );
+    }
+
+    #[test]
+    fn the_bounds_of_a_topic_are_named() {
+        let mut settings = TopicSettings {
+            deny_delete: true,
+            ..TopicSettings::default()
+        };
+        assert_eq!(kept(Some(&settings)), "everything, protected");
+        (settings.max_age_ms, settings.keep_per_key) = (Some(500), Some(1));
+        assert_eq!(kept(Some(&settings)), "500\u{a0}ms, 1 per key, protected");
+    }
+}
