@@ -10,11 +10,11 @@ use crate::{
     words::per_second,
 };
 
-const HEIGHT: f64 = 22.0;
+pub const HEIGHT: f64 = 22.0;
 
 /// Returns the SVG path of the sparkline for the commit rates `rates`. The newest rate is at the right edge. The path
 /// is empty if there are fewer than two rates or if all are zero.
-fn path(rates: impl ExactSizeIterator<Item = f64> + Clone) -> String {
+pub fn path(rates: impl ExactSizeIterator<Item = f64> + Clone) -> String {
     let mut path = String::new();
     let count = rates.len();
     let highest = rates.clone().fold(0.0, f64::max);

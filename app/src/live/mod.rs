@@ -248,6 +248,11 @@ impl Live {
         crate::words::time_of_day(at_ms, self.utc_offset_min.get())
     }
 
+    /// Returns the time zone of [`Self::time_of_day`], in minutes east of UTC.
+    pub fn utc_offset_min(self) -> i32 {
+        self.utc_offset_min.get()
+    }
+
     /// Returns the newest commit rates, oldest first: one for each second, and at most [`RATE_SAMPLES`].
     pub fn rates(self) -> VecDeque<f64> {
         self.rates.get()

@@ -93,7 +93,7 @@ fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> RwSignal<u32
             let answer = if path.is_empty() {
                 None
             } else {
-                Some(request("GET", &path, None).await)
+                Some(request("GET", &path, &[], None).await)
             };
             // The component may be gone by now.
             let Some(mut requests) = requests

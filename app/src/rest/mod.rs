@@ -41,7 +41,17 @@ impl Body {
 
 /// Sends a request from the browser and parses its JSON answer. `path` is without the gateway's prefix.
 pub async fn send<T: DeserializeOwned>(method: &str, path: &str, body: Option<Body>) -> Result<T, ApiError> {
-    parse(&request(method, path, body).await)
+    send_with_headers(method, path, &[], body).await
+}
+
+/// Like [`send`], with further HTTP headers. Their names and values must be valid in HTTP.
+pub async fn send_with_headers<T: DeserializeOwned>(
+    method: &str,
+    path: &str,
+    headers: &[(String, String)],
+    body: Option<Body>,
+) -> Result<T, ApiError> {
+    parse(&request(method, path, headers, body).await)
 }
 
 pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
@@ -85,13 +95,16 @@ fn successful((status, body): &Answer) -> Result<&str, ApiError> {
 }
 
 #[cfg(feature = "hydrate")]
-async fn request(method: &str, path: &str, body: Option<Body>) -> Answer {
+async fn request(method: &str, path: &str, headers: &[(String, String)], body: Option<Body>) -> Answer {
     /// Longer than any wait of the gateway for the cluster.
     const TIMEOUT_MS: u32 = 60_000;
     let attempt = async {
         let builder = gloo_net::http::RequestBuilder::new(&crate::prefix::prefixed(path))
             .method(method.parse().expect("the pages use standard methods"))
             .abort_signal(Some(&web_sys::AbortSignal::timeout_with_u32(TIMEOUT_MS)));
+        let builder = headers
+            .iter()
+            .fold(builder, |builder, (name, value)| builder.header(name, value));
         let request = match body {
             Some(body) => builder
                 .header("content-type", body.content_type)
@@ -106,6 +119,6 @@ async fn request(method: &str, path: &str, body: Option<Body>) -> Answer {
 
 /// The server runs no event handlers and no effects.
 #[cfg(not(feature = "hydrate"))]
-fn request(_: &str, _: &str, _: Option<Body>) -> impl Future<Output = Answer> {
+fn request(_: &str, _: &str, _: &[(String, String)], _: Option<Body>) -> impl Future<Output = Answer> {
     std::future::pending()
 }

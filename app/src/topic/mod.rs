@@ -1,8 +1,81 @@
-//! To be built.
+//! The page of one topic: its messages, the selected message, the publish box and the settings.
+//!
+//! The URL says what is shown (`place`). `list` keeps a bounded window of previews, `detail` loads one whole message.
+
+mod body;
+mod browser;
+mod calendar;
+mod controls;
+mod detail;
+mod facts;
+mod lede;
+mod list;
+mod manage;
+mod place;
+pub mod preview;
+mod publish;
+mod state;
 
 use leptos::prelude::*;
+use leptos_router::hooks::use_location;
+
+use self::{
+    list::Feed,
+    publish::Composer,
+    state::{Topic, name_in},
+};
+use crate::{
+    group,
+    reactive::{derived, memo},
+    role::{UserRole, may},
+};
 
 #[component]
 pub fn TopicPage() -> impl IntoView {
-    view! { <h1>"topic"</h1> }
+    let path = use_location().pathname;
+    // The URL changes before the next page replaces this one.
+    let name = Memo::new(move |old: Option<&String>| {
+        name_in(&path.get()).or_else(|| old.cloned()).unwrap_or_default()
+    });
+    move || {
+        let name = name.get();
+        untrack(|| match wiber_protocol::line::check_topic(&name) {
+            Ok(()) => page(Topic::new(name)),
+            Err(error) => lede::invalid_name(&error.to_string()),
+        })
+    }
+}
+
+fn page(topic: Topic) -> AnyView {
+    let feed = may(UserRole::Publish).then(|| Feed::new(topic));
+    let shown = memo(move || feed?.shown());
+    let is_selected = memo(move || feed.is_some() && topic.selected.get().is_some());
+    let (messages, detail) = match feed {
+        Some(feed) => {
+            let composer = Composer::new(topic);
+            let detail = move || {
+                is_selected
+                    .get()
+                    .then(|| untrack(|| detail::detail(feed, composer)))
+            };
+            (
+                list::messages(feed, publish::form(composer)),
+                Some(detail.into_any()),
+            )
+        }
+        None => (list::forbidden(), None),
+    };
+    view! {
+        <div class="topic-page">
+            {lede::lede(topic)}
+            <div hidden=derived(move || topic.details.read().is_none())>{group::readers(topic.groups, shown.into())}</div>
+            <div class="topic-panes">
+                {messages}
+                {detail}
+                <div hidden=is_selected>{manage::overview(topic)}</div>
+            </div>
+            {manage::dialog(topic)}
+        </div>
+    }
+    .into_any()
 }

@@ -21,6 +21,7 @@ mod page_data;
 mod prefix;
 mod records;
 mod rest;
+mod search;
 mod serve;
 mod site;
 mod topic_params;
@@ -51,6 +52,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(batch::routes())
         .merge(trace::routes())
         .merge(faults::routes())
+        .merge(search::routes())
         .merge(keys::routes())
         .merge(listing::routes())
         .merge(overview::routes(gateway.clone()))

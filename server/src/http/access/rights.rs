@@ -44,6 +44,7 @@ const PUBLISH: &[(&str, &str)] = &[
     ("GET", "/api/topics/{topic}/records"),
     ("GET", "/api/topics/{topic}/keys/{key}"),
     ("GET", "/api/topics/{topic}/table"),
+    ("GET", "/api/topics/{topic}/search"),
     ("GET", "/api/history/{convo}"),
     ("GET", "/dm/{convo}/history"),
     ("GET", "/live/records/{pattern}"),

@@ -1,0 +1,173 @@
+//! Formats the body of a message as HTML: indented JSON, text or a hex dump.
+//!
+//! JSON is never parsed into values. Only the white space between its tokens changes, so numbers, escapes, repeated
+//! keys and the order of keys stay as they were published.
+
+use std::fmt::Write as _;
+
+use serde::de::IgnoredAny;
+use wiber_protocol::{line::RecordLine, text::controls_terminal};
+
+/// Deeper levels of JSON are not indented further, which bounds the size of the output.
+const MAX_INDENT: usize = 16;
+const HEX_LINE_BYTES: usize = 16;
+
+pub(super) fn is_binary(record: &RecordLine) -> bool {
+    record.data.is_some() || record.text.bytes().any(|byte| matches!(byte, 0..=6 | 14..=26))
+}
+
+pub(super) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// Escapes a text for the content of an element. Makes control characters visible, except line feeds and tabs.
+pub(super) fn escaped(text: &str) -> String {
+    let mut html = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '&' => html.push_str("&amp;"),
+            '<' => html.push_str("&lt;"),
+            '\n' | '\t' => html.push(letter),
+            '\0'..' ' => html.extend(char::from_u32(u32::from('␀') + u32::from(letter))),
+            _ if controls_terminal(letter) => html.extend(letter.escape_unicode()),
+            _ => html.push(letter),
+        }
+    }
+    html
+}
+
+/// Splits JSON into strings, other values and punctuation. The text may be cut anywhere.
+fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        rest = rest.trim_start();
+        let end = match rest.bytes().next()? {
+            b'"' => {
+                let mut is_escaped = true;
+                let closing = rest.bytes().position(|byte| {
+                    let closes = byte == b'"' && !is_escaped;
+                    is_escaped = byte == b'\\' && !is_escaped;
+                    closes
+                });
+                closing.map(|at| at + 1)
+            }
+            b'{' | b'}' | b'[' | b']' | b',' | b':' => Some(1),
+            _ => rest.find([',', '}', ']', ' ', '\n', '\r', '\t']),
+        };
+        let token;
+        (token, rest) = rest.split_at(end.unwrap_or(rest.len()));
+        Some(token)
+    })
+}
+
+/// Indents JSON, or the start of it.
+pub(super) fn indented(json: &str) -> String {
+    let (mut html, mut depth, mut previous) = (String::new(), 0_usize, "");
+    let mut tokens = tokens(json).peekable();
+    while let Some(token) = tokens.next() {
+        let (opened, closes) = (matches!(previous, "{" | "["), matches!(token, "}" | "]"));
+        depth = (depth + usize::from(opened)).saturating_sub(usize::from(closes));
+        if opened != closes || previous == "," {
+            html.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
+        }
+        match token {
+            ":" => html.push_str(": "),
+            _ if tokens.peek() == Some(&":") => html.extend(["<span class=qq>", &escaped(token), "</span>"]),
+            _ => html.push_str(&escaped(token)),
+        }
+        previous = token;
+    }
+    html
+}
+
+/// Shows the preview of a JSON object as names and values on one line. Returns `None` for any other text.
+pub(super) fn fields(preview: &str) -> Option<String> {
+    let is_valid = match preview.strip_suffix('…') {
+        Some(start) => serde_json::from_str::<IgnoredAny>(start).is_err_and(|error| error.is_eof()),
+        None => is_json(preview),
+    };
+    let mut tokens = tokens(preview).peekable();
+    if !is_valid || tokens.next()? != "{" || tokens.peek() == Some(&"}") {
+        return None;
+    }
+    let (mut html, mut depth) = (String::new(), 0);
+    while let Some(token) = tokens.next() {
+        depth += i32::from(matches!(token, "{" | "["));
+        let bare = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let bare = escaped(
+            bare.filter(|bare| depth == 0 && !bare.is_empty())
+                .unwrap_or(token),
+        );
+        match token {
+            ":" | "," | "}" if depth == 0 => html.push(' '),
+            _ if depth == 0 && tokens.peek() == Some(&":") => html.extend(["<i>", &bare, "</i>"]),
+            _ => html.push_str(&bare),
+        }
+        depth -= i32::from(matches!(token, "}" | "]"));
+    }
+    Some(html)
+}
+
+/// Formats bytes in hexadecimal, in groups of two: `8950 4e47`.
+pub(super) fn hex_bytes(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (at, byte) in bytes.iter().enumerate() {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{}{byte:02x}", if at > 0 && at % 2 == 0 { " " } else { "" });
+    }
+    text
+}
+
+pub(super) fn hex_dump(bytes: &[u8]) -> String {
+    let letter = |&byte: &u8| {
+        if matches!(byte, b' '..=b'~') {
+            char::from(byte)
+        } else {
+            '·'
+        }
+    };
+    let mut text = String::new();
+    for (number, line) in bytes.chunks(HEX_LINE_BYTES).enumerate() {
+        let letters: String = line.iter().map(letter).collect();
+        let _ = writeln!(
+            text,
+            "{:05x}  {:39}  {letters}",
+            number * HEX_LINE_BYTES,
+            hex_bytes(line)
+        );
+    }
+    escaped(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn indenting_changes_only_white_space() {
+        let json = r#"{"z":1.10,"a":[12345678901234567890123,1e999,{}],"z":"\", \\"}"#;
+        assert!(is_json(json));
+        assert_eq!(
+            indented(json)
+                .replace("<span class=qq>", "")
+                .replace("</span>", ""),
+            "{\n  \"z\": 1.10,\n  \"a\": [\n    12345678901234567890123,\n    1e999,\n    {}\n  ],\n  \"z\": \"\\\", \\\\\"\n}"
+        );
+    }
+
+    #[test]
+    fn only_an_object_or_its_start_has_fields() {
+        let html = fields(r#"{"a":"<b>","c":{"d":[1]},"e":"lo…"#).unwrap();
+        assert_eq!(html, r#"<i>a</i> &lt;b> <i>c</i> {"d":[1]} <i>e</i> "lo…"#);
+        for text in ["{}", "[1]", "{a}", r#"{"a":1"#, "", "…"] {
+            assert_eq!(fields(text), None, "{text}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_text_becomes_markup(text in r#"[{}\[\]",:\\ <é1…]{0,30}"#) {
+            let html = indented(&text).replace("<span class=qq>", "").replace("</span>", "");
+            assert!(!html.contains('<') && !hex_dump(text.as_bytes()).contains('<'));
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The selected message: its body as JSON, text or hex, and what can be done with it.
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use leptos::{html::Section, prelude::*, task::spawn_local};
+use serde::Deserialize;
+use wiber_protocol::line::RecordDetails;
+
+use super::{
+    body::{escaped, hex_bytes, hex_dump, indented, is_binary, is_json},
+    browser,
+    controls::{button, link, note, only_if, text},
+    facts::facts,
+    list::Feed,
+    place::Place,
+    publish::Composer,
+    state::Topic,
+};
+use crate::{
+    pages,
+    reactive::{derived, memo},
+    rest::{Refresh, load},
+    ui::glossary::{Word, explained},
+    words::{bytes, grouped},
+};
+
+/// Of a larger body, only this many bytes are shown until the user asks for all.
+const FIRST_BYTES: usize = 16_000;
+const DELETED: &str = "This message was deleted: purged, expired or replaced.";
+
+#[derive(Deserialize)]
+struct Page {
+    records: Vec<RecordDetails>,
+    high_watermark: u64,
+}
+
+pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
+    let topic = feed.topic;
+    let offset = Memo::new(move |old: Option<&u64>| topic.selected.get().or(old.copied()).unwrap_or(1));
+    let found = load_record(feed, offset);
+    let content = move || match found.get() {
+        Ok(record) => untrack(|| message(topic, composer, record)),
+        Err(reason) => note("topic-nothing", reason.into()),
+    };
+    // At an end, the link stays and leads nowhere else, so that it keeps the focus.
+    let to = move |other: Option<u64>| topic.href_selecting(other.or(Some(offset.get())));
+    let section = NodeRef::<Section>::new();
+    // On a narrow screen, the message is below the list.
+    Effect::new(move |_| {
+        offset.track();
+        if let Some(section) = section
+            .get()
+            .filter(|section| section.offset_left() < section.offset_width() / 2)
+        {
+            section.scroll_into_view();
+        }
+    });
+    view! {
+        <section class="topic-detail" aria-label="Selected message" node_ref=section>
+            <div class="title">
+                <p>{explained(Word::Offset, "offset")}</p>
+                <h2>{text(move || grouped(offset.get()))}</h2>
+                <div class="end">
+                    {link("previous", text(move || to(feed.window.read().previous(offset.get()))))}
+                    {link("next", text(move || to(feed.window.read().first_from(offset.get().saturating_add(1)))))}
+                    {link("close", text(move || topic.href_selecting(None)))}
+                </div>
+            </div>
+            {content}
+        </section>
+    }
+    .into_any()
+}
+
+/// Returns the record at `offset`, or a sentence that says why there is none.
+fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>, String>> {
+    let topic = feed.topic;
+    let page = load::<Page>(Refresh::Never, move || {
+        topic.api(&format!(
+            "/records?from={}&limit=1&consistency=local",
+            offset.get()
+        ))
+    });
+    // The record is loaded again when there is a sign that it has appeared or disappeared.
+    let signs = memo(move || {
+        let (window, offset) = (feed.window.read(), offset.get());
+        (
+            offset,
+            window.stored.contains(&offset),
+            window.first_from(offset) == Some(offset),
+            topic.listing.error.read().is_some(),
+        )
+    });
+    Effect::new(move |old: Option<u64>| {
+        let (offset, ..) = signs.get();
+        if old == Some(offset) {
+            page.reload();
+        }
+        offset
+    });
+    memo(move || {
+        // The previous message stays until the answer for the new offset arrives.
+        let offset = offset.get_untracked();
+        match (&*page.value.read(), page.error.get()) {
+            (_, Some(error)) if error.status == Some(410) => Err(DELETED.to_owned()),
+            (Some(page), _) => match page.records.first() {
+                Some(record) if record.offset == offset => Ok(Arc::new(record.clone())),
+                _ if offset > page.high_watermark => Err("No message has this offset.".to_owned()),
+                _ => Err(DELETED.to_owned()),
+            },
+            (None, error) => Err(error.map_or_else(|| "Loading…".to_owned(), |error| error.detail)),
+        }
+    })
+}
+
+fn message(topic: Topic, composer: Composer, record: Arc<RecordDetails>) -> AnyView {
+    let (body, facts) = (body(topic, record.clone()), facts(topic, &record));
+    let follow = pages::message(&record.topic, record.offset);
+    let again = only_if(!record.ends_key, "Publish again…");
+    view! {
+        {body}
+        {facts}
+        <div class="topic-buttons">
+            <a class="btn" href=follow>"Follow it on the timeline"</a>
+            {button("btn", again, move || composer.fill(&record))}
+        </div>
+    }
+    .into_any()
+}
+
+fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
+    let (content, binary) = (record.body().unwrap_or_default(), is_binary(&record));
+    let (views, extension): (&[&str], _) = match (binary, is_json(&record.text)) {
+        (true, _) => (&["hex", "text"], "bin"),
+        (false, true) => (&["JSON", "text", "hex"], "json"),
+        (false, false) => (&["text", "hex"], "txt"),
+    };
+    let view = memo(move || {
+        *views
+            .iter()
+            .find(|view| view.eq_ignore_ascii_case(&topic.place.read().view))
+            .unwrap_or(&views[0])
+    });
+    let tabs: Vec<_> = views.iter().map(|name| tab(topic, name, view)).collect();
+    let (size, limit) = (content.len(), RwSignal::new(FIRST_BYTES));
+    let file_name = format!("{}-{}.{extension}", record.topic, record.offset);
+    let file = format!(
+        "data:application/octet-stream;base64,{}",
+        BASE64_STANDARD.encode(&content)
+    );
+    let copy = copy_button(record.clone());
+    let html = derived(move || {
+        let start = &record.text[..record.text.floor_char_boundary(limit.get())];
+        match view.get() {
+            "JSON" => indented(start),
+            "hex" => hex_dump(&content[..size.min(limit.get())]),
+            _ => escaped(start),
+        }
+    });
+    let rest = text(move || {
+        only_if(
+            size > limit.get(),
+            &format!("These are the first {}. Show all", bytes(FIRST_BYTES as u64)),
+        )
+    });
+    view! {
+        <div class="topic-tabs">
+            {tabs}
+            <span class="qq small">{only_if(binary, "binary, ") + &bytes(size as u64)}</span>
+            {copy}
+            <a class="word" download=file_name href=file>"download"</a>
+        </div>
+        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=html></div>
+        {button("word", rest, move || limit.set(usize::MAX))}
+    }
+    .into_any()
+}
+
+fn tab(topic: Topic, name: &'static str, shown: Memo<&'static str>) -> AnyView {
+    let href = text(move || {
+        topic.href(&Place {
+            view: name.to_ascii_lowercase(),
+            ..topic.place.get()
+        })
+    });
+    view! { <a class="word" href=href aria-current=text(move || (shown.get() == name).to_string()) data-noscroll>{name}</a> }.into_any()
+}
+
+/// Copies the body as it was published. A binary body is copied in hexadecimal.
+fn copy_button(record: Arc<RecordDetails>) -> AnyView {
+    let binary = is_binary(&record);
+    let label = RwSignal::new(if binary { "copy hex" } else { "copy" }.to_owned());
+    button("word", label, move || {
+        let text = if binary {
+            hex_bytes(&record.body().unwrap_or_default())
+        } else {
+            record.text.clone()
+        };
+        spawn_local(async move {
+            let result = if browser::copy(&text).await {
+                "copied"
+            } else {
+                "the browser forbids copying"
+            };
+            label.try_set(result.to_owned());
+        });
+    })
+}

@@ -1,0 +1,159 @@
+//! The headline of a topic: its name, its rate, and what needs attention.
+
+use std::collections::VecDeque;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use wiber_protocol::line::TopicDetails;
+
+use super::{
+    controls::{button, is_empty, only_if, text},
+    manage::Change,
+    state::Topic,
+};
+use crate::{
+    cluster::spark,
+    group,
+    live::{Connection, RATE_SAMPLES},
+    prefix::prefixed,
+    role::{UserRole, may},
+    ui::{headline::separator, node_state::ClusterSummary, title_text},
+    words::{bytes, counted, grouped, per_second},
+};
+
+pub(super) fn lede(topic: Topic) -> AnyView {
+    let name = topic.name.get_value();
+    let (family, own) = name.split_at(name.trim_end_matches('.').rfind('.').map_or(0, |dot| dot + 1));
+    let title = format!("{name} · Wiber");
+    let state = text(move || match &*topic.details.read() {
+        _ if problem(topic).is_some() => String::new(),
+        Some(_) if topic.live.paused() => "paused".to_owned(),
+        Some(details) => rate(details),
+        None if topic.is_unknown() => "no such topic".to_owned(),
+        None => "loading".to_owned(),
+    });
+    let trouble = text(move || match problem(topic) {
+        Some((clause, _)) => clause.to_owned(),
+        None => group::trouble(topic.groups).unwrap_or_default(),
+    });
+    let gloss = text(move || match (problem(topic), &*topic.details.read()) {
+        (Some((_, explanation)), _) => explanation,
+        (None, Some(details)) => contents(details),
+        (None, None) => only_if(
+            topic.is_unknown(),
+            "It was deleted, or never had a message. The first message creates it.",
+        ),
+    });
+    let action = text(move || {
+        if topic.is_unknown() {
+            "Create…".to_owned()
+        } else {
+            only_if(topic.details.read().is_some(), "Settings…")
+        }
+    });
+    let settings = may(UserRole::Operate)
+        .then(|| button("btn", action, move || topic.change.set(Some(Change::Settings))));
+    view! {
+        <Title text=title_text(move || title.clone()) />
+        <div class="lede">
+            <h1>
+                <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{family.to_owned()}</span> })}{own.to_owned()}</bdi>
+                {clause("nw", state)}
+                {clause("alarm", trouble)}
+                {sparkline(topic)}
+            </h1>
+            <div class="actions">{settings}</div>
+            <p class="gloss">{gloss}" "<b role="status">{Signal::<String>::from(topic.changed)}</b></p>
+        </div>
+    }
+    .into_any()
+}
+
+pub(super) fn invalid_name(reason: &str) -> AnyView {
+    view! {
+        <div class="lede">
+            <h1>"No topic can have this name"</h1>
+            <p class="gloss">{format!("The rule: {reason}. See ")}<a href=prefixed("/topics")>"all topics"</a>"."</p>
+        </div>
+    }
+    .into_any()
+}
+
+fn clause(class: &'static str, text: Signal<String>) -> AnyView {
+    view! { <span hidden=is_empty(text)>{separator()}<span class=class>{text}</span></span> }.into_any()
+}
+
+/// Returns a clause and an explanation if the page cannot show the present state of the topic.
+pub(super) fn problem(topic: Topic) -> Option<(&'static str, String)> {
+    let old = only_if(
+        topic.details.read().is_some(),
+        " The page shows what it last knew.",
+    );
+    if topic.live.connection() == Connection::Lost {
+        return Some(("gateway lost", format!("The gateway does not answer.{old}")));
+    }
+    if let Some(error) = topic.listing.error.get() {
+        return Some(("cannot be read", error.detail + &old));
+    }
+    let explanation =
+        "Nothing can be published until a majority of the nodes runs. The page shows what one node has.";
+    (!ClusterSummary::of_nodes(&topic.live.nodes()).has_quorum())
+        .then(|| ("no quorum", explanation.to_owned()))
+}
+
+fn rate(details: &TopicDetails) -> String {
+    if details.records_per_s >= 0.05 {
+        per_second(details.records_per_s).replace('/', " messages/")
+    } else {
+        "quiet".to_owned()
+    }
+}
+
+fn contents(details: &TopicDetails) -> String {
+    let stored = match (details.records, details.high_watermark) {
+        (_, 0) => "No message yet.".to_owned(),
+        (0, end) => format!(
+            "No message is stored. The next one gets offset {}.",
+            grouped(end + 1)
+        ),
+        (count, end) => format!(
+            "It stores {}{}, {} in all, up to offset {}.",
+            counted(count, "message", "messages"),
+            details
+                .keys
+                .map(|keys| format!(" with {}", counted(keys, "key", "keys")))
+                .unwrap_or_default(),
+            bytes(details.bytes),
+            grouped(end)
+        ),
+    };
+    match details.delayed {
+        Some(count) => format!(
+            "{stored} {} for later delivery.",
+            counted(count, "message waits", "messages wait")
+        ),
+        None => stored,
+    }
+}
+
+/// The rate in the last minute in which the page was shown.
+fn sparkline(topic: Topic) -> AnyView {
+    let rates = RwSignal::new(VecDeque::new());
+    Effect::new(move |_| {
+        topic.live.seconds_shown();
+        let mut rates = rates.write();
+        rates.push_back(
+            topic
+                .details
+                .read_untracked()
+                .as_ref()
+                .map_or(0.0, |details| details.records_per_s),
+        );
+        if rates.len() > RATE_SAMPLES {
+            rates.pop_front();
+        }
+    });
+    let path = text(move || spark::path(rates.read().iter().copied()));
+    let size = format!("0 0 {} {}", RATE_SAMPLES - 1, spark::HEIGHT);
+    view! { <svg class="spark" viewBox=size preserveAspectRatio="none" aria-hidden="true"><path d=path /></svg> }.into_any()
+}

@@ -1,0 +1,207 @@
+//! Loads the window of the list, one request at a time.
+//!
+//! The live tail is no subscription: a node would then send every message of a busy topic. Instead, the page asks for
+//! the newest previews when the cluster's log has grown, and rests between two such requests.
+
+use std::time::Duration;
+
+use leptos::{prelude::*, task::spawn_local};
+use wiber_protocol::line::Consistency;
+
+use super::{
+    request::{Request, opens_at_top},
+    scroll::Scroller,
+    triggers,
+    window::Window,
+};
+use crate::{
+    api::ApiError,
+    rest::{self, Refresh},
+    topic::{
+        place::{Place, Start},
+        preview::SearchPage,
+        state::Topic,
+    },
+};
+
+const REST: Duration = Duration::from_millis(250);
+/// The rest after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
+const LONG_REST: Duration = Duration::from_secs(1);
+const HEAVY_BYTES: u64 = 1 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tail {
+    Following,
+    /// Paused until the selected message is closed.
+    Selecting,
+    Paused,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Feed {
+    pub(crate) topic: Topic,
+    pub(crate) window: RwSignal<Window>,
+    /// The place at which the window was opened. It follows the URL when the answer arrives.
+    pub(super) opened: RwSignal<Place>,
+    pub(super) tail: RwSignal<Tail>,
+    pub(super) running: RwSignal<Option<Request>>,
+    pub(super) failed: RwSignal<Option<(Request, ApiError)>>,
+    /// Whether the topic may have grown since the last request for its tail.
+    pub(super) has_news: RwSignal<bool>,
+    pub(super) is_resting: RwSignal<bool>,
+    /// The offset from which the window may contain deleted messages.
+    pub(super) unchecked: RwSignal<Option<u64>>,
+    /// The number of offsets that the tail skipped when it last got messages.
+    pub(super) skipped: RwSignal<u64>,
+    /// Whether the last answer lacks the confirmation of a majority.
+    pub(super) is_local: RwSignal<bool>,
+    pub(super) scroller: Scroller,
+    /// The number of the newest request. Answers to older ones are ignored.
+    newest: StoredValue<u32>,
+}
+
+impl Feed {
+    pub(crate) fn new(topic: Topic) -> Self {
+        let place = topic.place.get_untracked();
+        let path = topic.api(&Request::Open.path(&place, &Window::default()));
+        let first = rest::load::<SearchPage>(Refresh::Never, move || path.clone());
+        let feed = Self {
+            topic,
+            window: RwSignal::new(first.value.get_untracked().map(Window::new).unwrap_or_default()),
+            tail: RwSignal::new(if place.follows() {
+                Tail::Following
+            } else {
+                Tail::Paused
+            }),
+            opened: RwSignal::new(place),
+            running: RwSignal::new(Some(Request::Open)),
+            failed: RwSignal::new(first.error.get_untracked().map(|error| (Request::Open, error))),
+            has_news: RwSignal::new(false),
+            is_resting: RwSignal::new(false),
+            unchecked: RwSignal::new(None),
+            skipped: RwSignal::new(0),
+            is_local: RwSignal::new(false),
+            scroller: Scroller::new(),
+            newest: StoredValue::new(0),
+        };
+        Effect::new(move |_| {
+            if let Some(answer) = first.value.get().map(Ok).or(first.error.get().map(Err)) {
+                untrack(|| feed.finish(0, Request::Open, answer));
+            }
+        });
+        triggers::watch(feed);
+        feed
+    }
+
+    /// Returns the first and the last offset in the list.
+    pub(crate) fn shown(self) -> Option<(u64, u64)> {
+        let window = self.window.read();
+        Some((window.rows.first()?.offset, window.rows.last()?.offset))
+    }
+
+    pub(super) fn is_following(self) -> bool {
+        self.tail.get() == Tail::Following && !self.topic.live.paused()
+    }
+
+    /// Stops following the topic, if the list does.
+    pub(super) fn hold(self, tail: Tail) {
+        if self.tail.get_untracked() == Tail::Following {
+            self.tail.set(tail);
+        }
+    }
+
+    pub(super) fn resume(self) {
+        let place = self.topic.place.get_untracked().starting(Start::End);
+        self.topic.go(&Place {
+            search: String::new(),
+            ..place
+        });
+        self.tail.set(Tail::Following);
+        self.skipped.set(0);
+        self.has_news.set(true);
+        self.scroller.show_end();
+    }
+
+    /// Loads the page before or after the window, unless the user is already waiting for a page.
+    pub(super) fn extend(self, request: Request) {
+        let left = self.window.with_untracked(if request == Request::Older {
+            Window::older
+        } else {
+            Window::newer
+        });
+        let is_open = !matches!(*self.failed.read_untracked(), Some((Request::Open, _)));
+        if left > 0 && is_open && self.running.get_untracked().is_none_or(Request::is_background) {
+            self.send(request);
+        }
+    }
+
+    /// Sends a request in place of the running one.
+    pub(super) fn send(self, request: Request) {
+        let path = untrack(|| {
+            self.topic
+                .api(&request.path(&self.topic.place.read(), &self.window.read()))
+        });
+        let number = self.newest.get_value() + 1;
+        self.newest.set_value(number);
+        self.running.set(Some(request));
+        spawn_local(async move {
+            let answer = rest::get(&path).await;
+            untrack(|| self.finish(number, request, answer));
+        });
+    }
+
+    fn finish(self, number: u32, request: Request, answer: Result<SearchPage, ApiError>) {
+        if self.newest.try_get_value() != Some(number) {
+            return;
+        }
+        self.running.set(None);
+        self.failed
+            .set(answer.as_ref().err().map(|error| (request, error.clone())));
+        let Ok(page) = answer else { return };
+        self.is_local.set(page.consistency == Consistency::Local);
+        let place = self.topic.place.get();
+        match request {
+            Request::Tail { .. } => return self.take_tail(page),
+            Request::Open => {
+                self.window.set(Window::new(page));
+                self.opened.set(place.clone());
+                self.skipped.set(0);
+                self.scroller.open(opens_at_top(&place));
+            }
+            Request::Older | Request::Newer | Request::Recheck(_) => {
+                if request.is_background() {
+                    self.unchecked.set(self.window.read().first_from(page.before));
+                }
+                self.keep_position();
+                self.window.write().merge(page);
+            }
+        }
+        let filling = Request::filling(&place, &self.window.read());
+        if let Some(filling) = filling.filter(|_| !request.is_background()) {
+            self.send(filling);
+        }
+    }
+
+    /// Keeps the visible messages in place during the next change of the window, unless the list follows the topic.
+    pub(super) fn keep_position(self) {
+        if self.tail.get_untracked() != Tail::Following {
+            self.scroller.keep_position();
+        }
+    }
+
+    fn take_tail(self, page: SearchPage) {
+        let mut is_heavy = page.records.iter().map(|record| record.bytes).sum::<u64>() >= HEAVY_BYTES;
+        if !self.is_following() {
+            self.has_news.set(true);
+        } else if page.from < page.before {
+            let skipped = self.window.write().merge(page);
+            self.skipped.set(skipped);
+            is_heavy |= skipped > 0;
+        }
+        self.is_resting.set(true);
+        set_timeout(
+            move || _ = self.is_resting.try_set(false),
+            if is_heavy { LONG_REST } else { REST },
+        );
+    }
+}

@@ -1,0 +1,96 @@
+//! One line of the list: a message, or a run of deleted offsets.
+
+use std::{ops::Range, sync::Arc};
+
+use leptos::prelude::*;
+
+use crate::{
+    group,
+    reactive::derived,
+    topic::{
+        body::{escaped, fields},
+        calendar::Zone,
+        controls::only_if,
+        preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
+        state::Topic,
+    },
+    words::{bytes, grouped, head_and_tail, time_of_day},
+};
+
+pub(super) fn message(
+    topic: Topic,
+    preview: Arc<Preview>,
+    needle: Memo<Needle>,
+    tab_index: Signal<String>,
+) -> AnyView {
+    let offset = preview.offset;
+    view! {
+        <li data-offset=offset.to_string()>
+            <a
+                href=derived(move || topic.href_selecting(Some(offset)))
+                aria-current=derived(move || (topic.selected.get() == Some(offset)).to_string())
+                tabindex=tab_index
+                draggable="false"
+                data-noscroll
+                inner_html=derived(move || html(&preview, &needle.read(), topic.zone.get()))
+            ></a>
+            {group::squares(topic.groups, offset)}
+        </li>
+    }
+    .into_any()
+}
+
+pub(super) fn deleted(offsets: Range<u64>) -> AnyView {
+    let which = match offsets.end - offsets.start {
+        1 => format!("Offset {} was", grouped(offsets.start)),
+        _ => format!(
+            "Offsets {} to {} were",
+            grouped(offsets.start),
+            grouped(offsets.end - 1)
+        ),
+    };
+    view! { <li class="topic-gap">{format!("{which} deleted: purged, expired or replaced.")}</li> }.into_any()
+}
+
+fn html(preview: &Preview, needle: &Needle, zone: Zone) -> String {
+    let (head, tail) = head_and_tail(preview.offset);
+    let at_ms = preview.at_us / 1_000;
+    let ((day, _), time) = (zone.date(at_ms), time_of_day(at_ms, zone.0));
+    let (minute, second) = time.split_at("00:00:".len());
+    let key = preview.key.as_deref().unwrap_or_default();
+    let key = marked(key, needle).unwrap_or_else(|| escaped(key));
+    format!(
+        "<span class=topic-offset><span class=qq>{head}</span>{tail}</span> \
+         <span><span class=qq>{day} {minute}</span>{second}</span> \
+         <bdi class=topic-key>{key}</bdi> <span class=topic-text>{}</span>",
+        summary(preview, needle)
+    )
+}
+
+fn summary(preview: &Preview, needle: &Needle) -> String {
+    let (text, size) = (&preview.text, bytes(preview.bytes));
+    let kind = match preview.bytes {
+        _ if preview.ends_key => "<em>tombstone: the key has no value</em> ".to_owned(),
+        _ if preview.binary => format!("<em>binary, {size}</em> "),
+        0 => "<em>empty</em> ".to_owned(),
+        count => only_if(count > PREVIEW_BYTES as u64, &format!("<em>{size}</em> ")),
+    };
+    let body = marked(text, needle)
+        .or_else(|| Some(format!("<em>header</em> {}", marked(&preview.headers, needle)?)))
+        .or_else(|| fields(text))
+        .unwrap_or_else(|| escaped(text));
+    kind + &body.replace('\n', "<span class=qq> ↵ </span>")
+}
+
+/// Returns the text around its first match, with the match marked.
+fn marked(text: &str, needle: &Needle) -> Option<String> {
+    let found = needle.find(text).filter(|found| !found.is_empty())?;
+    let text = excerpt(text, Some(found));
+    let Range { start, end } = needle.find(&text)?;
+    Some(format!(
+        "{}<mark>{}</mark>{}",
+        escaped(&text[..start]),
+        escaped(&text[start..end]),
+        escaped(&text[end..])
+    ))
+}

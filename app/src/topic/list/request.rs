@@ -1,0 +1,85 @@
+//! The requests that fill the list.
+
+use super::window::{MAX_ROWS, Window};
+use crate::topic::place::{Place, Start, query};
+
+const PAGE_ROWS: u64 = 100;
+/// The number of messages that fill the list on a large screen.
+const SCREEN_ROWS: u64 = 40;
+/// A list that opens at a selected message ends this many offsets after it.
+const AFTER_SELECTED: u64 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    /// Replaces the window by the page that the URL names.
+    Open,
+    Older,
+    Newer,
+    /// Loads the newest messages after the window. The previous such request has `skipped` this many offsets.
+    Tail {
+        skipped: u64,
+    },
+    /// Loads the window again from this offset on, to find the messages that were deleted.
+    Recheck(u64),
+}
+
+impl Request {
+    /// Returns the path of the request, after that of the topic.
+    pub(super) fn path(self, place: &Place, window: &Window) -> String {
+        let (loaded, mut limit, mut end) = (&window.loaded, PAGE_ROWS, Start::End);
+        let (start, is_forward) = match (self, place.offset, place.start) {
+            (Self::Open, Some(offset), _) => (Start::Before(offset.saturating_add(AFTER_SELECTED)), false),
+            (Self::Open, None, Start::Last(count)) if count <= MAX_ROWS as u64 => {
+                limit = count.max(1);
+                (Start::End, false)
+            }
+            (Self::Open, None, start) => (start, opens_at_top(place)),
+            (Self::Older, ..) => (Start::Before(loaded.start), false),
+            (Self::Newer, ..) => (Start::From(loaded.end), true),
+            (Self::Tail { skipped }, ..) => {
+                if skipped > MAX_ROWS as u64 {
+                    limit = SCREEN_ROWS;
+                }
+                (Start::From(loaded.end), false)
+            }
+            (Self::Recheck(offset), ..) => {
+                (limit, end) = (MAX_ROWS as u64, Start::Before(loaded.end));
+                (Start::From(offset), true)
+            }
+        };
+        let query = query(&[
+            start.parameter(),
+            end.parameter(),
+            ("order", if is_forward { "oldest" } else { "" }.to_owned()),
+            ("limit", limit.to_string()),
+            ("key", place.key.clone()),
+            ("q", place.search.clone()),
+        ]);
+        format!("/search{query}")
+    }
+
+    /// Returns whether the user did not ask for this request. Any other request may replace it.
+    pub(super) fn is_background(self) -> bool {
+        matches!(self, Self::Tail { .. } | Self::Recheck(_))
+    }
+
+    /// Returns the request that fills a list that is too short to scroll. Large messages come a few at a time.
+    pub(super) fn filling(place: &Place, window: &Window) -> Option<Self> {
+        const MIN_ROWS: u64 = 20;
+        let (wanted, may_go_back) = match place.start {
+            Start::Last(count) => (count.min(MIN_ROWS), count <= MAX_ROWS as u64),
+            _ => (MIN_ROWS, !opens_at_top(place)),
+        };
+        if window.rows.len() as u64 >= wanted || !place.search.is_empty() {
+            None
+        } else if may_go_back && window.older() > 0 {
+            Some(Self::Older)
+        } else {
+            (window.newer() > 0 && !place.follows()).then_some(Self::Newer)
+        }
+    }
+}
+
+pub(super) fn opens_at_top(place: &Place) -> bool {
+    place.offset.is_none() && matches!(place.start, Start::From(_) | Start::Since(_) | Start::Last(_))
+}

@@ -1,0 +1,120 @@
+//! The controls above the list, and the sentence that says what the list shows.
+
+use leptos::{ev::SubmitEvent, prelude::*};
+
+use super::{
+    Finder,
+    feed::{Feed, Tail},
+    request::Request,
+};
+use crate::{
+    reactive::derived,
+    topic::{
+        controls::{button, link, named_field, only_if, text},
+        lede::problem,
+        place::{Place, Start},
+    },
+    words::{counted, grouped},
+};
+
+pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
+    let topic = feed.topic;
+    let toggle = move || {
+        if feed.is_following() {
+            feed.hold(Tail::Paused);
+        } else {
+            topic.live.set_paused(false);
+            feed.resume();
+        }
+    };
+    let open = move |event: SubmitEvent, place: Place| {
+        event.prevent_default();
+        if place == topic.place.get() {
+            feed.send(Request::Open);
+        }
+        topic.go(&place);
+    };
+    let target = RwSignal::new(String::new());
+    let go = move |event| {
+        open(
+            event,
+            Place::typed(&target.get(), topic.live.now_ms(), topic.zone.get()),
+        );
+    };
+    let search = move |event| {
+        open(
+            event,
+            Place {
+                search: finder.typed.get(),
+                ..topic.place.get().starting(Start::End)
+            },
+        );
+    };
+    let all = text(move || {
+        only_if(
+            topic.listed.get() != Place::default(),
+            &topic.href(&Place::default()),
+        )
+    });
+    view! {
+        <div class="topic-tools">
+            {button("word topic-pause", text(move || if feed.is_following() { "pause" } else { "resume" }.to_owned()), toggle)}
+            <form on:submit=go title="An offset, a time (11:58, 2026-12-25 11:58, 10m ago), a key, or last 20">
+                {named_field(Some("go"), "go to", "offset, time, key, last 20", target)}
+            </form>
+            <form on:submit=search role="search">
+                {named_field(Some("q"), "find", "in text, key, headers", finder.typed)}
+                <input type="hidden" name="key" value=derived(move || topic.listed.get().key) />
+            </form>
+            {link("show all", all)}
+        </div>
+    }
+    .into_any()
+}
+
+/// Says whether the list follows the topic.
+pub(super) fn tail_state(feed: Feed) -> String {
+    match feed.window.read().newer() {
+        _ if feed.failed.read().is_some() || problem(feed.topic).is_some() => "not current".to_owned(),
+        _ if feed.is_following() => "live".to_owned(),
+        newer if newer == 0 || feed.opened.read().is_filtered() => "paused".to_owned(),
+        newer => format!("paused, {} newer", grouped(newer)),
+    }
+}
+
+pub(super) fn caption(feed: Feed, finder: Finder) -> String {
+    let (window, place) = (feed.window.read(), feed.opened.read());
+    let count = window.rows.len() as u64;
+    let of_key = only_if(!place.key.is_empty(), &format!(" of the key “{}”", place.key));
+    if finder.is_local.get() {
+        let needle = finder.needle.read();
+        let found = window.rows.iter().filter(|row| row.contains(&needle)).count();
+        format!("{found} of {count} loaded previews. Enter searches whole messages on the server.")
+    } else if feed.topic.listed.read().search != place.search {
+        "Searching…".to_owned()
+    } else if !place.search.is_empty() {
+        let range = if window.older() + window.newer() == 0 {
+            "all messages".to_owned()
+        } else {
+            format!(
+                "offsets {} to {}",
+                grouped(window.loaded.start),
+                grouped(window.loaded.end - 1)
+            )
+        };
+        format!("{} in {range}{of_key}.", counted(count, "match", "matches"))
+    } else if feed.is_local.get() {
+        "No majority confirmed this list: the newest messages may be missing.".to_owned()
+    } else if feed.is_following() && feed.skipped.get() > 0 {
+        format!(
+            "Skipped {} to keep up. Scroll up to read them.",
+            counted(feed.skipped.get(), "offset", "offsets")
+        )
+    } else {
+        let only = only_if(!of_key.is_empty(), &format!("Only those{of_key}. "));
+        format!(
+            "{only}The newest is at the end. Times in {}.",
+            feed.topic.zone.get().name()
+        )
+    }
+}

@@ -1,0 +1,164 @@
+//! The settings of a topic, and purging and deleting it. They stand beside the list while no message is selected.
+
+mod confirm;
+mod plan;
+mod values;
+
+use leptos::prelude::*;
+use wiber_protocol::topic_op::{Discard, TopicSettings};
+
+use self::values::exact_size;
+pub(super) use self::{
+    confirm::dialog,
+    values::{exact_span, parse_span},
+};
+use super::{
+    controls::{button, fact, is_empty, note, only_if, text},
+    state::Topic,
+};
+use crate::{
+    reactive::{derived, memo},
+    role::{UserRole, may},
+    words::{counted, grouped, list},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Settings,
+    Purge,
+    Delete,
+}
+
+pub(super) fn overview(topic: Topic) -> AnyView {
+    let settings = memo(move || topic.details.get()?.settings);
+    let is_missing = derived(move || topic.details.read().is_none());
+    let facts = move || {
+        in_words(settings.get())
+            .into_iter()
+            .map(|(name, value)| fact(name, value.into_any()))
+            .collect_view()
+    };
+    let may_operate = may(UserRole::Operate);
+    let refusal = text(move || {
+        if may_operate {
+            only_if(
+                settings.get().is_some_and(|settings| settings.deny_delete),
+                "The settings protect this topic from purge and delete.",
+            )
+        } else {
+            "Only the role operate can change, purge or delete a topic.".to_owned()
+        }
+    });
+    let is_allowed = is_empty(refusal);
+    let offer = |label: &'static str, change, consequence: &'static str| {
+        let button = button("word", label, move || topic.change.set(Some(change)));
+        view! { <p class="topic-offer" hidden=derived(move || !is_allowed.get())>{button}<span>{consequence}</span></p> }.into_any()
+    };
+    let deleting = vec![
+        note("topic-line", refusal),
+        offer(
+            "messages…",
+            Change::Purge,
+            "Below an offset, of one key, or all. Settings and groups stay.",
+        ),
+        offer(
+            "the topic…",
+            Change::Delete,
+            "With its messages, settings and groups, on every node.",
+        ),
+    ];
+    vec![
+        section(
+            "Settings",
+            is_missing,
+            view! { <dl class="topic-facts">{facts}</dl> }.into_any(),
+        ),
+        section(
+            "From a terminal",
+            false.into(),
+            note("topic-commands", commands(&topic.name.get_value()).into()),
+        ),
+        view! { <div class="needs-wasm">{section("Delete", is_missing, deleting.into_any())}</div> }
+            .into_any(),
+    ]
+    .into_any()
+}
+
+fn section(title: &'static str, hidden: Signal<bool>, content: AnyView) -> AnyView {
+    view! {
+        <section aria-label=title hidden=hidden>
+            <div class="title"><h2>{title}</h2></div>
+            {content}
+        </section>
+    }
+    .into_any()
+}
+
+fn in_words(settings: Option<TopicSettings>) -> Vec<(&'static str, String)> {
+    let Some(settings) = settings else {
+        return vec![(
+            "keep",
+            "until the cluster’s retention deletes them: this topic has no settings".to_owned(),
+        )];
+    };
+    let count = settings
+        .max_records
+        .map(|count| counted(count, "message", "messages"));
+    let limits: Vec<_> = settings
+        .max_bytes
+        .map(exact_size)
+        .into_iter()
+        .chain(count)
+        .collect();
+    let when_full = match settings.discard {
+        Discard::Old => "delete the oldest",
+        Discard::New => "refuse new messages",
+    };
+    let mut facts = vec![
+        ("description", settings.description),
+        (
+            "keep for",
+            settings.max_age_ms.map_or_else(|| "ever".to_owned(), exact_span),
+        ),
+        (
+            "keep at most",
+            if limits.is_empty() {
+                "any size, any number".to_owned()
+            } else {
+                list(&limits)
+            },
+        ),
+        (
+            "of each key",
+            settings.keep_per_key.map_or_else(
+                || "every message".to_owned(),
+                |count| format!("the newest {}", grouped(count)),
+            ),
+        ),
+        ("when full", only_if(!limits.is_empty(), when_full)),
+    ];
+    facts.retain(|(_, value)| !value.is_empty());
+    facts
+}
+
+/// Returns commands for a POSIX shell. A name that the shell would interpret is quoted.
+fn commands(name: &str) -> String {
+    let is_plain = name
+        .chars()
+        .all(|letter| letter.is_ascii_alphanumeric() || "._-:/".contains(letter));
+    let quoted = if is_plain {
+        name.to_owned()
+    } else {
+        format!("'{}'", name.replace('\'', r"'\''"))
+    };
+    let name = only_if(name.starts_with('-'), "-- ") + &quoted;
+    format!("wiber pub {name} hello\nwiber sub {name}\nwiber sub --group mine {name}\nwiber history {name}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_stays_one_argument_of_a_command() {
+        assert!(super::commands("-a'$b").ends_with(r"history -- '-a'\''$b'"));
+    }
+}

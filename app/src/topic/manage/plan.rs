@@ -1,0 +1,171 @@
+//! The request for a change of a topic, together with its consequence in words.
+
+use serde_json::{Map, Value};
+use wiber_protocol::{
+    line::TopicDetails,
+    topic_op::{Discard, TopicSettings},
+};
+
+use super::values::{exact_size, exact_span};
+use crate::words::{bytes, counted, grouped};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) method: &'static str,
+    /// The path after that of the topic.
+    pub(super) path: &'static str,
+    pub(super) body: Option<Map<String, Value>>,
+    pub(super) consequence: String,
+}
+
+fn messages(count: u64) -> String {
+    counted(count, "message", "messages")
+}
+
+pub(super) fn delete(topic: &TopicDetails) -> Plan {
+    let delayed = topic
+        .delayed
+        .map(|count| format!(", {} for later delivery", messages(count)))
+        .unwrap_or_default();
+    Plan {
+        method: "DELETE",
+        path: "",
+        body: None,
+        consequence: format!(
+            "This deletes the topic on every node: {} ({}){delayed}, its settings and its consumer groups. It cannot be undone.",
+            messages(topic.records),
+            bytes(topic.bytes)
+        ),
+    }
+}
+
+/// The purge ends at the topic's present end, so that it deletes no more than the consequence says.
+pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Plan {
+    let end = topic.high_watermark + 1;
+    let before = before.map_or(end, |before| before.min(end));
+    let mut body = Map::new();
+    body.insert("before".to_owned(), before.into());
+    let which = if key.is_empty() {
+        let is_exact = before == end || topic.log_start_offset + topic.records == end;
+        let count = before.saturating_sub(topic.log_start_offset).min(topic.records);
+        format!(
+            "{}{} of {}, all",
+            if is_exact { "" } else { "up to " },
+            grouped(count),
+            messages(topic.records)
+        )
+    } else {
+        body.insert("key".to_owned(), key.into());
+        format!("every message of the key “{key}”")
+    };
+    Plan {
+        method: "POST",
+        path: "/purge",
+        body: Some(body),
+        consequence: format!(
+            "This deletes {which} below offset {}. Consumer groups that have not read them skip them. It cannot be undone.",
+            grouped(before)
+        ),
+    }
+}
+
+/// Creates the topic if there is none. Of existing settings, sends only the changed ones.
+pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicSettings) -> Plan {
+    let as_map = |settings: &TopicSettings| match serde_json::to_value(settings) {
+        Ok(Value::Object(map)) => map,
+        _ => Map::new(),
+    };
+    let old = topic.and_then(|topic| topic.settings.as_ref());
+    let mut body = as_map(new);
+    if let Some(old) = old.filter(|old| *old != new).map(as_map) {
+        body.retain(|name, value| old.get(name) != Some(value));
+    }
+    let mut sentences = topic.map(|topic| losses(topic, new)).unwrap_or_default();
+    if sentences.is_empty() {
+        sentences.push("No message is deleted now.".to_owned());
+    }
+    if old.is_none() {
+        sentences
+            .push("The cluster’s retention will never apply to this topic: only these limits do.".to_owned());
+    }
+    Plan {
+        method: if topic.is_some() { "PATCH" } else { "PUT" },
+        path: "",
+        body: Some(body),
+        consequence: sentences.join(" "),
+    }
+}
+
+fn losses(topic: &TopicDetails, new: &TopicSettings) -> Vec<String> {
+    let (max_records, max_bytes) = (
+        new.max_records.filter(|max| *max < topic.records),
+        new.max_bytes.filter(|max| *max < topic.bytes),
+    );
+    let mut sentences = Vec::new();
+    if new.discard == Discard::Old {
+        sentences.extend(
+            max_records.map(|max| format!("This deletes the oldest {} now.", messages(topic.records - max))),
+        );
+        sentences.extend(max_bytes.map(|max| {
+            format!(
+                "The oldest messages are deleted until {} remain.",
+                exact_size(max)
+            )
+        }));
+    } else if max_records.or(max_bytes).is_some() {
+        sentences.push("The topic is over this limit, so it will refuse new messages.".to_owned());
+    }
+    sentences.extend(
+        new.max_age_ms
+            .map(|ms| format!("Messages older than {} are deleted.", exact_span(ms))),
+    );
+    sentences.extend(
+        new.keep_per_key
+            .map(|count| format!("Of each key, all but the newest {} are deleted.", messages(count))),
+    );
+    sentences
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(records: u64) -> TopicDetails {
+        let mut topic = TopicDetails::default();
+        (
+            topic.line.log_start_offset,
+            topic.line.high_watermark,
+            topic.records,
+        ) = (11, 30, records);
+        topic.settings = Some(TopicSettings::default());
+        topic
+    }
+
+    #[test]
+    fn a_purge_counts_exactly_only_without_gaps_and_spares_later_messages() {
+        assert!(
+            purge(&topic(20), Some(16), "")
+                .consequence
+                .contains("deletes 5 of 20")
+        );
+        assert!(
+            purge(&topic(9), Some(16), "")
+                .consequence
+                .contains("up to 5 of 9")
+        );
+        assert_eq!(purge(&topic(9), None, "").body.unwrap()["before"], 31);
+    }
+
+    #[test]
+    fn a_lower_limit_says_what_it_deletes_and_changes_no_other_setting() {
+        let plan = settings(
+            Some(&topic(20)),
+            &TopicSettings {
+                max_records: Some(5),
+                ..TopicSettings::default()
+            },
+        );
+        assert!(plan.consequence.contains("oldest 15"));
+        assert_eq!(plan.body.unwrap().len(), 1);
+    }
+}

@@ -1,0 +1,79 @@
+//! The limits of a topic as text. Parsing a formatted limit gives exactly the same number.
+
+use wiber_protocol::quantity::{size, time_span};
+
+pub(crate) fn exact_span(ms: u64) -> String {
+    exact(
+        ms,
+        &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")],
+        "ms",
+    )
+}
+
+pub(super) fn exact_size(bytes: u64) -> String {
+    let units = [
+        (1 << 30, "GiB"),
+        (1_000_000_000, "GB"),
+        (1 << 20, "MiB"),
+        (1_000_000, "MB"),
+        (1 << 10, "KiB"),
+        (1_000, "kB"),
+    ];
+    exact(bytes, &units, "B")
+}
+
+fn exact(number: u64, units: &[(u64, &str)], smallest: &str) -> String {
+    let (factor, unit) = units
+        .iter()
+        .copied()
+        .find(|(factor, _)| number.is_multiple_of(*factor))
+        .unwrap_or((1, smallest));
+    format!("{} {unit}", number / factor)
+}
+
+/// Returns milliseconds, or `None` for an empty field. The error names the field by its `label`.
+pub(crate) fn parse_span(label: &str, text: &str) -> Result<Option<u64>, String> {
+    parse(label, text, "a time such as 30 s, 12 h or 7 d", |text| {
+        time_span(text)?.as_millis().try_into().ok()
+    })
+}
+
+pub(super) fn parse_size(label: &str, text: &str) -> Result<Option<u64>, String> {
+    parse(label, text, "a size such as 500 MB or 1 GiB", size)
+}
+
+pub(super) fn parse_count(label: &str, text: &str) -> Result<Option<u64>, String> {
+    parse(label, text, "a whole number of at least 1", |text| {
+        let are_thousands = text.split(',').skip(1).all(|group| group.len() == 3);
+        text.replace(',', "").parse().ok().filter(|_| are_thousands)
+    })
+}
+
+fn parse(
+    label: &str,
+    text: &str,
+    expected: &str,
+    read: fn(&str) -> Option<u64>,
+) -> Result<Option<u64>, String> {
+    match (text.trim(), read(text.trim())) {
+        ("", _) => Ok(None),
+        (_, Some(number @ 1..)) => Ok(Some(number)),
+        _ => Err(format!("“{label}” must be {expected}, or empty.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_survives_the_form_and_a_typo_is_not_taken_for_no_limit() {
+        for number in [1, 1_500, 90_000, 1 << 30, 604_800_000, u64::MAX] {
+            assert_eq!(parse_span("", &exact_span(number)), Ok(Some(number)));
+            assert_eq!(parse_size("", &exact_size(number)), Ok(Some(number)));
+        }
+        for typo in ["0", "1,5", "1O", "-1"] {
+            assert!(parse_count("", typo).is_err(), "{typo}");
+        }
+    }
+}

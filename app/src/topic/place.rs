@@ -1,0 +1,160 @@
+//! What the page of a topic shows, as written in the query of its URL.
+
+use wiber_protocol::line::parse_seconds;
+
+use super::calendar::Zone;
+use crate::rest::encoded;
+
+/// Where the list opens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Start {
+    /// At the newest messages. The list then follows the topic.
+    #[default]
+    End,
+    From(u64),
+    Before(u64),
+    /// At this cluster time, in milliseconds since the Unix epoch.
+    Since(i64),
+    Last(u64),
+}
+
+impl Start {
+    /// Returns the parameter for this start. The page and the REST API use the same names.
+    pub(super) fn parameter(self) -> (&'static str, String) {
+        match self {
+            Self::End => ("", String::new()),
+            Self::From(offset) => ("from", offset.to_string()),
+            Self::Before(offset) => ("before", offset.to_string()),
+            Self::Since(ms) => ("since", format!("{}.{:03}", ms.max(0) / 1_000, ms.max(0) % 1_000)),
+            Self::Last(count) => ("last", count.to_string()),
+        }
+    }
+}
+
+/// An empty text means that the parameter is not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) start: Start,
+    /// Only the messages of this key are listed.
+    pub(super) key: String,
+    /// Only the messages that contain this text are listed.
+    pub(super) search: String,
+    /// The selected message.
+    pub(super) offset: Option<u64>,
+    /// The view of its body: `json`, `text` or `hex`.
+    pub(super) view: String,
+}
+
+impl Place {
+    /// Ignores unknown and invalid parameters.
+    pub(super) fn parse(query: &str, now_ms: i64) -> Self {
+        let mut place = Self::default();
+        for (name, value) in serde_urlencoded::from_str::<Vec<(String, String)>>(query).unwrap_or_default() {
+            match (name.as_str(), value.parse().ok()) {
+                // The form sends this without wasm. Whole minutes give the same place in every rendering.
+                ("go", _) => return Self::typed(&value, now_ms - now_ms % 60_000, Zone(0)),
+                ("from", Some(offset)) => place.start = Start::From(offset),
+                ("before", Some(offset)) => place.start = Start::Before(offset),
+                ("last", Some(count)) => place.start = Start::Last(count),
+                ("since", _) => {
+                    place.start = parse_seconds(&value).map_or(Start::End, |us| Start::Since(us / 1_000));
+                }
+                ("offset", offset) => place.offset = offset.map(|offset| offset.max(1)),
+                ("key", _) => place.key = value,
+                ("q", _) => place.search = value,
+                ("view", _) => place.view = value,
+                _ => {}
+            }
+        }
+        place
+    }
+
+    /// Interprets the field *go to*: an offset, `last 20`, a time, or else a key. `key 7` names a key that looks like
+    /// one of the others.
+    pub(super) fn typed(text: &str, now_ms: i64, zone: Zone) -> Self {
+        let (text, mut place) = (text.trim(), Self::default());
+        let number = |text: &str| text.trim().replace(',', "").parse::<u64>().ok();
+        if let Some(offset) = number(text) {
+            place.offset = Some(offset.max(1));
+        } else if let Some(count) = text.strip_prefix("last ").and_then(number) {
+            place.start = Start::Last(count);
+        } else if let Some(at_ms) = zone.parse(text, now_ms) {
+            place.start = Start::Since(at_ms);
+        } else {
+            place.key = text.strip_prefix("key ").unwrap_or(text).into();
+        }
+        place
+    }
+
+    pub(super) fn query(&self) -> String {
+        query(&[
+            self.start.parameter(),
+            ("key", self.key.clone()),
+            ("q", self.search.clone()),
+            (
+                "offset",
+                self.offset.map(|offset| offset.to_string()).unwrap_or_default(),
+            ),
+            ("view", self.view.clone()),
+        ])
+    }
+
+    pub(super) fn selecting(self, offset: Option<u64>) -> Self {
+        Self {
+            offset,
+            view: String::new(),
+            ..self
+        }
+    }
+
+    pub(super) fn starting(self, start: Start) -> Self {
+        Self {
+            start,
+            ..self.selecting(None)
+        }
+    }
+
+    pub(super) fn is_filtered(&self) -> bool {
+        !self.key.is_empty() || !self.search.is_empty()
+    }
+
+    /// A search does not follow the topic, because the gateway would have to read every new message.
+    pub(super) fn follows(&self) -> bool {
+        self.start == Start::End && self.offset.is_none() && self.search.is_empty()
+    }
+}
+
+/// Returns a query with its `?`. Leaves out parameters with an empty value.
+pub(super) fn query(parameters: &[(&str, String)]) -> String {
+    let mut query = String::new();
+    for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
+        query.extend([
+            if query.is_empty() { "?" } else { "&" },
+            name,
+            "=",
+            &encoded(value),
+        ]);
+    }
+    query
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_typed_becomes_a_url_that_means_the_same() {
+        for (text, query) in [
+            ("4,818", "?offset=4818"),
+            ("last 20", "?last=20"),
+            ("1s ago", "?since=4.050"),
+            ("key 7", "?key=7"),
+            ("a+%41&", "?key=a%2B%2541%26"),
+            ("", ""),
+        ] {
+            let place = Place::typed(text, 5_050, Zone(0));
+            assert_eq!(place.query(), query);
+            assert_eq!(Place::parse(query.trim_start_matches('?'), 0), place);
+        }
+    }
+}

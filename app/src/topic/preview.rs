@@ -1,0 +1,159 @@
+//! The answer of `/api/topics/{topic}/search`, and the rule by which a message matches a text.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::line::{Consistency, RecordDetails};
+
+use super::body::{hex_bytes, is_binary};
+
+/// A preview has at most this many bytes of the body, and as many of the headers.
+pub const PREVIEW_BYTES: usize = 400;
+/// A match within this many bytes of the start is visible in a row of the list. For a later match, the preview starts
+/// half as many bytes before it.
+const VISIBLE_BYTES: usize = 40;
+/// The preview of a binary body shows this many bytes.
+const BINARY_BYTES: usize = 16;
+
+/// The matching records in a range of offsets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct SearchPage {
+    /// The matches, oldest first.
+    pub records: Vec<Preview>,
+    /// The first offset that was searched. Pass it as `before` to search older records.
+    pub from: u64,
+    /// The offset after the last one that was searched. Pass it as `from` to search newer records.
+    pub before: u64,
+    /// All records below this offset are deleted.
+    pub log_start_offset: u64,
+    /// The offset of the newest record of the topic.
+    pub high_watermark: u64,
+    /// `local` if no majority answered in time. The newest records may then be missing.
+    pub consistency: Consistency,
+}
+
+/// A record with only an excerpt of its body and its headers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct Preview {
+    pub offset: u64,
+    /// The publish time in cluster time, in microseconds since the Unix epoch.
+    pub at_us: i64,
+    pub key: Option<String>,
+    /// Up to 400 bytes of the body, with `…` where it is cut. Of a binary body, the first bytes in hexadecimal.
+    pub text: String,
+    /// Up to 400 bytes of the headers, as lines of `name: value`.
+    pub headers: String,
+    /// The size of the whole body.
+    pub bytes: u64,
+    /// Whether the body is not UTF-8, or contains control characters that texts do not have.
+    pub binary: bool,
+    /// Whether the record is a tombstone.
+    pub ends_key: bool,
+}
+
+impl Preview {
+    /// Returns the preview of a record whose body, key or headers contain `needle`.
+    pub fn of_match(record: &RecordDetails, needle: &Needle) -> Option<Self> {
+        let headers = header_lines(record);
+        let (in_text, in_headers) = (needle.find(&record.text), needle.find(&headers));
+        if in_text.is_none() && in_headers.is_none() {
+            needle.find(record.key.as_ref()?)?;
+        }
+        let (body, binary) = (record.body().unwrap_or_default(), is_binary(record));
+        Some(Self {
+            offset: record.offset,
+            at_us: record.corrected_us,
+            key: record.key.clone(),
+            text: if binary {
+                hex_bytes(&body[..body.len().min(BINARY_BYTES)])
+            } else {
+                excerpt(&record.text, in_text)
+            },
+            headers: excerpt(&headers, in_headers),
+            bytes: body.len() as u64,
+            binary,
+            ends_key: record.ends_key,
+        })
+    }
+
+    pub(super) fn contains(&self, needle: &Needle) -> bool {
+        let mut texts = [&self.text, &self.headers].into_iter().chain(&self.key);
+        texts.any(|text| needle.find(text).is_some())
+    }
+}
+
+/// Returns the headers as lines of `name: value`.
+pub(super) fn header_lines(record: &RecordDetails) -> String {
+    let lines = record
+        .headers
+        .iter()
+        .map(|(name, value)| format!("{name}: {value}"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the part of `text` around `found`, or else its start.
+pub(super) fn excerpt(text: &str, found: Option<Range<usize>>) -> String {
+    let late = found.filter(|found| found.start > VISIBLE_BYTES);
+    let start = late.map_or(0, |found| {
+        text.floor_char_boundary(found.start - VISIBLE_BYTES / 2)
+    });
+    let end = text.floor_char_boundary(start + PREVIEW_BYTES);
+    let cut = |is_cut| if is_cut { "…" } else { "" };
+    [cut(start > 0), &text[start..end], cut(end < text.len())].concat()
+}
+
+/// A text to find, in any case. The empty text is found everywhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Needle(String);
+
+impl Needle {
+    pub fn new(text: &str) -> Self {
+        Self(folded(text))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the bytes of the first match.
+    pub(super) fn find(&self, text: &str) -> Option<Range<usize>> {
+        let start = if self.is_empty() {
+            0
+        } else {
+            folded(text).find(&self.0)?
+        };
+        Some(start..start + self.0.len())
+    }
+}
+
+/// Converts to lower case, except for the few letters whose length would change. So positions stay valid.
+fn folded(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    let lower = |letter: char| {
+        letter
+            .to_lowercase()
+            .next()
+            .filter(|lower| lower.len_utf8() == letter.len_utf8())
+    };
+    text.chars()
+        .map(|letter| lower(letter).unwrap_or(letter))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excerpt_shows_a_late_match_in_any_case() {
+        let text = format!("{}ÜBER{}", "İ€".repeat(200), "€".repeat(200));
+        let found = Needle::new("über").find(&text).unwrap();
+        assert_eq!(&text[found.clone()], "ÜBER");
+        let excerpt = excerpt(&text, Some(found));
+        assert!(excerpt.starts_with('…') && excerpt.contains("ÜBER") && excerpt.ends_with('…'));
+    }
+}

@@ -1,0 +1,142 @@
+//! The state that all parts of a topic's page share.
+
+use leptos::{prelude::*, wasm_bindgen::JsValue};
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_location, use_navigate},
+    location::Url,
+};
+use serde::Deserialize;
+use wiber_protocol::line::TopicDetails;
+
+use super::{calendar::Zone, manage::Change, place::Place};
+use crate::{
+    group::{Groups, use_groups},
+    live::{Live, use_live},
+    pages,
+    reactive::memo,
+    rest::{Loaded, Refresh, encoded, load},
+};
+
+#[derive(Deserialize)]
+pub(super) struct Listing {
+    topics: Vec<TopicDetails>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Topic {
+    pub(super) name: StoredValue<String>,
+    pub(super) live: Live,
+    pub(super) groups: Groups,
+    pub(super) listing: Loaded<Listing>,
+    /// `None` while loading, and if the topic does not exist.
+    pub(super) details: Memo<Option<TopicDetails>>,
+    pub(super) place: Memo<Place>,
+    /// The place without its selection.
+    pub(super) listed: Memo<Place>,
+    pub(super) selected: Memo<Option<u64>>,
+    pub(super) zone: Memo<Zone>,
+    /// The change whose dialog is open.
+    pub(super) change: RwSignal<Option<Change>>,
+    /// The result of the last change, in words.
+    pub(super) changed: RwSignal<String>,
+    path: StoredValue<String>,
+    navigate: Callback<String>,
+}
+
+/// Returns the name of the topic whose page has this path. The router's parameters cannot be used, because they are
+/// percent-decoded more than once.
+pub(super) fn name_in(path: &str) -> Option<String> {
+    let (parent, name) = path.trim_end_matches('/').rsplit_once('/')?;
+    parent.ends_with("/topics").then(|| Url::unescape(name))
+}
+
+impl Topic {
+    pub(super) fn new(name: String) -> Self {
+        let (live, location, navigate) = (use_live(), use_location(), use_navigate());
+        let (path, name) = (StoredValue::new(pages::topic(&name)), StoredValue::new(name));
+        // Unlike the route for one topic, the list needs no majority and causes no messages between the nodes.
+        let listing = load::<Listing>(Refresh::Seconds(1), move || {
+            format!("/api/topics?pattern={}", encoded(&name.get_value()))
+        });
+        let is_here = move || name_in(&location.pathname.get()) == Some(name.get_value());
+        let place = Memo::new(move |old: Option<&Place>| match (is_here(), old) {
+            (false, Some(old)) => old.clone(),
+            _ => Place::parse(&location.search.get(), untrack(|| live.now_ms())),
+        });
+        let topic = Self {
+            name,
+            live,
+            groups: use_groups(memo(move || name.get_value())),
+            listing,
+            details: memo(move || {
+                let (listing, name) = (listing.value.read(), name.get_value());
+                listing
+                    .as_ref()?
+                    .topics
+                    .iter()
+                    .find(|topic| topic.topic == name)
+                    .cloned()
+            }),
+            place,
+            listed: memo(move || place.get().selecting(None)),
+            selected: memo(move || place.read().offset),
+            zone: memo(move || Zone(live.utc_offset_min())),
+            change: RwSignal::new(None),
+            changed: RwSignal::default(),
+            path,
+            navigate: Callback::new(move |url: String| {
+                navigate(
+                    &url,
+                    NavigateOptions {
+                        resolve: false,
+                        scroll: false,
+                        ..NavigateOptions::default()
+                    },
+                );
+            }),
+        };
+        if name.read_value().contains('%') {
+            topic.keep_address_encoded();
+        }
+        topic
+    }
+
+    /// After a click on a link, the router writes `%25` as `%` into the address bar, which then names another topic.
+    fn keep_address_encoded(self) {
+        Effect::new(move |_| {
+            let url = self.href(&self.place.get());
+            request_animation_frame(move || {
+                if let (false, Ok(history)) = (self.name.is_disposed(), window().history()) {
+                    // Browsers refuse only when this is called too often.
+                    let _ = history.replace_state_with_url(&JsValue::UNDEFINED, "", Some(&url));
+                }
+            });
+        });
+    }
+
+    /// Returns whether the cluster has answered that there is no such topic.
+    pub(super) fn is_unknown(self) -> bool {
+        self.listing.value.read().is_some() && self.details.read().is_none()
+    }
+
+    pub(super) fn href(self, place: &Place) -> String {
+        self.path.get_value() + &place.query()
+    }
+
+    /// Returns the link that keeps the list and changes the selection.
+    pub(super) fn href_selecting(self, offset: Option<u64>) -> String {
+        self.href(&self.listed.get().selecting(offset))
+    }
+
+    pub(super) fn go(self, place: &Place) {
+        if *place != self.place.get_untracked() {
+            self.navigate.run(self.href(place));
+        }
+    }
+
+    /// Returns the topic's path in the REST API, followed by `rest`.
+    pub(super) fn api(self, rest: &str) -> String {
+        format!("/api/topics/{}{rest}", encoded(&self.name.get_value()))
+    }
+}

@@ -1,0 +1,169 @@
+//! The route `/api/topics/{topic}/search`, which lists previews of the messages that contain a text. Without a text,
+//! it lists all messages: the dashboard pages through a topic this way, without downloading large bodies.
+
+mod scan;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::time::timeout;
+use wiber_app::topic::preview::{Needle, SearchPage};
+use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom, ReadPage};
+use wiber_protocol::line::check_key;
+
+use self::scan::{Chunk, READ_BYTES, Scan, Source};
+use crate::{
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+};
+
+const DEFAULT_LIMIT: u64 = 100;
+const MAX_LIMIT: u64 = 1_000;
+/// If no majority confirms the topic's end within this time, the search uses what one node has.
+const STRONG_TIMEOUT: Duration = Duration::from_millis(800);
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new().add(
+        search,
+        Route::get("/api/topics/{topic}/search", "search_records")
+            .summary(Section::Messages, "Search records")
+            .details(
+                "Returns previews of the matching records. One request reads at most about 32 MiB, for about \
+                 a second. The answer says which offsets it covers, so that the next request can continue.",
+            ),
+    )
+}
+
+/// The end of the range at which a search begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum SearchOrder {
+    Newest,
+    Oldest,
+}
+
+#[derive(JsonSchema)]
+struct SearchQuery {
+    /// The text to find in bodies, keys and headers, in any case. Without it, every record matches.
+    q: Option<String>,
+    /// Searches only the records of this key.
+    key: Option<String>,
+    /// Searches only from this offset on.
+    from: Option<u64>,
+    /// Searches only below this offset.
+    before: Option<u64>,
+    /// In microseconds since the Unix epoch.
+    #[schemars(
+        with = "Option<f64>",
+        description = "Searches only from this time on, in Unix seconds."
+    )]
+    since: Option<i64>,
+    /// Searches only this many of the newest offsets.
+    last: Option<u64>,
+    /// Whether to begin at the `newest` record, which is the default, or at the `oldest`.
+    order: SearchOrder,
+    /// Maximum number of records in the answer. The default is 100.
+    #[schemars(range(min = 1, max = "MAX_LIMIT"))]
+    limit: u64,
+}
+
+impl FromParams for SearchQuery {
+    const NAMES: &'static [&'static str] = &["q", "key", "from", "before", "since", "last", "order", "limit"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        let orders = [("newest", SearchOrder::Newest), ("oldest", SearchOrder::Oldest)];
+        Ok(Self {
+            q: params.text("q")?,
+            key: params.checked("key", check_key)?,
+            from: params.number("from")?,
+            before: params.number("before")?,
+            since: params.seconds("since")?,
+            last: params.number("last")?,
+            order: params.one_of("order", &orders)?.unwrap_or(SearchOrder::Newest),
+            limit: params.number_in("limit", 1..=MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT),
+        })
+    }
+}
+
+async fn search(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(query): QueryOf<SearchQuery>,
+) -> Result<Json<SearchPage>, ApiError> {
+    let client = gateway.messages.running_client()?;
+    let ends = read_ends(client, &topic, query.since).await?;
+    let end = ends.high_watermark + 1;
+    let start = ends.log_start_offset.clamp(1, end);
+    let before = query.before.unwrap_or(end).clamp(start, end);
+    let from = (query.from)
+        .max(query.since.map(|_| ends.next_offset))
+        .max(query.last.map(|count| end.saturating_sub(count)));
+    let range = from.unwrap_or(start).clamp(start, before)..before;
+
+    let mut read = Read::new(topic, ReadFrom::Last)
+        .max_bytes(READ_BYTES)
+        .consistency(Consistency::Local);
+    if let Some(key) = query.key {
+        read = read.key(key);
+    }
+    let needle = Needle::new(&query.q.unwrap_or_default());
+    let scan = Scan::new(Nodes { client, read, end }, needle, query.limit);
+    let (records, covered) = match query.order {
+        SearchOrder::Newest => scan.backward(range).await?,
+        SearchOrder::Oldest => scan.forward(range).await?,
+    };
+    Ok(Json(SearchPage {
+        records,
+        from: covered.start,
+        before: covered.end,
+        log_start_offset: start,
+        high_watermark: ends.high_watermark,
+        consistency: ends.consistency,
+    }))
+}
+
+/// Reads a page without records. With `since`, its `next_offset` is the first offset at or after that time.
+async fn read_ends(client: &Client, topic: &str, since: Option<i64>) -> Result<ReadPage, ReadError> {
+    let read = |consistency| {
+        client.read(
+            topic,
+            since.map_or(ReadFrom::Last, ReadFrom::Since),
+            0,
+            consistency,
+        )
+    };
+    match timeout(STRONG_TIMEOUT, read(Consistency::Strong)).await {
+        Ok(Err(ReadError::Unavailable(_))) | Err(_) => read(Consistency::Local).await,
+        Ok(answer) => answer,
+    }
+}
+
+struct Nodes<'a> {
+    client: &'a Client,
+    read: Read,
+    /// The offset after the topic's newest record when the search began.
+    end: u64,
+}
+
+impl Source for Nodes<'_> {
+    async fn read(&self, mut from: u64, limit: u64) -> Result<Chunk, ReadError> {
+        while from < self.end {
+            let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);
+            match self.client.read_page_detailed(&read).await {
+                // Records that this node lacks must not look deleted.
+                Ok(page) if page.high_watermark + 1 < self.end => {
+                    let reason = "the topic was deleted during the search, or the node lags; try again";
+                    return Err(ReadError::Unavailable(reason.to_owned()));
+                }
+                Ok(page) => return Ok((page.records, page.next_offset)),
+                Err(ReadError::OffsetOutOfRange { start, .. }) => from = start.max(from + 1),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((Vec::new(), from))
+    }
+}
