@@ -1,8 +1,209 @@
-//! To be built.
+//! The page that replays one election slowly. The gateway works out the steps ([`story`]).
+
+mod fan;
+mod player;
+mod stage;
+pub mod story;
 
 use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_query_map;
+
+use self::{
+    player::Player,
+    story::{ElectionResult, ElectionStep, ElectionStory, ElectionTrace},
+};
+use crate::{
+    live::use_live,
+    message::{
+        ink::lasting,
+        links::{self, link},
+    },
+    pages,
+    reactive::{derived, each_name, memo},
+    rest::{Refresh, encoded, load},
+    ui::{
+        ErrorNote,
+        glossary::{Word, explained_text},
+        node_state::{NodeState, in_state},
+        title_text,
+    },
+};
+
+const NOT_RECORDED: &str = "The gateway keeps the elections that it has seen since it started. To see one, start the \
+    cluster or kill its leader on the Cluster page.";
 
 #[component]
 pub fn ElectionPage() -> impl IntoView {
-    view! { <h1>"election"</h1> }
+    let (params, live) = (use_query_map(), use_live());
+    let term = memo(move || params.read().get("term"));
+    let loaded = load::<ElectionTrace>(Refresh::Seconds(2), move || {
+        let query = term.get().map(|term| format!("?term={}", encoded(&term)));
+        format!("/api/trace/election{}", query.unwrap_or_default())
+    });
+    let story = memo(move || {
+        loaded
+            .value
+            .get()
+            .and_then(|trace| trace.story)
+            .unwrap_or_default()
+    });
+    let elections = memo(move || loaded.value.get().unwrap_or_default().elections);
+    let is_empty = derived(move || story.read().steps.is_empty());
+    let headline = memo(move || match term.get() {
+        _ if !is_empty.get() => story.read().headline.clone(),
+        _ if loaded.error.with(Option::is_some) => "The election cannot be read".to_owned(),
+        _ if loaded.value.with(Option::is_none) => "Looking for the election".to_owned(),
+        Some(term) => format!("No election of term {term} is in the trace"),
+        None => "No election to replay yet".to_owned(),
+    });
+    let winner = derived(move || story.read().result.winner.clone().unwrap_or_default());
+    let rest = derived(move || {
+        headline
+            .get()
+            .strip_prefix(&winner.get())
+            .unwrap_or_default()
+            .to_owned()
+    });
+    let has_leader = memo(move || !in_state(&live.nodes(), NodeState::Leader).is_empty());
+    let gloss = derived(move || {
+        if is_empty.get() {
+            return if loaded.value.with(Option::is_some) {
+                NOT_RECORDED
+            } else {
+                ""
+            }
+            .to_owned();
+        }
+        let now = if has_leader.get() {
+            ""
+        } else {
+            " No node is known to lead now: a leader needs a majority."
+        };
+        story.with(|story| format!(
+            "The election of {} took {}. It plays at a hundredth of its speed, and short steps wait to be read.{now}",
+            live.time_of_day(story.result.at_us / 1_000),
+            lasting(story.took_us),
+        ))
+    });
+    let player = Player::new(story);
+    view! {
+        <Title text=title_text(move || format!("{} · Wiber", headline.get())) />
+        <div class="retold one-election">
+            <div class="lede">
+                <h1><span class="leader">{winner}</span>{rest}</h1>
+                {neighbours(story, elections)}
+                <p class="gloss">{gloss}</p>
+            </div>
+            <ErrorNote error=loaded.error.into() />
+            <div hidden=is_empty>{scene(story, player)}{stretched(story, player)}</div>
+            {others(elections)}
+        </div>
+    }
+    .into_any()
+}
+
+fn neighbours(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) -> AnyView {
+    let to = move |by: isize| {
+        derived(move || {
+            let (own, all) = (story.read().result.term, elections.get());
+            let term = all
+                .get(
+                    all.iter()
+                        .position(|other| other.term == own)?
+                        .checked_add_signed(by)?,
+                )?
+                .term;
+            Some((pages::election(term), format!("term {term}")))
+        })
+    };
+    let timeline = derived(move || {
+        Some(links::timeline(
+            story.with(|story| story.steps.first().map(|_| story.result.at_us)),
+        ))
+    });
+    view! { <p class="actions">{link("word earlier", to(1))}{link("word later", to(-1))}{link("btn", timeline)}</p> }.into_any()
+}
+
+fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
+    let step = memo(move || {
+        let index = player.current.get();
+        story.with(|story| story.steps.get(index).cloned().unwrap_or_default())
+    });
+    let text = move |of: fn(&ElectionStep) -> String| derived(move || step.with(of));
+    view! {
+        <section class="set replay-scene">
+            <div>
+                {player.controls()}
+                <div class="replay-words" aria-live="polite" aria-atomic="true">
+                    <p class="small q">{text(|step| format!("at {}", lasting(step.at_us)))}</p>
+                    <h2>{text(|step| step.sentence.clone())}</h2>
+                    <p class="replay-why">{text(|step| step.explanation.clone())}</p>
+                    <p class="small q">"In the field’s words: "<i>{text(|step| step.jargon.clone())}</i></p>
+                </div>
+            </div>
+            <div class="replay-stage" aria-hidden="true" inner_html=text(stage::draw)></div>
+        </section>
+    }
+    .into_any()
+}
+
+fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
+    let figure = derived(move || {
+        let (current, dwell_ms) = (player.current.get(), player.dwell_ms.get());
+        story.with(|story| fan::draw(story, current, dwell_ms))
+    });
+    let key = explained_text(
+        "A thick line is the [leader], a thin one a [follower], a dashed one a [candidate]. A diamond is a [vote] in this \
+         [term]. A cross is a request that was not answered in time.",
+        &[
+            Word::Leader,
+            Word::Follower,
+            Word::Candidate,
+            Word::Vote,
+            Word::Term,
+        ],
+    );
+    view! {
+        <section>
+            <div class="title">
+                <h2>{derived(move || format!("{}, stretched", lasting(story.read().took_us)))}</h2>
+                <p>"Above, each step has the same width. Below is when it really happened."</p>
+            </div>
+            <div class="set replay-fan">
+                <div aria-hidden="true" inner_html=figure></div>
+                <nav aria-label="Steps">{player.step_links()}</nav>
+            </div>
+            <p class="way-key small q">{key}</p>
+        </section>
+    }
+    .into_any()
+}
+
+fn others(elections: Memo<Vec<ElectionResult>>) -> AnyView {
+    let live = use_live();
+    let terms = memo(move || elections.with(|all| all.iter().map(|one| one.term.to_string()).collect()));
+    let items = each_name(terms, move |term| {
+        let target = derived(move || {
+            let one = elections
+                .get()
+                .into_iter()
+                .find(|one| one.term.to_string() == term)?;
+            let result = one
+                .winner
+                .map_or("no winner".to_owned(), |winner| format!("{winner} won"));
+            Some((
+                pages::election(one.term),
+                format!("Term {term}: {result} at {}", live.time_of_day(one.at_us / 1_000)),
+            ))
+        });
+        view! { <li>{link("", target)}</li> }.into_any()
+    });
+    view! {
+        <section hidden=derived(move || elections.with(Vec::is_empty))>
+            <div class="title"><h2>"Recorded elections"</h2></div>
+            <ul class="set replay-others">{items}</ul>
+        </section>
+    }
+    .into_any()
 }

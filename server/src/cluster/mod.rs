@@ -128,6 +128,7 @@ impl Cluster {
     /// Updates the view with a status from a node's event stream.
     pub(crate) fn status(&self, node: usize, status: NodeStatus) {
         let status = self.examine_status(node, status);
+        self.archive(|archive, now_us| archive.note_status(&status, now_us));
         self.fold(|fold| {
             fold.status(node, status, now_ms(), Instant::now());
             replace(&self.inner.cluster_ids, fold.cluster_ids());

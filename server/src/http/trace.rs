@@ -1,8 +1,14 @@
 //! The routes under `/api/trace`: the nodes' trace events, and what they tell about one message or one election.
 
+mod message;
+
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
-use wiber_app::timeline::{filter::Filter, history};
+use wiber_app::{
+    election::story::ElectionTrace,
+    timeline::{filter::Filter, history},
+    ui::node_state::{NodeState, in_state},
+};
 
 use crate::{
     openapi::{Route, Routes, Section},
@@ -15,12 +21,24 @@ const DEFAULT_EVENTS: u64 = 2_000;
 const MAX_EVENTS: u64 = 20_000;
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new().add(
-        events,
-        Route::get("/api/trace", "read_trace")
-            .summary(Section::Cluster, "Read trace events")
-            .details("Returns the events that the nodes recorded in the last ten minutes. Under load, they are a sample."),
-    )
+    Routes::new()
+        .add(
+            events,
+            Route::get("/api/trace", "read_trace")
+                .summary(Section::Cluster, "Read trace events")
+                .details("Returns the nodes' events of the last ten minutes. Under load, they are a sample."),
+        )
+        .add(
+            message::follow,
+            Route::get("/api/trace/message", "follow_message")
+                .summary(Section::Cluster, "Follow one message")
+                .details("Without `topic`, follows the newest message that is traced in every step."),
+        )
+        .add(
+            election,
+            Route::get("/api/trace/election", "replay_election")
+                .summary(Section::Cluster, "Read the steps of an election"),
+        )
 }
 
 /// Runs a search of the archive on the blocking pool. It takes milliseconds.
@@ -96,4 +114,33 @@ async fn events(
         })
     };
     search(page).await.map(Json)
+}
+
+#[derive(JsonSchema)]
+struct ElectionQuery {
+    /// The term that the election was for. The default is the newest election.
+    term: Option<u64>,
+}
+
+impl FromParams for ElectionQuery {
+    const NAMES: &'static [&'static str] = &["term"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            term: params.number("term")?,
+        })
+    }
+}
+
+async fn election(
+    State(GatewayState { cluster, .. }): State<GatewayState>,
+    QueryOf(ElectionQuery { term }): QueryOf<ElectionQuery>,
+) -> Result<Json<ElectionTrace>, ApiError> {
+    let story = move || {
+        let has_leader = !in_state(&cluster.view().nodes, NodeState::Leader).is_empty();
+        cluster
+            .archive(|archive, _| archive.for_elections())
+            .election(term, has_leader)
+    };
+    search(story).await.map(Json)
 }

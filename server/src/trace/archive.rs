@@ -15,7 +15,13 @@ use std::{
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
+use wiber_protocol::{
+    event::{EventKind, RpcKind, TraceEvent},
+    ids::ClusterId,
+    status::NodeStatus,
+};
+
+use super::{Excerpt, roster::Roster};
 
 const KEEP_US: i64 = 600_000_000;
 /// Maximum number of the newest events. Older ones are thinned.
@@ -91,6 +97,9 @@ pub(crate) struct TracePage {
 /// The archive. Every `now_us` is a reading of one monotonic clock.
 #[derive(Default)]
 pub(crate) struct Archive {
+    roster: Roster,
+    /// The cluster that each node last belonged to.
+    clusters: BTreeMap<String, ClusterId>,
     sources: BTreeMap<String, Source>,
     recent: VecDeque<Kept>,
     thinned: VecDeque<Kept>,
@@ -108,6 +117,10 @@ impl Archive {
             if event.epoch == source.newest.0 && event.seq <= source.newest.1 {
                 continue;
             }
+            if event.epoch != source.newest.0 {
+                (source.append_term, source.commit_term) = (0, 0);
+            }
+            self.roster.note_event(event);
             source.newest = (event.epoch, event.seq);
             source.ahead_us = event.corrected_us.saturating_sub(now_us);
             self.recent.push_back(Kept {
@@ -123,6 +136,44 @@ impl Archive {
             self.thin_oldest();
         }
         self.thinned.drain(..expired(&self.thinned));
+    }
+
+    /// Learns members and leaders. Forgets a cluster that a new one has replaced, whose terms and indexes start again.
+    pub(crate) fn note_status(&mut self, status: &NodeStatus, now_us: i64) {
+        if let Some(id) = status.cluster_id {
+            let is_new = self.clusters.values().all(|known| *known != id);
+            if self.clusters.insert(status.id.clone(), id).is_some() && is_new {
+                let started_us = now_us.saturating_sub_unsigned(status.uptime_ms.saturating_mul(1_000));
+                for queue in [
+                    &mut self.changes,
+                    &mut self.ballots,
+                    &mut self.thinned,
+                    &mut self.recent,
+                ] {
+                    queue.retain(|kept| kept.arrived_us >= started_us);
+                }
+                self.roster = Roster::default();
+            }
+        }
+        self.roster.note_status(status);
+    }
+
+    pub(crate) fn for_messages(&self) -> Excerpt {
+        self.excerpt(Class::Traffic)
+    }
+
+    pub(crate) fn for_elections(&self) -> Excerpt {
+        self.excerpt(Class::Ballot)
+    }
+
+    fn excerpt(&self, class: Class) -> Excerpt {
+        let wanted = self
+            .all()
+            .filter(|kept| kept.class == class || kept.class == Class::Change);
+        Excerpt {
+            events: wanted.map(|kept| Arc::clone(&kept.event)).collect(),
+            roster: self.roster.clone(),
+        }
     }
 
     fn thin_oldest(&mut self) {

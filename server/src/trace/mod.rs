@@ -2,7 +2,30 @@
 //! Does no I/O and reads no clock.
 
 mod archive;
+mod election;
+mod exchange;
+mod message;
+mod roster;
 #[cfg(test)]
 mod script;
 
-pub(crate) use self::archive::{Archive, TracePage};
+use std::sync::Arc;
+
+use wiber_protocol::event::TraceEvent;
+
+pub(crate) use self::{
+    archive::{Archive, TracePage},
+    message::Subject,
+};
+
+/// A copy of a part of the archive, which can be searched without its lock.
+pub(crate) struct Excerpt {
+    events: Vec<Arc<TraceEvent>>,
+    roster: roster::Roster,
+}
+
+impl Excerpt {
+    fn events(&self) -> Vec<&TraceEvent> {
+        self.events.iter().map(Arc::as_ref).collect()
+    }
+}

@@ -32,6 +32,8 @@ const LOOK: &[(&str, &str)] = &[
     ("GET", "/api/nodes/{id}/log"),
     ("GET", "/api/activity"),
     ("GET", "/api/invariants"),
+    ("GET", "/api/trace/message"),
+    ("GET", "/api/trace/election"),
     ("GET", "/api/openapi.json"),
     ("GET", "/api/docs"),
     ("GET", "/live/cluster"),

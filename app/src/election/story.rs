@@ -1,0 +1,94 @@
+//! The steps of one election, as `GET /api/trace/election` tells them.
+
+use serde::{Deserialize, Serialize};
+
+/// What the trace tells about elections.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionTrace {
+    /// `null` if the election was not recorded.
+    pub story: Option<ElectionStory>,
+    /// Up to 24 recorded elections around this one, newest first.
+    pub elections: Vec<ElectionResult>,
+}
+
+/// The result of an election.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionResult {
+    pub term: u64,
+    pub winner: Option<String>,
+    /// In cluster time: microseconds since the Unix epoch.
+    pub at_us: i64,
+}
+
+/// One election. Times are microseconds since its first step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionStory {
+    pub result: ElectionResult,
+    /// One sentence: who won and why.
+    pub headline: String,
+    /// When a node first acted. Until then, the nodes waited for their leader.
+    pub silence_us: i64,
+    /// When the election was over. Later steps tell what followed.
+    pub took_us: i64,
+    pub steps: Vec<ElectionStep>,
+}
+
+/// One step of an election.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionStep {
+    pub at_us: i64,
+    /// One to three words.
+    pub label: String,
+    pub sentence: String,
+    pub explanation: String,
+    /// The step's technical name.
+    pub jargon: String,
+    /// Every voter after this step.
+    pub nodes: Vec<ElectionNode>,
+    pub arrows: Vec<ElectionArrow>,
+    /// What the arrows say.
+    pub speech: String,
+    /// The candidate whose votes this step counts.
+    pub candidate: Option<String>,
+}
+
+/// A voter at one step. `null` stands for a fact that is not known at this step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionNode {
+    pub id: String,
+    pub role: ElectionRole,
+    pub term: Option<u64>,
+    pub last_index: Option<u64>,
+    /// The node's vote in the term of the election.
+    pub voted_for: Option<String>,
+}
+
+/// What a voter does at one step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum ElectionRole {
+    Leader,
+    #[default]
+    Follower,
+    Candidate,
+    /// The other nodes hear nothing from it.
+    Silent,
+    /// Its process has ended.
+    Gone,
+}
+
+/// A message between two voters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+pub struct ElectionArrow {
+    pub from: String,
+    pub to: String,
+    /// Whether no reaction to the message was recorded during the election.
+    pub lost: bool,
+}

@@ -1,0 +1,267 @@
+//! Draws the way of a message: a lane for each node, and below it a bar for each step, on one time axis.
+
+use super::{
+    ink::{Ink, Point, TimeScale, escaped, lasting, ms, real},
+    story::{MessageSpan, MessageStep as Step, MessageWay},
+};
+
+/// The height of the clients' lane, in pixels from the top.
+const CLIENTS_Y: f64 = 66.0;
+/// A step that ends this many times later than the publisher's wait lies beyond the axis.
+const MAX_STRETCH: i64 = 4;
+/// The least distance between two numbers on the same side of a lane, in percent.
+const NUMBER_GAP: f64 = 2.0;
+/// The width of a letter on a wide page, in percent.
+const LETTER_WIDTH: f64 = 0.75;
+const DOT: &str = r#"<circle r="4"/>"#;
+const SQUARE: &str = r#"<path d="M-3.5 -3.5h7v7h-7z"/>"#;
+
+struct Figure<'a> {
+    way: &'a MessageWay,
+    scale: TimeScale,
+    lane_gap: f64,
+    ink: Ink,
+    numbers: Vec<Point>,
+}
+
+pub(super) fn draw(way: &MessageWay) -> String {
+    let mut figure = Figure {
+        way,
+        scale: TimeScale {
+            end_us: axis_end_us(way),
+            left: 4.0,
+            right: 90.0,
+        },
+        lane_gap: if way.lanes.len() > 3 { 58.0 } else { 72.0 },
+        ink: Ink::default(),
+        numbers: Vec::new(),
+    };
+    figure.diagram();
+    figure.waterfall();
+    figure.ink.0
+}
+
+fn axis_end_us(way: &MessageWay) -> i64 {
+    let waited = way
+        .spans
+        .iter()
+        .filter(|span| span.waited && span.step != Step::Delivered);
+    let wait_us = waited.filter_map(|span| span.end_us).max().filter(|us| *us > 0);
+    let ends = way
+        .spans
+        .iter()
+        .flat_map(|span| [span.end_us, span.hop.as_ref().map(|hop| hop.arrived_us)]);
+    let near = ends
+        .flatten()
+        .filter(|us| wait_us.is_none_or(|wait_us| *us <= wait_us * MAX_STRETCH));
+    near.max().unwrap_or(0)
+}
+
+/// Returns the spans of each step, with the step's number.
+fn steps(way: &MessageWay) -> impl Iterator<Item = (u32, &[MessageSpan])> {
+    (1..).zip(way.spans.chunk_by(|a, b| a.step == b.step))
+}
+
+fn colour(span: &MessageSpan) -> &'static str {
+    match span.step {
+        _ if !span.waited || span.end_us.is_none() => "qq",
+        Step::Committed => "committed",
+        _ => "strong",
+    }
+}
+
+impl Figure<'_> {
+    fn point(&self, node: &str, at_us: i64) -> Option<Point> {
+        let place = self.way.lanes.iter().position(|lane| lane.node == node)?;
+        Some((self.scale.x(at_us), self.lane_y(place + 1)))
+    }
+
+    fn lane_y(&self, place: usize) -> f64 {
+        CLIENTS_Y + self.lane_gap * real(place)
+    }
+
+    fn diagram(&mut self) {
+        let way = self.way;
+        let axis_y = self.lane_y(way.lanes.len()) + 40.0;
+        write!(
+            self.ink,
+            r#"<div class="way-lanes" aria-hidden="true"><svg height="{}">"#,
+            axis_y + 24.0
+        );
+        self.ink.arrow_heads(&["strong", "qq"]);
+        let nodes = way
+            .lanes
+            .iter()
+            .map(|lane| (lane.node.as_str(), lane.role.as_str()));
+        for (place, (name, role)) in [("clients", "")].into_iter().chain(nodes).enumerate() {
+            let y = self.lane_y(place);
+            let colour = if matches!(role, "leader" | "follower") {
+                role
+            } else {
+                "qq"
+            };
+            self.ink.line(&format!("life {colour}"), (0.0, y), (100.0, y));
+            self.ink
+                .text(&format!("margin named {colour}"), (0.0, y + 2.0), name);
+            self.ink.text("margin aside", (0.0, y + 18.0), role);
+        }
+        self.ink.axis(self.scale, axis_y);
+        if let Some(safe_us) = way.safe_us {
+            let x = self.scale.x(safe_us);
+            self.ink.line("safe", (x, 10.0), (x, axis_y + 24.0));
+            self.ink
+                .text("before aside wide", (x, 24.0), "until here, a crash may lose it");
+            self.ink.text("after committed", (x, 24.0), "safe");
+        }
+        for span in &way.spans {
+            self.hop(span);
+            self.client(span);
+        }
+        for (number, spans) in steps(way) {
+            for span in spans {
+                self.mark(number, span);
+            }
+        }
+        write!(self.ink, "</svg></div>");
+    }
+
+    fn hop(&mut self, span: &MessageSpan) -> Option<()> {
+        let hop = span.hop.as_ref().filter(|hop| hop.sent_us <= self.scale.end_us)?;
+        let (from, to) = (
+            self.point(&hop.from, hop.sent_us)?,
+            self.point(&hop.to, hop.arrived_us)?,
+        );
+        self.ink.arrow(colour(span), from, to);
+        let (side, word) = match span.step {
+            Step::Forwarded => ("before", "forward"),
+            Step::Replicated if span.waited => ("after", "copy"),
+            Step::Flushed if span.waited => ("before", "I have it"),
+            _ => return None,
+        };
+        // The label stands in the middle between the first two lanes that the arrow crosses.
+        let share = self.lane_gap / 2.0 / (to.1 - from.1).abs();
+        let at = (
+            from.0 + (to.0 - from.0) * share,
+            from.1 + (to.1 - from.1) * share + 4.0,
+        );
+        self.ink.text(&format!("{side} aside wide"), at, word);
+        Some(())
+    }
+
+    /// Draws the arrow between a node and a client. Clients record nothing, so the arrow is upright.
+    fn client(&mut self, span: &MessageSpan) -> Option<()> {
+        let node = self.point(&span.node, span.end_us?)?;
+        let client = (node.0, CLIENTS_Y);
+        let (from, to, word, above) = match span.step {
+            Step::Received => (client, node, "publish", 10.0),
+            Step::Acknowledged => (node, client, "OK", 10.0),
+            Step::Delivered => (node, client, if span.waited { "reader" } else { "" }, 25.0),
+            _ => return None,
+        };
+        self.ink.arrow(colour(span), from, to);
+        self.ink.shape("hollow qq", client, DOT);
+        self.ink.text("", (client.0, client.1 - above), word);
+        Some(())
+    }
+
+    fn mark(&mut self, number: u32, span: &MessageSpan) -> Option<()> {
+        let (x, y) = self.point(&span.node, span.end_us?)?;
+        let colour = colour(span);
+        if let (Step::Flushed, Some(start_us)) = (span.step, span.start_us) {
+            self.ink.line(
+                &format!("writing {colour}"),
+                (self.scale.x(start_us), y + 7.0),
+                (x, y + 7.0),
+            );
+        }
+        let (fill, shape) = match span.step {
+            Step::Appended | Step::Replicated => ("hollow", SQUARE),
+            Step::Flushed => ("", SQUARE),
+            Step::Committed => ("", r#"<circle r="5.5"/>"#),
+            _ => ("hollow", DOT),
+        };
+        self.ink.shape(&format!("{fill} {colour}"), (x, y), shape);
+        // A number takes the side of the lane with more room, so that numbers stay apart on a narrow page, too.
+        let room = |at: Point| {
+            let beside = self.numbers.iter().filter(|other| (other.1 - at.1).abs() < 1.0);
+            beside
+                .map(|other| (other.0 - at.0).abs())
+                .fold(4.0 * NUMBER_GAP, f64::min)
+        };
+        let (below, above) = ((x, y + 19.0), (x, y - 18.0));
+        let mut at = if room(above) > room(below) { above } else { below };
+        while room(at) < NUMBER_GAP {
+            at.0 += 0.5;
+        }
+        self.numbers.push(at);
+        self.ink.shape(
+            &format!("numbered {colour}"),
+            at,
+            &format!(r#"<circle r="8"/><text y="4">{number}</text>"#),
+        );
+        Some(())
+    }
+
+    fn waterfall(&mut self) {
+        let safe = self
+            .way
+            .safe_us
+            .map(|us| format!(r#" is-safe" style="--safe:{:.2}%"#, self.scale.x(us)));
+        write!(
+            self.ink,
+            "<table class=\"way-steps{}\"><thead><tr><th>step</th><th class=\"way-bar\"><span class=\"vh\">what \
+             happened</span></th><th>at, ms</th><th>took</th><th>usual</th></tr></thead>",
+            safe.unwrap_or_default()
+        );
+        for (number, spans) in steps(self.way) {
+            write!(self.ink, "<tbody>");
+            for (place, span) in spans.iter().enumerate() {
+                let name = span.step.name();
+                write!(self.ink, r#"<tr class="{}" data-step="{name}">"#, colour(span));
+                let class = if place == 0 { "" } else { "vh" };
+                write!(
+                    self.ink,
+                    r#"<th scope="row"><span class="{class}"><b>{number}</b> {name}</span></th>"#
+                );
+                self.bar(span);
+                for us in [span.end_us, span.took_us(), span.usual_us] {
+                    write!(
+                        self.ink,
+                        r#"<td class="num">{}</td>"#,
+                        us.map(ms).unwrap_or_default()
+                    );
+                }
+                write!(self.ink, "</tr>");
+            }
+            write!(self.ink, "</tbody>");
+        }
+        write!(self.ink, "</table>");
+    }
+
+    fn bar(&mut self, span: &MessageSpan) {
+        let mut text = escaped(&span.text);
+        let Some(end_us) = span.end_us else {
+            return write!(self.ink, r#"<td class="way-bar"><em>{text}</em></td>"#);
+        };
+        let to = self.scale.x(end_us);
+        let from = span.start_us.map_or(to, |us| self.scale.x(us).min(to));
+        let mut beyond = "";
+        if end_us > self.scale.end_us {
+            text = format!("{text}, after {}", lasting(end_us));
+            beyond = " beyond";
+        }
+        let needed = real(text.len()) * LETTER_WIDTH;
+        let class = if to + needed < 100.0 {
+            ""
+        } else if needed < from {
+            "text-before"
+        } else {
+            "text-below"
+        };
+        write!(
+            self.ink,
+            r#"<td class="way-bar {class}{beyond}" style="--from:{from:.2}%;--to:{to:.2}%">"#
+        );
+        write!(self.ink, "<i></i><p><span>{text}</span></p></td>");
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes the figures of a message and of an election as markup. Horizontal positions are percentages, so that a figure
+//! fits any width and its text keeps its size.
+
+use std::fmt::{Arguments, Write as _};
+
+use crate::words::{duration, millis};
+
+/// A position: percent of the width, and pixels from the top.
+pub type Point = (f64, f64);
+
+#[derive(Default)]
+pub struct Ink(pub String);
+
+impl Ink {
+    /// Appends markup. Makes `write!` work without a result.
+    pub fn write_fmt(&mut self, markup: Arguments<'_>) {
+        // Writing to a string cannot fail.
+        let _ = self.0.write_fmt(markup);
+    }
+
+    pub fn line(&mut self, class: &str, (x1, y1): Point, (x2, y2): Point) {
+        write!(
+            self,
+            r#"<line class="{class}" x1="{x1:.2}%" y1="{y1}" x2="{x2:.2}%" y2="{y2}"/>"#
+        );
+    }
+
+    /// Draws an arrow in the colour of the class `colour`, which must be among [`Self::arrow_heads`].
+    pub fn arrow(&mut self, colour: &str, (x1, y1): Point, (x2, y2): Point) {
+        write!(
+            self,
+            r#"<line class="hop {colour}" x1="{x1:.2}%" y1="{y1:.1}" x2="{x2:.2}%" y2="{y2:.1}" "#
+        );
+        write!(self, r#"marker-end="url(#head-{colour})"/>"#);
+    }
+
+    /// Defines the heads of arrows, once for a page.
+    pub fn arrow_heads(&mut self, colours: &[&str]) {
+        for colour in colours {
+            write!(
+                self,
+                r#"<marker id="head-{colour}" class="{colour}" markerUnits="userSpaceOnUse" orient="auto" "#
+            );
+            write!(
+                self,
+                r#"markerWidth="10" markerHeight="8" refX="11" refY="4"><path d="M0 0L10 4L0 8z"/></marker>"#
+            );
+        }
+    }
+
+    pub fn text(&mut self, class: &str, (x, y): Point, text: &str) {
+        write!(
+            self,
+            r#"<text class="{class}" x="{x:.2}%" y="{y:.1}">{}</text>"#,
+            escaped(text)
+        );
+    }
+
+    /// Places `markup`, whose coordinates are pixels from the point.
+    pub fn shape(&mut self, class: &str, (x, y): Point, markup: &str) {
+        write!(
+            self,
+            r#"<svg class="{class}" x="{x:.2}%" y="{y:.1}">{markup}</svg>"#
+        );
+    }
+
+    /// Draws a time axis with at most six ticks.
+    pub fn axis(&mut self, scale: TimeScale, y: f64) {
+        self.line("rule", (0.0, y), (scale.x(scale.end_us), y));
+        let steps = (0..16).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_i64.pow(power)));
+        let step = steps
+            .filter(|step| step * 5 >= scale.end_us)
+            .min()
+            .unwrap_or(i64::MAX);
+        let (unit_us, unit) = if step >= 1_000_000 {
+            (1e6, "0 s")
+        } else {
+            (1e3, "0 ms")
+        };
+        for at_us in (0..=scale.end_us / step).map(|count| count * step) {
+            let x = scale.x(at_us);
+            let text = if at_us == 0 {
+                unit.to_owned()
+            } else {
+                (real(at_us) / unit_us).to_string()
+            };
+            self.line("rule", (x, y - 3.0), (x, y + 4.0));
+            self.text("figures", (x, y + 18.0), &text);
+        }
+    }
+}
+
+/// Maps the times from 0 to `end_us` to the positions from `left` to `right`. Later times stand near the right edge.
+#[derive(Clone, Copy)]
+pub struct TimeScale {
+    pub end_us: i64,
+    pub left: f64,
+    pub right: f64,
+}
+
+impl TimeScale {
+    pub fn x(self, at_us: i64) -> f64 {
+        if at_us > self.end_us {
+            return 97.0;
+        }
+        self.left + (self.right - self.left) * real(at_us.max(0)) / real(self.end_us.max(1))
+    }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "durations and counts are far below 2^52"
+)]
+pub fn real(number: impl TryInto<i64>) -> f64 {
+    number.try_into().unwrap_or(i64::MAX) as f64
+}
+
+/// Formats microseconds as milliseconds, without the unit.
+pub fn ms(us: i64) -> String {
+    if us <= 0 {
+        "0".to_owned()
+    } else {
+        millis(real(us) / 1e3)
+    }
+}
+
+/// Formats a duration: `1.48 ms`, `2.4 s`, `3 min 5 s`.
+pub fn lasting(us: i64) -> String {
+    match us {
+        ..1_000_000 => format!("{} ms", ms(us)),
+        1_000_000..60_000_000 => format!("{:.1} s", real(us) / 1e6),
+        _ => duration(us.unsigned_abs() / 1_000),
+    }
+}
+
+/// Escapes text for the content of an element.
+pub fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}

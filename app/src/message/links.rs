@@ -1,0 +1,46 @@
+//! The navigation that the pages about a message and about an election share.
+
+use leptos::prelude::*;
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_location, use_navigate},
+};
+
+use crate::{prefix::prefixed, reactive::derived};
+
+/// The address and the text of a link.
+pub(crate) type Link = Option<(String, String)>;
+
+/// Renders a link that keeps its element, and so the focus, when its target changes.
+pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
+    let href = derived(move || target.get().map(|(href, _)| href));
+    let text = derived(move || target.get().unwrap_or_default().1);
+    view! { <a class=class href=href hidden=derived(move || target.with(Option::is_none))>{text}</a> }
+        .into_any()
+}
+
+/// Returns the link to a moment of the timeline, or to its present.
+pub(crate) fn timeline(at_us: Option<i64>) -> (String, String) {
+    let query = at_us.map(|us| format!("?at={}", us / 1_000)).unwrap_or_default();
+    (
+        prefixed(&format!("/timeline{query}")),
+        "On the timeline".to_owned(),
+    )
+}
+
+/// Returns a function that replaces the query of the page's address. It does nothing once the user has left the page.
+pub(crate) fn use_replace_query() -> Callback<String> {
+    let (navigate, path) = (use_navigate(), use_location().pathname);
+    let own = path.get_untracked();
+    Callback::new(move |query: String| {
+        if path.get_untracked() == own {
+            let options = NavigateOptions {
+                resolve: false,
+                replace: true,
+                scroll: false,
+                ..NavigateOptions::default()
+            };
+            untrack(|| navigate(&format!("{own}?{query}"), options));
+        }
+    })
+}

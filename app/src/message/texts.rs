@@ -1,0 +1,64 @@
+//! The headline and the sum of the page about one message.
+
+use super::{
+    ink::{lasting, ms},
+    story::{FollowedMessage, MessageSpan, MessageStep as Step, MessageWay},
+};
+use crate::words::grouped;
+
+/// Returns the headline in three parts. The middle one is green.
+pub(super) fn headline(message: &FollowedMessage, way: &MessageWay) -> [String; 3] {
+    let name = match &message.excerpt {
+        Some(excerpt) => format!("“{excerpt}”"),
+        None => format!(
+            "Message {} of {}",
+            grouped(message.place.offset),
+            message.place.topic
+        ),
+    };
+    let Some(safe_us) = way.safe_us else {
+        let how = if is_drawn(way) { "only partly" } else { "not" };
+        return [
+            format!("{name} is "),
+            "safe".into(),
+            format!(", but its way is {how} in the trace"),
+        ];
+    };
+    let after = |step: Step| {
+        let end_us = way.spans.iter().find(|span| span.step == step)?.end_us?;
+        Some(format!(" and {} after {}", step.name(), lasting(end_us)))
+    };
+    let rest = after(Step::Delivered).or_else(|| after(Step::Acknowledged));
+    [
+        format!("{name} was "),
+        format!("safe after {}", lasting(safe_us)),
+        rest.unwrap_or_default(),
+    ]
+}
+
+/// Returns whether any step after the first one was recorded.
+pub(super) fn is_drawn(way: &MessageWay) -> bool {
+    way.spans.iter().skip(1).any(|span| span.end_us.is_some())
+}
+
+/// Splits the time until the commit: `disk 0.76 + network 0.65 + in the nodes 0.07 = 1.48 ms`.
+pub(super) fn sum(way: &MessageWay) -> Option<String> {
+    let safe_us = way.safe_us.filter(|_| way.missing.is_empty())?;
+    let before = || {
+        way.spans
+            .iter()
+            .take_while(|span| span.step != Step::Committed)
+            .filter(|span| span.waited)
+    };
+    let disk = before()
+        .find(|span| span.step == Step::Flushed)
+        .and_then(MessageSpan::took_us)?;
+    let network: i64 = before()
+        .filter_map(|span| span.hop.as_ref())
+        .map(|hop| hop.arrived_us - hop.sent_us)
+        .sum();
+    let [disk, network, rest, all] = [disk, network, safe_us - disk - network, safe_us].map(ms);
+    Some(format!(
+        "disk {disk} + network {network} + in the nodes {rest} = {all} ms"
+    ))
+}

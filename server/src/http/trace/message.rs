@@ -1,0 +1,126 @@
+//! `GET /api/trace/message`: reads a record, and looks for its steps in the trace.
+
+use axum::{Extension, Json, extract::State};
+use schemars::JsonSchema;
+use wiber_app::{
+    message::story::{FollowedMessage, MessagePlace, MessageTrace},
+    role::UserRole,
+};
+use wiber_client::{Consistency, Read, ReadError, ReadFrom, RecordLine};
+use wiber_protocol::line::check_topic;
+
+use super::search;
+use crate::{
+    openapi::schemas::TopicName,
+    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+    trace::Subject,
+};
+
+/// How many of the newest traced messages are tried. Some may be deleted already.
+const MAX_ATTEMPTS: usize = 5;
+const EXCERPT_CHARS: usize = 28;
+
+#[derive(JsonSchema)]
+pub(super) struct MessageQuery {
+    /// The topic of the message.
+    #[schemars(with = "Option<TopicName>")]
+    topic: Option<String>,
+    /// The offset in `topic`. The default is the newest one.
+    offset: Option<u64>,
+}
+
+impl FromParams for MessageQuery {
+    const NAMES: &'static [&'static str] = &["topic", "offset"];
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            topic: params.checked("topic", check_topic)?,
+            offset: params.number("offset")?,
+        })
+    }
+}
+
+pub(super) async fn follow(
+    State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
+    QueryOf(query): QueryOf<MessageQuery>,
+) -> Result<Json<MessageTrace>, ApiError> {
+    let cluster = gateway.cluster.clone();
+    let trace = move || cluster.archive(|archive, _| archive.for_messages());
+    let newest = {
+        let trace = trace.clone();
+        move || trace().newest_complete(MAX_ATTEMPTS)
+    };
+    let wanted = if let Some(topic) = query.topic {
+        vec![(topic, query.offset)]
+    } else {
+        search(newest)
+            .await?
+            .into_iter()
+            .map(|place| (place.topic, Some(place.offset)))
+            .collect()
+    };
+    for (topic, offset) in wanted {
+        let Some(message) = read(&gateway, topic, offset, role).await? else {
+            continue;
+        };
+        let subject = Subject {
+            place: message.place.clone(),
+            node: message.node.clone(),
+            index: message.log_index,
+            lamport: message.lamport,
+            received_us: message.received_us,
+        };
+        let (way, nearest) = search(move || trace().follow(&subject)).await?;
+        return Ok(Json(MessageTrace {
+            message: Some(message),
+            way,
+            nearest,
+        }));
+    }
+    Ok(Json(MessageTrace::default()))
+}
+
+/// Reads from a single node, so that a message can be followed without a majority, too.
+async fn read(
+    gateway: &GatewayState,
+    topic: String,
+    offset: Option<u64>,
+    role: UserRole,
+) -> Result<Option<FollowedMessage>, ApiError> {
+    let read = Read::new(topic, offset.map_or(ReadFrom::Last, ReadFrom::Offset))
+        .limit(1)
+        .consistency(Consistency::Local);
+    let mut page = match gateway.messages.running_client()?.read_page_detailed(&read).await {
+        Err(ReadError::OffsetOutOfRange { .. }) => return Ok(None),
+        page => page?,
+    };
+    let record = page.records.pop().map(|record| record.line);
+    let record = record.filter(|record| offset.is_none_or(|offset| offset == record.offset));
+    Ok(record.map(|record| FollowedMessage {
+        excerpt: excerpt(&record).filter(|_| role >= UserRole::Publish),
+        previous: (record.offset > page.log_start_offset.max(1)).then(|| record.offset - 1),
+        next: (record.offset < page.high_watermark).then(|| record.offset + 1),
+        place: MessagePlace {
+            topic: record.topic,
+            offset: record.offset,
+        },
+        id: record.id,
+        node: record.node,
+        log_index: record.log_index,
+        lamport: record.logical_time,
+        received_us: record.corrected_us,
+        bound_us: record.bound_us,
+    }))
+}
+
+fn excerpt(record: &RecordLine) -> Option<String> {
+    let text = record.text.trim();
+    let start: String = text
+        .chars()
+        .take_while(|letter| !letter.is_control())
+        .take(EXCERPT_CHARS)
+        .collect();
+    let rest = if start.len() < text.len() { "…" } else { "" };
+    (record.data.is_none() && !start.is_empty()).then(|| start + rest)
+}

@@ -1,0 +1,143 @@
+//! The last steps of an election: its result, and what became of the old leader and its messages.
+
+use wiber_app::{
+    election::story::ElectionRole as Role,
+    words::{counted, grouped},
+};
+use wiber_protocol::event::{EventKind, TraceEvent};
+
+use super::{
+    draft::{Change, Draft},
+    facts::{Cause, Facts},
+};
+
+/// `voted_us` is the time of the last step so far.
+pub(super) fn steps(facts: &Facts<'_>, voted_us: i64) -> Vec<Draft> {
+    let Some(winner) = facts.winner else {
+        return vec![undecided(facts, voted_us)];
+    };
+    let (append, commit) = (
+        facts.of_winner(EventKind::Append),
+        facts.of_winner(EventKind::Commit),
+    );
+    let first_index = append.and_then(|append| append.first_index);
+    let entry = first_index
+        .map(|index| format!(", number {},", grouped(index)))
+        .unwrap_or_default();
+    let won_us = append.map_or(voted_us, |append| facts.shifts.time(append).max(voted_us));
+    let mut wins = Draft::new(
+        won_us,
+        ["leads", "leader elected, no-op entry"],
+        format!("{winner} has a majority and leads term {}.", facts.term),
+        format!("No other node can win this term, because any two majorities share a node. {winner} adds an empty \
+                 entry{entry} to its log. Each node that receives it knows the new leader."),
+    )
+    .change(winner, Change::Role(Role::Leader))
+    .change(winner, Change::LastIndex(first_index))
+    .counting(winner);
+    let Some(commit) = commit else { return vec![wins] };
+    let mut commits = settles(facts, commit, first_index, won_us);
+    for node in facts.voters.iter().filter(|node| **node != winner) {
+        if let Some(copy) = facts
+            .own(node, EventKind::Append)
+            .find(|copy| facts.shifts.time(copy) <= commits.step.at_us)
+        {
+            wins = follows(wins, facts, node).arrow([winner, node], "I lead.", false);
+            commits = commits.change(node, Change::LastIndex(copy.log_index));
+        }
+    }
+    vec![wins, commits]
+}
+
+fn follows(draft: Draft, facts: &Facts<'_>, node: &str) -> Draft {
+    draft
+        .change(node, Change::Role(Role::Follower))
+        .change(node, Change::Term(facts.term))
+}
+
+fn settles(facts: &Facts<'_>, commit: &TraceEvent, first_index: Option<u64>, won_us: i64) -> Draft {
+    let winner = &commit.node;
+    let inherited = match first_index
+        .zip(commit.first_index)
+        .map(|(own, first)| own.saturating_sub(first))
+    {
+        None => String::new(),
+        Some(0) => " (here, none was waiting)".to_owned(),
+        Some(count) => format!(" (here, up to {})", counted(count, "entry", "entries")),
+    };
+    let explanation = if first_index == Some(1) {
+        "A majority has the entry on disk. From now on, the cluster accepts messages.".to_owned()
+    } else {
+        format!(
+            "Every acknowledged message is still there. An unacknowledged message that had reached {winner} is now \
+                 committed too{inherited}. Any other is dropped: its publisher got no OK and sends it again."
+        )
+    };
+    Draft::new(
+        facts.shifts.time(commit).max(won_us),
+        ["committed", "commit, leader completeness"],
+        format!("{winner} commits its first entry, and everything before it."),
+        explanation,
+    )
+}
+
+fn undecided(facts: &Facts<'_>, at_us: i64) -> Draft {
+    let (jargon, explanation) = match facts.candidacies.len() {
+        0 => (
+            "failed pre-vote",
+            "No node has begun the term. Either the others still have a leader, or too few nodes \
+            reach each other. A node without a leader keeps asking.",
+        ),
+        1 => (
+            "no quorum",
+            "Without a majority, nobody may lead, and no message is acknowledged. After a timeout, a node \
+            tries again in a new term.",
+        ),
+        _ => (
+            "split vote",
+            "Several nodes stood at once, and each kept its own vote. They now wait for different times, so \
+            that one of them asks first in the next term.",
+        ),
+    };
+    Draft::new(
+        at_us,
+        ["no winner", jargon],
+        format!("Nobody has a majority in term {}.", facts.term),
+        explanation.to_owned(),
+    )
+}
+
+/// Returns the step in which the lost leader comes back, if it did so in this term and after `over_us`.
+pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
+    let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
+        return None;
+    };
+    let winner = facts.winner.filter(|winner| *winner != old)?;
+    let append = facts.own(old, EventKind::Append).next()?;
+    let discarded = facts
+        .own(old, EventKind::Fault)
+        .find_map(|event| Some(event.log_index? + 1 - event.first_index?));
+    let discards = discarded.map(|count| {
+        format!(
+            " It discards {} that no publisher got an OK for.",
+            counted(count, "entry", "entries")
+        )
+    });
+    let draft = Draft::new(
+        Some(facts.shifts.time(append)).filter(|at_us| *at_us > over_us)?,
+        ["back", "step down, log repair"],
+        format!("{old} is back, and follows {winner}."),
+        format!(
+            "{old} sees term {}, which is later than its own, so it knows that it no longer leads.{} It copies what it has \
+             missed from {winner}.",
+            facts.term,
+            discards.unwrap_or_default()
+        ),
+    );
+    // The logs have grown since the election.
+    let draft = facts
+        .voters
+        .iter()
+        .fold(draft, |draft, node| draft.change(node, Change::LastIndex(None)));
+    Some(follows(draft, facts, old).arrow([winner, old], "I lead.", false))
+}

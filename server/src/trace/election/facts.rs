@@ -1,0 +1,245 @@
+//! Finds the events of one election, and why it began.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::event::{Ballot, EventKind, RpcKind, TraceEvent};
+
+use crate::trace::{
+    exchange::{Exchange, Shifts},
+    roster::Roster,
+};
+
+/// The requests of one node within this time are one round. A node repeats a failed round after 20 ms at the earliest.
+const ROUND_US: i64 = 15_000;
+/// A round of pre-votes that lies further before the first vote did not lead to this election.
+const MAX_PRE_VOTE_AGE_US: i64 = 2_000_000;
+
+/// Why an election began.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause<'a> {
+    First,
+    Handover(&'a str),
+    Gone(&'a str),
+    Silent(&'a str),
+    /// The term before had candidates and no winner.
+    Undecided,
+    NoLeader,
+}
+
+/// The requests for a vote or a pre-vote that one node sent together.
+pub(super) struct Round<'a> {
+    pub(super) asker: &'a str,
+    pub(super) is_trial: bool,
+    pub(super) request: &'a TraceEvent,
+    pub(super) rpcs: Vec<Exchange<'a>>,
+    /// Whether the node had asked before.
+    pub(super) is_repeated: bool,
+}
+
+pub(super) struct Facts<'a> {
+    pub(super) term: u64,
+    /// The events of this term.
+    events: Vec<&'a TraceEvent>,
+    pub(super) voters: BTreeSet<&'a str>,
+    pub(super) winner: Option<&'a str>,
+    /// The vote of each candidate for itself.
+    pub(super) candidacies: Vec<&'a TraceEvent>,
+    /// The rounds, earliest first.
+    pub(super) rounds: Vec<Round<'a>>,
+    pub(super) transfer: Option<&'a TraceEvent>,
+    pub(super) cause: Cause<'a>,
+    pub(super) shifts: Shifts<'a>,
+}
+
+pub(super) fn ballot(event: Option<&TraceEvent>) -> Option<&Ballot> {
+    event?.ballot.as_deref()
+}
+
+/// Returns the last round of `asker`.
+fn last_round<'a>(
+    rpcs: &[Exchange<'a>],
+    asker: &'a str,
+    kind: RpcKind,
+    shifts: &Shifts<'_>,
+) -> Option<Round<'a>> {
+    let own = || {
+        rpcs.iter()
+            .copied()
+            .filter(|rpc| rpc.from == asker && rpc.kind == kind)
+    };
+    let time = |rpc: &Exchange<'_>| rpc.request().map_or(0, |event| shifts.time(event));
+    let last_us = own().map(|rpc| time(&rpc)).max()?;
+    let is_trial = kind == RpcKind::PreVote;
+    let mut round: Vec<_> = own()
+        .filter(|rpc| !is_trial || time(rpc) >= last_us - ROUND_US)
+        .collect();
+    round.sort_by_key(|rpc| (rpc.to, -time(rpc)));
+    round.dedup_by_key(|rpc| rpc.to);
+    let request = round.iter().copied().min_by_key(time)?.request()?;
+    let is_repeated =
+        own().any(|rpc| (last_us - MAX_PRE_VOTE_AGE_US..shifts.time(request)).contains(&time(&rpc)));
+    Some(Round {
+        asker,
+        is_trial,
+        request,
+        rpcs: round,
+        is_repeated,
+    })
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn find(all: &[&'a TraceEvent], roster: &'a Roster, term: u64) -> Self {
+        let events: Vec<_> = all.iter().copied().filter(|event| event.term == term).collect();
+        let mut rpcs = Exchange::find(all, |kind, event| {
+            event.term + u64::from(kind == RpcKind::Transfer) == term
+        });
+        let winner = roster.leader(term);
+        let mut candidacies = events.clone();
+        candidacies.retain(|event| event.kind == EventKind::Vote && event.peer.as_ref() == Some(&event.node));
+        candidacies.sort_by_key(|event| (&event.node, event.lamport));
+        candidacies.dedup_by_key(|event| &event.node);
+        let reference = winner.or(rpcs.first().map(|rpc| rpc.from)).unwrap_or_default();
+        let mut facts = Self {
+            term,
+            events,
+            voters: BTreeSet::new(),
+            winner,
+            candidacies,
+            rounds: Vec::new(),
+            transfer: rpcs
+                .iter()
+                .filter(|rpc| rpc.kind == RpcKind::Transfer)
+                .find_map(Exchange::request),
+            cause: Cause::NoLeader,
+            shifts: Shifts::to(reference, &rpcs),
+        };
+        // A node that missed the election may ask for this term long afterwards.
+        let times = || facts.candidacies.iter().map(|event| facts.shifts.time(event));
+        let from_us = times().min().map_or(i64::MIN, |us| us - MAX_PRE_VOTE_AGE_US);
+        let stood_us = times().max().unwrap_or(i64::MAX);
+        let end_us = facts.end_us();
+        rpcs.retain(|rpc| {
+            let to_us = if rpc.kind == RpcKind::PreVote {
+                stood_us.min(end_us)
+            } else {
+                end_us
+            };
+            rpc.request()
+                .is_some_and(|event| (from_us..=to_us).contains(&facts.shifts.time(event)))
+        });
+        facts
+            .candidacies
+            .retain(|event| facts.shifts.time(event) <= end_us);
+        facts.transfer = facts.transfer.filter(|event| facts.shifts.time(event) >= from_us);
+        facts.rounds = facts.rounds_of(&rpcs);
+        let index = facts
+            .rounds
+            .iter()
+            .filter_map(|round| Some(ballot(Some(round.request))?.last_index))
+            .max();
+        let index = index
+            .or_else(|| facts.of_winner(EventKind::Append)?.first_index)
+            .unwrap_or(u64::MAX);
+        facts.voters = roster
+            .members(index)
+            .filter_map(|(id, is_voter)| is_voter.then_some(id))
+            .collect();
+        let asking = rpcs.iter().filter(|rpc| rpc.kind != RpcKind::Transfer);
+        facts
+            .voters
+            .extend(asking.flat_map(|rpc| [rpc.from, rpc.to]).chain(winner));
+        let had_votes = all
+            .iter()
+            .any(|event| event.kind == EventKind::Vote && event.term + 1 == term);
+        facts.cause = facts.cause_after(roster.leader(term.saturating_sub(1)), had_votes);
+        facts
+    }
+
+    /// Returns the rounds that the replay shows: those of the candidates, and one more that was refused. The trials of
+    /// other nodes changed nothing.
+    fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<Round<'a>> {
+        let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
+        let rounds = askers.into_iter().flat_map(|asker| {
+            [RpcKind::PreVote, RpcKind::Vote].map(|kind| last_round(rpcs, asker, kind, &self.shifts))
+        });
+        let (mut shown, others): (Vec<_>, Vec<_>) = rounds
+            .flatten()
+            .partition(|round| !round.is_trial || self.vote_of(round.asker) == Some(round.asker));
+        let is_refused = |round: &Round<'_>| {
+            round
+                .rpcs
+                .iter()
+                .any(|rpc| ballot(rpc.response()).is_some_and(|answer| answer.granted == Some(false)))
+        };
+        let other = others
+            .into_iter()
+            .find(|round| shown.is_empty() || is_refused(round));
+        shown.extend(other);
+        shown.sort_by_key(|round| self.shifts.time(round.request));
+        shown
+    }
+
+    fn cause_after(&self, old_leader: Option<&'a str>, had_votes: bool) -> Cause<'a> {
+        let is_gone = self
+            .reason()
+            .is_some_and(|(_, reason)| reason.ends_with("process is gone"));
+        match old_leader {
+            _ if self.term <= 1 => Cause::First,
+            Some(old) if self.transfer.is_some() => Cause::Handover(old),
+            Some(old) if is_gone => Cause::Gone(old),
+            Some(old) if self.last_heard_us().is_some() && self.first_actor() != Some(old) => {
+                Cause::Silent(old)
+            }
+            None if had_votes => Cause::Undecided,
+            _ => Cause::NoLeader,
+        }
+    }
+
+    /// Returns a candidate and the reason that its role event states.
+    pub(super) fn reason(&self) -> Option<(&'a str, &'a str)> {
+        let reasons = self.events.iter().filter_map(|event| {
+            let (_, reason) = event
+                .detail
+                .as_deref()?
+                .strip_prefix("asks for votes")?
+                .split_once(": ")?;
+            Some((event.node.as_str(), reason))
+        });
+        reasons.min_by_key(|(node, _)| Some(*node) != self.winner)
+    }
+
+    pub(super) fn first_actor(&self) -> Option<&'a str> {
+        self.rounds
+            .first()
+            .map(|round| round.asker)
+            .or(self.candidacies.first().map(|event| event.node.as_str()))
+    }
+
+    /// Returns when the node that asked first had last heard a leader.
+    pub(super) fn last_heard_us(&self) -> Option<i64> {
+        let request = self.rounds.first()?.request;
+        Some(self.shifts.time(request) - i64::try_from(request.ballot.as_ref()?.silence_us?).ok()?)
+    }
+
+    /// Returns the events of a kind that `node` recorded in this term.
+    pub(super) fn own(&self, node: &str, kind: EventKind) -> impl Iterator<Item = &'a TraceEvent> {
+        self.events
+            .iter()
+            .copied()
+            .filter(move |event| event.node == node && event.kind == kind)
+    }
+
+    pub(super) fn of_winner(&self, kind: EventKind) -> Option<&'a TraceEvent> {
+        self.own(self.winner?, kind).next()
+    }
+
+    pub(super) fn vote_of(&self, node: &str) -> Option<&'a str> {
+        self.own(node, EventKind::Vote).next()?.peer.as_deref()
+    }
+
+    /// Returns when the winner began to lead, or `i64::MAX`.
+    pub(super) fn end_us(&self) -> i64 {
+        self.of_winner(EventKind::Append)
+            .map_or(i64::MAX, |event| self.shifts.time(event))
+    }
+}

@@ -1,0 +1,155 @@
+//! Works out the steps of one election from the trace, and tells each in a sentence.
+
+mod answers;
+mod draft;
+mod ending;
+mod facts;
+mod opening;
+#[cfg(test)]
+mod tests;
+mod voting;
+
+use std::collections::BTreeMap;
+
+use wiber_app::{
+    election::story::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
+    words::list,
+};
+use wiber_protocol::event::{EventKind, RpcKind};
+
+use self::facts::{Cause, Facts, ballot};
+use super::Excerpt;
+
+/// Maximum number of elections in the list. Those closest to the shown one are listed.
+const MAX_LISTED: usize = 24;
+
+impl Excerpt {
+    /// Returns the election of `term`, or the newest one. While a node leads, failed pre-votes do not count as the newest.
+    pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
+        let events = self.events();
+        let (mut voted, mut known) = (BTreeMap::new(), BTreeMap::new());
+        for event in events.iter().filter(|event| event.term > 0) {
+            if event.kind == EventKind::Vote {
+                voted.entry(event.term).or_insert(event.corrected_us);
+            } else if event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::PreVote)
+                && self.roster.leader(event.term).is_none()
+            {
+                known.insert(event.term, event.corrected_us);
+            }
+        }
+        known.extend(&voted);
+        let term = term.or(if has_leader { &voted } else { &known }
+            .keys()
+            .next_back()
+            .copied());
+        let result = |(&term, &at_us): (&u64, &i64)| ElectionResult {
+            term,
+            winner: self.roster.leader(term).map(str::to_owned),
+            at_us,
+        };
+        let shown = term.and_then(|term| known.get_key_value(&term)).map(result);
+        let later = term.map_or(0, |term| known.range(term..).count());
+        ElectionTrace {
+            story: shown.and_then(|shown| story(&Facts::find(&events, &self.roster, shown.term), shown)),
+            elections: known
+                .iter()
+                .rev()
+                .skip(later.saturating_sub(MAX_LISTED / 2))
+                .take(MAX_LISTED)
+                .map(result)
+                .collect(),
+        }
+    }
+}
+
+fn story(facts: &Facts<'_>, result: ElectionResult) -> Option<ElectionStory> {
+    let mut voting = voting::steps(facts);
+    voting.sort_by_key(|draft| draft.step.at_us);
+    let (asked_us, voted_us) = (voting.first()?.step.at_us, voting.last()?.step.at_us);
+    let acted_us = facts
+        .transfer
+        .map_or(asked_us, |event| facts.shifts.time(event).min(asked_us));
+    let mut drafts = opening::steps(facts, acted_us);
+    drafts.extend(voting);
+    drafts.extend(ending::steps(facts, voted_us));
+    let (start_us, over_us) = (drafts.first()?.step.at_us, drafts.last()?.step.at_us);
+    drafts.extend(ending::comeback(facts, over_us));
+    let mut nodes: Vec<_> = facts
+        .voters
+        .iter()
+        .map(|id| at_start(facts, id, over_us))
+        .collect();
+    let steps = drafts
+        .into_iter()
+        .map(|draft| draft.finish(&mut nodes, start_us))
+        .collect();
+    Some(ElectionStory {
+        result,
+        headline: headline(facts, &nodes),
+        silence_us: acted_us - start_us,
+        took_us: over_us - start_us,
+        steps,
+    })
+}
+
+/// Returns a voter before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
+fn at_start(facts: &Facts<'_>, id: &str, over_us: i64) -> ElectionNode {
+    let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
+    let rpcs = || {
+        facts
+            .rounds
+            .iter()
+            .flat_map(|round| &round.rpcs)
+            .filter(|rpc| rpc.to == id)
+    };
+    let mut signs = rpcs()
+        .filter_map(|rpc| rpc.received.or(rpc.returned))
+        .chain(facts.own(id, EventKind::Append));
+    let is_heard = asks || signs.any(|event| facts.shifts.time(event) <= over_us);
+    let answered = rpcs()
+        .filter_map(|rpc| Some(ballot(rpc.response())?.term))
+        .find(|term| *term < facts.term);
+    ElectionNode {
+        id: id.to_owned(),
+        role: if is_heard {
+            ElectionRole::Follower
+        } else {
+            ElectionRole::Silent
+        },
+        term: if asks { Some(facts.term - 1) } else { answered },
+        ..ElectionNode::default()
+    }
+}
+
+fn headline(facts: &Facts<'_>, nodes: &[ElectionNode]) -> String {
+    let term = facts.term;
+    let Some(winner) = facts.winner else {
+        let candidates: Vec<&str> = facts.candidacies.iter().map(|vote| vote.node.as_str()).collect();
+        return match candidates[..] {
+            [] => format!(
+                "Nobody won term {term}: {} found no majority in a trial",
+                facts.first_actor().unwrap_or_default()
+            ),
+            [only] => format!("Nobody won term {term}: {only} got no majority"),
+            _ => format!("Nobody won term {term}: {} split the vote", list(&candidates)),
+        };
+    };
+    let cause = match facts.cause {
+        Cause::First => "the cluster was new".to_owned(),
+        Cause::Handover(old) => format!("{old} handed over"),
+        Cause::Gone(old) => format!("{old}’s process ended"),
+        Cause::Silent(old) => format!("{old} fell silent"),
+        Cause::Undecided => format!("term {} had no winner", term - 1),
+        Cause::NoLeader => "it knew no leader".to_owned(),
+    };
+    let others = nodes
+        .iter()
+        .filter(|node| node.id != winner && node.voted_for.as_deref() == Some(winner));
+    let support = match &others.map(|node| node.id.as_str()).collect::<Vec<_>>()[..] {
+        [] if nodes.len() == 1 => " and it is the only voter".to_owned(),
+        [] => String::new(),
+        [one] => format!(" and {one} said yes"),
+        many => format!(", and {} said yes", list(many)),
+    };
+    format!("{winner} won term {term} because {cause}{support}")
+}

@@ -1,0 +1,80 @@
+//! The first steps of an election: why it began.
+
+use wiber_app::{election::story::ElectionRole as Role, message::ink::lasting};
+
+use super::{
+    draft::{Change, Draft},
+    facts::{Cause, Facts},
+};
+
+/// `acted_us` is when the first node acted.
+pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
+    let (node, before) = (
+        facts.first_actor().unwrap_or_default(),
+        facts.term.saturating_sub(1),
+    );
+    let reason = facts
+        .reason()
+        .map(|(node, reason)| format!(" {node} reports: {reason}."))
+        .unwrap_or_default();
+    let heard_us = facts.last_heard_us().unwrap_or(acted_us).min(acted_us);
+    let acts = |names, sentence, explanation| Draft::new(acted_us, names, sentence, explanation);
+    match facts.cause {
+        Cause::First => vec![acts(
+            ["new cluster", "bootstrap"],
+            "A new cluster has no leader.".to_owned(),
+            "One node must decide the order of all messages. The nodes elect it, and accept no message until then.".to_owned(),
+        )],
+        Cause::Undecided => vec![acts(
+            ["again", "election timeout"],
+            format!("Term {before} had no winner, so {node} tries again."),
+            format!("The votes of a term cannot be taken back. A new term gives every node a new vote.{reason}"),
+        )],
+        Cause::NoLeader => vec![acts(
+            ["no leader", "election timeout"],
+            format!("{node} knows no leader."),
+            format!("A node that hears no leader for a while tries to become the leader itself.{reason}"),
+        )],
+        Cause::Handover(old) => vec![
+            led(facts, old, acted_us),
+            acts(
+                ["hands over", "leadership transfer"],
+                format!("{old} asks {node} to take over."),
+                "A leader does so before it stops, leaves the cluster or runs out of disk space. Nobody has to wait for a \
+                 timeout, but the successor still needs a majority.".to_owned(),
+            ).arrow([old, node], "Take over.", false),
+        ],
+        Cause::Gone(old) => vec![
+            led(facts, old, heard_us).arrow([old, node], "I am here.", false),
+            acts(
+                ["gone", "failure detection"],
+                format!("{old}’s process is gone."),
+                format!("Its connections have closed, and its port refuses new ones. So {node} need not wait for a timeout. \
+                         Until there is a new leader, no message is acknowledged."),
+            ).change(old, Change::Role(Role::Gone)),
+        ],
+        Cause::Silent(old) => vec![
+            led(facts, old, heard_us).arrow([old, node], "I am here.", false),
+            Draft::new(
+                heard_us,
+                ["silence", "failure detection"],
+                format!("{node} hears nothing from {old} for {}.", lasting(acted_us - heard_us)),
+                format!("{old} may be dead, frozen, cut off or only slow: nobody can tell. So {node} waits until the silence \
+                         is too long to be chance.{reason}"),
+            ).change(old, Change::Role(Role::Silent)),
+        ],
+    }
+}
+
+fn led(facts: &Facts<'_>, old: &str, at_us: i64) -> Draft {
+    let term = facts.term.saturating_sub(1);
+    Draft::new(
+        at_us,
+        ["before", "term, heartbeat"],
+        format!("{old} leads term {term}."),
+        format!("A term is a numbered period with at most one leader. {old} decides the order of all messages, and \
+                 regularly tells the other nodes that it is alive."),
+    )
+    .change(old, Change::Role(Role::Leader))
+    .change(old, Change::Term(term))
+}

@@ -1,0 +1,144 @@
+use wiber_protocol::event::{
+    Ballot,
+    EventKind::{Append, Commit, Fault, Role},
+    RpcKind::{PreVote, Transfer, Vote},
+};
+
+use super::*;
+use crate::trace::script::Script;
+
+const N2_WINS: &[(u64, &str)] = &[(1, "n1"), (2, "n2")];
+
+/// The asker's log ends at 7. The answer has the voter's decision, term and last index.
+fn ask(
+    script: &mut Script,
+    kind: RpcKind,
+    nodes: [&str; 2],
+    at_us: i64,
+    (granted, term, last_index): (bool, u64, u64),
+) {
+    let events = script.rpc(kind, nodes, &[at_us, at_us + 100, at_us + 200, at_us + 300]);
+    events[0].ballot = Some(Box::new(Ballot {
+        term: 2,
+        last_index: 7,
+        silence_us: Some(at_us.unsigned_abs()),
+        ..Ballot::default()
+    }));
+    events[2].ballot = Some(Box::new(Ballot {
+        term,
+        last_index,
+        granted: Some(granted),
+        ..Ballot::default()
+    }));
+}
+
+fn stand(script: &mut Script, node: &str) {
+    script.add(node, 273_000, EventKind::Vote).peer = Some(node.into());
+}
+
+fn won() -> Script {
+    let mut script = Script::default();
+    ask(&mut script, PreVote, ["n2", "n3"], 272_000, (true, 1, 7));
+    stand(&mut script, "n2");
+    ask(&mut script, Vote, ["n2", "n3"], 274_000, (true, 2, 7));
+    script.add("n2", 275_000, Append).first_index = Some(8);
+    script.add("n3", 276_000, Append);
+    script.add("n2", 281_000, Commit).first_index = Some(6);
+    script
+}
+
+fn told(script: &Script, nodes: usize, leaders: &[(u64, &str)]) -> ElectionStory {
+    script
+        .excerpt(nodes, leaders)
+        .election(None, false)
+        .story
+        .unwrap()
+}
+
+fn labels(story: &ElectionStory) -> String {
+    story
+        .steps
+        .iter()
+        .map(|step| step.label.as_str())
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+#[test]
+fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
+    let mut script = won();
+    ask(&mut script, PreVote, ["n1", "n2"], 1_900_000, (false, 2, 8));
+    let discard = script.add("n1", 2_000_000, Fault);
+    (discard.first_index, discard.log_index) = (Some(8), Some(10));
+    script.add("n1", 2_001_000, Append);
+    script.skew("n3", -5_000_000);
+    let story = told(&script, 3, N2_WINS);
+    assert_eq!(
+        story.headline,
+        "n2 won term 2 because n1 fell silent and n3 said yes"
+    );
+    assert_eq!(
+        labels(&story),
+        "before, silence, would I win?, you would, own vote, vote?, yes, leads, committed, back"
+    );
+    assert_eq!((story.silence_us, story.took_us), (272_000, 281_000));
+    assert!(story.steps[8].explanation.contains("up to 2 entries"));
+    assert!(story.steps[9].explanation.contains("discards 3 entries"));
+}
+
+#[test]
+fn a_kill_and_a_handover_are_told_apart() {
+    let mut killed = won();
+    killed.add("n2", 273_100, Role).detail = Some("asks for votes in term 2: n1's process is gone".into());
+    assert!(told(&killed, 3, N2_WINS).headline.contains("n1’s process ended"));
+    let mut handed = won();
+    handed.rpc(Transfer, ["n1", "n2"], &[271_000])[0].term = 1;
+    let story = told(&handed, 3, N2_WINS);
+    assert!(story.headline.contains("n1 handed over") && story.silence_us == 0);
+}
+
+#[test]
+fn a_split_vote_says_why_each_node_refused() {
+    let mut script = Script::default();
+    for nodes in [["n2", "n3"], ["n3", "n2"]] {
+        stand(&mut script, nodes[0]);
+        ask(&mut script, Vote, nodes, 274_000, (false, 2, 7));
+    }
+    ask(&mut script, Vote, ["n2", "n4"], 274_000, (false, 1, 9));
+    let story = told(&script, 5, &N2_WINS[..1]);
+    assert_eq!(story.headline, "Nobody won term 2: n2 and n3 split the vote");
+    for sentence in [
+        "n3 refuses n2: one vote in each term.",
+        "n4 refuses n2: n2’s log is behind.",
+    ] {
+        assert!(
+            story.steps.iter().any(|step| step.sentence == sentence),
+            "{sentence}"
+        );
+    }
+    assert_eq!(story.steps[0].nodes[4].role, ElectionRole::Silent);
+}
+
+#[test]
+fn a_minority_that_keeps_asking_is_one_short_story() {
+    let mut script = Script::default();
+    for round in 1..100 {
+        ask(&mut script, PreVote, ["n2", "n3"], round * 300_000, (true, 1, 7));
+    }
+    assert_eq!(
+        labels(&told(&script, 5, &N2_WINS[..1])),
+        "before, silence, would I win?, you would, no winner"
+    );
+    assert_eq!(script.excerpt(5, &N2_WINS[..1]).election(None, true).story, None);
+}
+
+#[test]
+fn a_single_node_elects_itself() {
+    let mut script = Script::default();
+    stand(&mut script, "n1");
+    script.events[0].term = 1;
+    assert_eq!(
+        told(&script, 1, &N2_WINS[..1]).headline,
+        "n1 won term 1 because the cluster was new and it is the only voter"
+    );
+}

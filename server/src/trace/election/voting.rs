@@ -1,0 +1,143 @@
+//! The middle steps of an election: pre-votes, candidacies and votes.
+
+use std::collections::BTreeMap;
+
+use wiber_app::{
+    election::story::ElectionRole as Role,
+    words::{count_word, list},
+};
+use wiber_protocol::event::TraceEvent;
+
+use super::{
+    answers::Answer,
+    draft::{Change, Draft},
+    facts::{Facts, Round, ballot},
+};
+use crate::trace::exchange::Exchange;
+
+pub(super) fn steps(facts: &Facts<'_>) -> Vec<Draft> {
+    let mut drafts: Vec<Draft> = facts.candidacies.iter().map(|vote| stands(facts, vote)).collect();
+    for round in &facts.rounds {
+        drafts.push(asks(facts, round));
+        let mut alike: BTreeMap<Answer, Vec<Exchange<'_>>> = BTreeMap::new();
+        for rpc in round.rpcs.iter().filter(|rpc| answered_us(facts, rpc).is_some()) {
+            alike.entry(Answer::of(facts, round, rpc)).or_default().push(*rpc);
+        }
+        drafts.extend(
+            alike
+                .into_iter()
+                .map(|(answer, rpcs)| answers(facts, round, answer, &rpcs)),
+        );
+    }
+    drafts
+}
+
+/// Returns when a request was answered, unless the election was over by then.
+fn answered_us(facts: &Facts<'_>, rpc: &Exchange<'_>) -> Option<i64> {
+    Some(facts.shifts.time(rpc.response()?)).filter(|at_us| *at_us <= facts.end_us())
+}
+
+fn stands(facts: &Facts<'_>, vote: &TraceEvent) -> Draft {
+    let (node, term) = (&vote.node, facts.term);
+    Draft::new(
+        facts.shifts.time(vote),
+        ["own vote", "candidate"],
+        format!("{node} begins term {term} and votes for itself."),
+        "Every election has a new term number, and each node has one vote in it. The vote is written to disk first, so that \
+         not even a restart lets a node vote twice.".to_owned(),
+    )
+    .change(node, Change::Role(Role::Candidate))
+    .change(node, Change::Term(term))
+    .change(node, Change::Vote(node.clone()))
+    .counting(node)
+}
+
+fn asks(facts: &Facts<'_>, round: &Round<'_>) -> Draft {
+    let (asker, at_us, voters) = (round.asker, facts.shifts.time(round.request), facts.voters.len());
+    let (draft, speech) = if round.is_trial {
+        let again = if round.is_repeated { " again" } else { "" };
+        let draft = Draft::new(
+            at_us,
+            ["would I win?", "pre-vote"],
+            format!("{asker} asks{again} whether it would win."),
+            format!(
+                "This trial changes nothing. If only {asker} has lost the leader, the others say no, and the cluster \
+                     works on undisturbed."
+            ),
+        );
+        (draft, "Would I win?")
+    } else {
+        let draft = Draft::new(
+            at_us,
+            ["vote?", "request vote"],
+            format!(
+                "{asker} asks {} for a vote.",
+                list(&round.rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>())
+            ),
+            format!(
+                "{asker} needs a majority: {} of {} votes, with its own. The request says where its log, the list of all \
+                 messages, ends.",
+                count_word(voters / 2 + 1),
+                count_word(voters)
+            ),
+        );
+        (
+            draft
+                .counting(asker)
+                .change(asker, Change::Vote(asker.to_owned())),
+            "Vote for me.",
+        )
+    };
+    let draft = draft.change(
+        asker,
+        Change::LastIndex(ballot(Some(round.request)).map(|asked| asked.last_index)),
+    );
+    round.rpcs.iter().fold(draft, |draft, rpc| {
+        draft.arrow([asker, rpc.to], speech, answered_us(facts, rpc).is_none())
+    })
+}
+
+fn answers(facts: &Facts<'_>, round: &Round<'_>, answer: Answer, rpcs: &[Exchange<'_>]) -> Draft {
+    let (label, speech, result) = match answer {
+        Answer::Yes if round.is_trial => ("you would", "You would.", "granted"),
+        Answer::Yes => ("yes", "Yes.", "granted"),
+        Answer::Unknown => ("answer", "…", "response"),
+        _ => ("no", "No.", "rejected"),
+    };
+    let jargon = format!("{} {result}", if round.is_trial { "pre-vote" } else { "vote" });
+    let first_us = rpcs
+        .iter()
+        .filter_map(|rpc| answered_us(facts, rpc))
+        .min()
+        .unwrap_or(0);
+    let (sentence, explanation) = answer.told(facts, round, rpcs);
+    let mut draft = Draft::new(
+        first_us.max(facts.shifts.time(round.request)),
+        [label, &jargon],
+        sentence,
+        explanation,
+    );
+    for rpc in rpcs {
+        // Without a winner, an answer that never arrived can be the reason.
+        draft = draft.arrow(
+            [rpc.to, round.asker],
+            speech,
+            facts.winner.is_none() && rpc.returned.is_none(),
+        );
+        if let Some(own) = ballot(rpc.response()) {
+            draft = draft
+                .change(rpc.to, Change::Term(own.term))
+                .change(rpc.to, Change::LastIndex(Some(own.last_index)));
+        }
+        if answer == Answer::Yes && !round.is_trial {
+            draft = draft
+                .change(rpc.to, Change::Vote(round.asker.to_owned()))
+                .change(rpc.to, Change::Role(Role::Follower));
+        }
+    }
+    if round.is_trial {
+        draft
+    } else {
+        draft.counting(round.asker)
+    }
+}

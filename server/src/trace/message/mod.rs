@@ -1,0 +1,164 @@
+//! Works out the way of one message from the trace.
+
+mod facts;
+mod spans;
+#[cfg(test)]
+mod tests;
+mod texts;
+
+use wiber_app::message::story::{MessageLane, MessagePlace, MessageSpan, MessageStep as Step, MessageWay};
+use wiber_protocol::event::{EventKind, TraceEvent};
+
+use self::{
+    facts::{Facts, has_record, is_acknowledgement},
+    spans::Spans,
+};
+use super::{Excerpt, exchange::Shifts, roster::Roster};
+
+/// Maximum number of acknowledged messages that one search examines.
+const MAX_CANDIDATES: usize = 300;
+/// A search looks for the events of a candidate among so many events before and after its acknowledgement.
+const NEIGHBOURHOOD_EVENTS: usize = 1_500;
+/// The usual time of a step is the median of at most so many messages, and of at least [`MIN_SAMPLES`].
+const MAX_SAMPLES: usize = 20;
+const MIN_SAMPLES: usize = 3;
+
+/// What identifies a message in the trace.
+pub(crate) struct Subject {
+    pub(crate) place: MessagePlace,
+    /// The node that received the message.
+    pub(crate) node: String,
+    pub(crate) index: u64,
+    pub(crate) lamport: u64,
+    pub(crate) received_us: i64,
+}
+
+impl Excerpt {
+    /// Returns the way of a message. If steps are missing, also returns the nearest message that has them all.
+    pub(crate) fn follow(&self, subject: &Subject) -> (MessageWay, Option<MessagePlace>) {
+        let events = self.events();
+        let mut way = way(&events, &self.roster, subject);
+        let others: Vec<_> = complete(&events, &self.roster, subject.lamport)
+            .take(MAX_SAMPLES)
+            .collect();
+        // The step after the first one starts at a time that only the record has.
+        for span in way.spans.iter_mut().skip(2) {
+            let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
+            let alike = alike.filter(|other| other.step == span.step && other.node == span.node);
+            let mut times: Vec<i64> = alike.filter_map(MessageSpan::took_us).collect();
+            times.sort_unstable();
+            span.usual_us = (times.len() >= MIN_SAMPLES).then(|| times[times.len() / 2]);
+        }
+        let places = others.into_iter().map(|(place, _)| place);
+        let nearest = places
+            .min_by_key(|place| place.topic != subject.place.topic)
+            .filter(|_| !way.missing.is_empty());
+        (way, nearest)
+    }
+
+    /// Returns up to `count` messages that are traced in every step, newest first.
+    pub(crate) fn newest_complete(&self, count: usize) -> Vec<MessagePlace> {
+        complete(&self.events(), &self.roster, u64::MAX)
+            .map(|(place, _)| place)
+            .take(count)
+            .collect()
+    }
+}
+
+/// Returns the messages that are traced in every step, by their distance from the Lamport time `near`.
+fn complete(
+    events: &[&TraceEvent],
+    roster: &Roster,
+    near: u64,
+) -> impl Iterator<Item = (MessagePlace, MessageWay)> {
+    let acknowledged = events
+        .iter()
+        .enumerate()
+        .filter(|(_, event)| is_acknowledgement(event));
+    let mut candidates: Vec<_> = acknowledged
+        .filter_map(|(at, event)| Some((at, event.record_lamports?[1])))
+        .collect();
+    candidates.sort_by_key(|(_, lamport)| lamport.abs_diff(near));
+    candidates
+        .into_iter()
+        .take(MAX_CANDIDATES)
+        .filter_map(move |(at, lamport)| {
+            let around =
+                &events[at.saturating_sub(NEIGHBOURHOOD_EVENTS)..events.len().min(at + NEIGHBOURHOOD_EVENTS)];
+            let apply = around
+                .iter()
+                .find(|event| event.kind == EventKind::Apply && has_record(event, lamport))?;
+            let subject = Subject {
+                place: MessagePlace {
+                    topic: events[at].topic.clone()?,
+                    offset: events[at].offset?,
+                },
+                node: events[at].node.clone(),
+                index: apply.log_index?,
+                lamport,
+                received_us: 0,
+            };
+            let way = way(around, roster, &subject);
+            way.missing.is_empty().then_some((subject.place, way))
+        })
+}
+
+fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay {
+    let facts = Facts::find(events, roster, subject);
+    let rpcs: Vec<_> = facts
+        .replicas
+        .iter()
+        .filter_map(|replica| replica.rpc)
+        .chain(facts.forward)
+        .collect();
+    let shifts = Shifts::to(facts.leader.unwrap_or(&subject.node), &rpcs);
+    let spans = Spans {
+        subject,
+        facts: &facts,
+        shifts: &shifts,
+    };
+    let lanes = facts.replicas.iter().map(|replica| {
+        let role = match facts.leader {
+            None => "",
+            Some(leader) if leader == replica.node => "leader",
+            Some(_) if replica.is_voter => "follower",
+            Some(_) => "learner",
+        };
+        MessageLane {
+            node: replica.node.to_owned(),
+            role: role.to_owned(),
+        }
+    });
+    let mut way = MessageWay {
+        lanes: lanes.collect(),
+        spans: spans.all(),
+        safe_us: spans.time(facts.commit),
+        notes: texts::notes(&facts, &shifts),
+        ..MessageWay::default()
+    };
+    way.missing = missing(&facts, &way.spans);
+    way.explanation = texts::explanation(subject, &facts, &way);
+    way
+}
+
+/// Returns the steps that must have happened, and were not recorded. A message needs no reader, and only a majority.
+fn missing(facts: &Facts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
+    let lacks_answers =
+        facts.commit.is_some() && facts.inherited_commit().is_none() && facts.decisive().is_none();
+    let is_missing = |spans: &&[MessageSpan]| {
+        let needed = match spans[0].step {
+            Step::Delivered => return false,
+            Step::Replicated if lacks_answers => return true,
+            Step::Replicated => facts.voters() / 2,
+            Step::Flushed => facts.voters() / 2 + 1,
+            _ => 1,
+        };
+        spans.iter().filter_map(|span| span.end_us).count() < needed
+            || spans.iter().any(|span| span.waited && span.end_us.is_none())
+    };
+    spans
+        .chunk_by(|a, b| a.step == b.step)
+        .filter(is_missing)
+        .map(|spans| spans[0].step)
+        .collect()
+}

@@ -1,0 +1,77 @@
+//! Who was a member at each position of the log, and who led each term.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::{
+    event::{EventKind, Leg, RpcKind, TraceEvent},
+    status::{NodeStatus, Role},
+};
+
+/// Maximum number of terms, and of memberships. Beyond it, the oldest are forgotten.
+const MAX_REMEMBERED: usize = 1_024;
+
+/// The names of the members, each with whether it votes.
+pub(super) type Members = BTreeMap<String, bool>;
+
+#[derive(Clone, Default)]
+pub(super) struct Roster {
+    pub(super) leaders: BTreeMap<u64, String>,
+    /// The memberships by the index of their log entry.
+    pub(super) memberships: BTreeMap<u64, Members>,
+}
+
+fn remember<T>(map: &mut BTreeMap<u64, T>, key: u64, value: impl FnOnce() -> T) {
+    map.entry(key).or_insert_with(value);
+    if map.len() > MAX_REMEMBERED {
+        map.pop_first();
+    }
+}
+
+impl Roster {
+    pub(super) fn note_status(&mut self, status: &NodeStatus) {
+        if status.role == Role::Leader {
+            remember(&mut self.leaders, status.term, || status.id.clone());
+        }
+        if !status.members.is_empty() {
+            let members = status
+                .members
+                .iter()
+                .map(|member| (member.id.clone(), member.voter));
+            remember(&mut self.memberships, status.membership_index, || {
+                members.collect()
+            });
+        }
+    }
+
+    /// Learns from appends and heartbeats, which only the leader of their term sends.
+    pub(super) fn note_event(&mut self, event: &TraceEvent) {
+        if let (Some(rpc), Some(peer)) = (&event.rpc, &event.peer)
+            && rpc.leg == Leg::Request
+            && matches!(rpc.kind, RpcKind::Append | RpcKind::Heartbeat)
+        {
+            let sender = if event.kind == EventKind::Send {
+                &event.node
+            } else {
+                peer
+            };
+            remember(&mut self.leaders, event.term, || sender.clone());
+        }
+    }
+
+    pub(super) fn leader(&self, term: u64) -> Option<&str> {
+        self.leaders.get(&term).map(String::as_str)
+    }
+
+    /// Returns the membership at a log index, or else the oldest known one.
+    pub(super) fn members(&self, index: u64) -> impl Iterator<Item = (&str, bool)> {
+        let known = self
+            .memberships
+            .range(..=index)
+            .next_back()
+            .or(self.memberships.first_key_value());
+        known
+            .into_iter()
+            .flat_map(|(_, members)| members)
+            .map(|(id, is_voter)| (id.as_str(), *is_voter))
+    }
+}
