@@ -25,7 +25,7 @@ async function look(cluster: Cluster): Promise<Report[]> {
 const leaders = (reports: Report[]) => reports.filter((report) => report.role === 'leader');
 const feed = (page: Page) => page.getByRole('log', { name: 'Newest first' });
 const act = (cluster: Cluster, id: string, action: string) =>
-  fetch(`${cluster.url}/cluster/node/${id}/${action}`, { method: 'POST' });
+  fetch(`${cluster.url}/api/nodes/${id}/${action}`, { method: 'POST' });
 
 /** Returns the visible text of the list *What happened*, oldest line first. */
 async function story(page: Page): Promise<string> {
@@ -107,8 +107,7 @@ test.describe('without JavaScript', () => {
     await expectStory(`${first} was killed.* while leading.*: ${first}’s process is gone.*leads term`);
 
     const started = act(cluster, first, 'start');
-    let back: Report | undefined;
-    while (!back) back = (await look(cluster)).find((one) => one.id === first);
+    const back = await until(`${first} is back`, async () => (await look(cluster)).find((one) => one.id === first));
     await started;
     expect(back.role).not.toBe('learner');
     expect(back.term).toBeGreaterThan(0);

@@ -1,6 +1,6 @@
 //! The list *What happened*: cluster events, newest first and grouped by term.
 
-use leptos::prelude::*;
+use leptos::{prelude::*, task::spawn_local};
 
 use crate::{
     live::use_live,
@@ -51,6 +51,30 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
+/// Returns `wanted` with only one of the lines that are not `drawn` yet. If no line stays, returns all of them.
+fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
+    if wanted.iter().any(|line| drawn.contains(line)) {
+        let mut has_room = true;
+        wanted.retain(|line| drawn.contains(line) || std::mem::take(&mut has_room));
+    }
+    wanted
+}
+
+/// Follows `wanted` one new line at a time, all before the next repaint. If `For` gets several new lines at once, it
+/// takes the lines below them out of the document for a moment, and they lose the focus and the text selection.
+fn line_by_line(wanted: Memo<Vec<Line>>) -> Memo<Vec<Line>> {
+    let again = ArcTrigger::new();
+    Memo::new(move |drawn: Option<&Vec<Line>>| {
+        again.track();
+        let next = one_more(drawn.map_or(&[], Vec::as_slice), wanted.get());
+        if next.len() < wanted.with(Vec::len) {
+            let again = again.clone();
+            spawn_local(async move { again.notify() });
+        }
+        next
+    })
+}
+
 /// Splits `text` into node names and the text between them. The flag of each piece is true if the piece is a node name.
 fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
     let mut pieces = Vec::new();
@@ -77,6 +101,7 @@ fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
 pub fn EventList() -> impl IntoView {
     let live = use_live();
     let lines = memo(move || lines(live.cluster_events().into()));
+    let drawn_lines = line_by_line(lines);
     let draw = |line: Line| match line {
         Line::Term(term) => heading(term),
         Line::Event(event) => event_row(&event),
@@ -92,7 +117,7 @@ pub fn EventList() -> impl IntoView {
                     "Nothing yet. Node starts, elections and failures appear here."
                 </p>
                 <ol>
-                    <For each=move || lines.get() key=Line::key children=draw />
+                    <For each=move || drawn_lines.get() key=Line::key children=draw />
                 </ol>
             </div>
         </section>

@@ -31,6 +31,7 @@ use self::{
     moment::Reports,
 };
 use super::{
+    event_texts::EventText,
     pace::{self, FRAME_INTERVAL, HEARTBEAT_INTERVAL, STATUS_INTERVAL, Throttle, Urgency},
     rate::Rate,
 };
@@ -42,6 +43,8 @@ struct NodeFold {
     view: NodeView,
     reports: Reports,
     hearing: Hearing,
+    /// The status as far as cluster events have told it.
+    listed: Option<NodeStatus>,
     throttle: Throttle,
     /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
     /// events again. This field tells which of them to skip.
@@ -68,6 +71,7 @@ impl NodeFold {
             throttle: Throttle::new(STATUS_INTERVAL),
             reports: Reports::default(),
             hearing: Hearing::default(),
+            listed: None,
             last_trace: (0, 0),
             rate: Rate::default(),
             is_configured,
@@ -100,6 +104,8 @@ pub(super) struct Fold {
     cluster_events: Vec<ClusterEvent>,
     next_event_seq: u64,
     causal_order: CausalOrder,
+    /// When a silent or frozen node last came back.
+    woke_at: Option<Instant>,
     trace: VecDeque<TraceEvent>,
     /// Limits how often `trace` and `cluster_events` are sent.
     trace_throttle: Throttle,
@@ -122,6 +128,7 @@ impl Fold {
             cluster_events: Vec::new(),
             next_event_seq: 1,
             causal_order: CausalOrder::default(),
+            woke_at: None,
             trace: VecDeque::new(),
             trace_throttle: Throttle::new(FRAME_INTERVAL),
             sent_at: None,
@@ -150,7 +157,7 @@ impl Fold {
         if is_opening(&status) {
             return;
         }
-        self.list_status(node, &status, at_ms);
+        self.list_status(node, status.clone(), at_ms, now);
         self.suspect_earlier_leaders(node, &status, now);
         let fold = &mut self.nodes[node];
         fold.rate.note(now, status.record_count);

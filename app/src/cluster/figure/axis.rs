@@ -140,7 +140,7 @@ fn with_log(nodes: &[NodeView]) -> impl Iterator<Item = (&NodeView, &NodeStatus)
 fn commit_line(nodes: &[NodeView]) -> Option<CommitLine> {
     let live = || {
         with_log(nodes)
-            .filter(|(node, _)| node.live)
+            .filter(|(node, _)| node.live && !node.deposed)
             .map(|(_, status)| status)
     };
     if let Some(leader) = live()

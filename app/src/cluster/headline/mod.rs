@@ -60,7 +60,12 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
 }
 
 /// The states that the explanation mentions, with the words for one and for several nodes.
-const NOTES: [(NodeState, &str, &str); 4] = [
+const NOTES: [(NodeState, &str, &str); 5] = [
+    (
+        NodeState::Deposed,
+        "has not heard of the new term and believes that it leads; it can commit nothing",
+        "have not heard of the new term and believe that they lead; they can commit nothing",
+    ),
     (
         NodeState::Learner,
         "is copying the log and has no vote yet",

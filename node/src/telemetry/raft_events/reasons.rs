@@ -4,9 +4,6 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// φ grows without limit while a node is silent. Larger values say nothing more.
-const MAX_SUSPICION: f64 = 100.0;
-
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
 pub(super) fn cause(
     replica: &Replica,
@@ -45,11 +42,7 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             silence,
             suspicion,
         } => {
-            let phi = match suspicion {
-                Some(phi) if phi > MAX_SUSPICION => format!(", φ over {MAX_SUSPICION}"),
-                Some(phi) => format!(", φ {phi:.0}"),
-                None => String::new(),
-            };
+            let phi = suspicion.map_or_else(String::new, |phi| format!(", φ {phi:.0}"));
             format!("{} was {}{phi}", names.of(leader), silent_for(silence))
         }
         ElectionCause::Handover { leader } => format!("{} handed leadership over", names.of(leader)),
@@ -112,7 +105,7 @@ mod tests {
             text(Some(14.2)),
             "asks for votes in term 3: n1 was silent for 312 ms, φ 14"
         );
-        assert!(text(Some(f64::INFINITY)).ends_with("φ over 100") && text(None).ends_with("312 ms"));
+        assert!(text(None).ends_with("312 ms"));
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Adds entries to the list *What happened*.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
 use wiber_app::view::{ClusterEvent, MAX_CLUSTER_EVENTS};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
@@ -13,6 +16,10 @@ use crate::cluster::{
     fault_news,
     pace::Urgency,
 };
+
+/// A node that wakes up has no cluster time for a moment, and its late answers look like a slow network. Warnings and
+/// the loss of cluster time are then listed only if they outlast this time.
+const WAKING: Duration = Duration::from_secs(3);
 
 impl Fold {
     /// Adds the cluster event for `action` and returns its text.
@@ -57,8 +64,24 @@ impl Fold {
     }
 
     /// Lists what has changed between the node's previous status and `status`.
-    pub(super) fn list_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
-        let before = self.nodes[node].view.status.as_ref();
+    pub(super) fn list_status(&mut self, node: usize, mut status: NodeStatus, at_ms: i64, now: Instant) {
+        let before = self.nodes[node].listed.take();
+        if let Some(before) = before.as_ref().filter(|before| before.pid == status.pid) {
+            if !self.nodes[node].view.live {
+                self.woke_at = Some(now);
+            }
+            if self.woke_at.is_some_and(|at| now < at + WAKING) {
+                status.warnings.clone_from(&before.warnings);
+                if status.clock.state != before.clock.state {
+                    status.clock.clone_from(&before.clock);
+                }
+            }
+        }
+        self.list_changes(node, before.as_ref(), &status, at_ms);
+        self.nodes[node].listed = Some(status);
+    }
+
+    fn list_changes(&mut self, node: usize, before: Option<&NodeStatus>, status: &NodeStatus, at_ms: i64) {
         let others = self.other_live_statuses(node);
         let faults = fault_news::of_status(before, status);
         let texts = event_texts::of_status(before, status, &others);
@@ -79,12 +102,12 @@ impl Fold {
         }
     }
 
-    /// Returns the newest status of every connected node except `node`.
+    /// Returns the listed status of every connected node except `node`.
     fn other_live_statuses(&self, node: usize) -> Vec<&NodeStatus> {
         let others = self.nodes.iter().enumerate().filter(|(place, _)| *place != node);
         others
             .filter(|(_, other)| other.view.live)
-            .filter_map(|(_, other)| other.view.status.as_ref())
+            .filter_map(|(_, other)| other.listed.as_ref())
             .collect()
     }
 

@@ -143,3 +143,18 @@ fn a_restarted_node_is_starting_until_it_has_read_its_log() {
     assert_eq!(story.state(2), NodeState::Starting);
     assert_eq!(story.fold.view().nodes[2].status.as_ref().unwrap().term, 1);
 }
+
+#[test]
+fn a_warning_after_a_node_woke_up_is_listed_only_if_it_lasts() {
+    let mut story = Story::new();
+    story.fold.disconnected(2);
+    story.report(2, Role::Follower, 1, 10);
+    let mut warns = status(0, Role::Leader, 1, 10);
+    warns.warnings.push("the answers of n2 are too slow".into());
+    for (seconds, listed) in [(1, 0), (4, 1)] {
+        story
+            .fold
+            .status(0, warns.clone(), 0, story.now + Duration::from_secs(seconds));
+        assert_eq!(story.fold.cluster_events.len(), listed);
+    }
+}
