@@ -79,7 +79,7 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expect(page.getByRole('alert')).toContainText('1,120,007 bytes, and the limit is 1,048,576');
   await dashboard.send('short');
 
-  const closed = (await opened).waitForEvent('close');
+  const closed = (await opened).waitForEvent('close', { timeout: 5_000 });
   await setHidden(page, true);
   await closed;
   await cluster.publish(CONVO, 'Traceback: line 3');
@@ -129,4 +129,22 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await expect(tour.getByRole('list').getByRole('link')).toHaveText(['Your message', 'The election', 'Faults', 'Topics', 'Time']);
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
+});
+
+test.describe('with faults', () => {
+  test.use({ gatewayOptions: ['--allow-faults'] });
+
+  test('a slow disk and a wrong clock are named at a glance', async ({ cluster, dashboard, page }) => {
+    const leader = await cluster.startNodes();
+    const [slow, wrong] = cluster.ids.filter((id) => id !== leader) as [string, string];
+    await dashboard.open();
+    await page.request.post('/api/faults', { data: { kind: 'disk', node: slow, amount: 150 } });
+    await page.request.post('/api/faults', { data: { kind: 'clock', node: wrong, amount: 5_000 } });
+    await expect(async () => {
+      await cluster.publish(CONVO, 'bob: flush this');
+      await expect(page.getByRole('link', { name: `${slow}’s disk is slow.` })).toBeVisible({ timeout: 500 });
+    }).toPass({ timeout: 10_000 });
+    await expect(dashboard.row(slow)).toContainText('! slow disk');
+    await expect(dashboard.row(wrong)).toContainText('! wrong clock', { timeout: 10_000 });
+  });
 });

@@ -29,6 +29,7 @@ test('each terminal shows the old and the new output of its own node', async ({ 
   await dashboard.act(leader, 'kill');
   await dashboard.expectLeaderWithin(5_000, { leaderAmong: cluster.ids.filter((one) => one !== leader) });
   const next = (await dashboard.standing('leader').getAttribute('data-node'))!;
+  await dashboard.page.locator('[data-dock="terminals"]').scrollIntoViewIfNeeded();
   await expect(dashboard.terminal(next)).toContainText(/leader/i);
 });
 
