@@ -86,6 +86,8 @@ impl Fold {
                 && view.process.is_running()
                 && !view.frozen
                 && let (Some(status), Some(since_ms)) = (&view.status, view.status_at_ms)
+                // A new node can stall while it creates its files on a busy disk.
+                && status.term > 0
             {
                 hearing.silent_pid = Some(status.pid);
                 let led_term = hearing.led_term.take();
