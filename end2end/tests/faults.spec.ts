@@ -83,6 +83,7 @@ test.describe('with --allow-faults', () => {
     } finally {
       await publisher.stop();
     }
+    await expect(dashboard.headline).toContainText('every check passes');
     const stored: string[] = [];
     for (let from = 1; ; ) {
       const { records } = await get(`${cluster.url}/api/topics/steady/records?from=${from}`);
@@ -117,14 +118,17 @@ test.describe('with --allow-faults', () => {
     await page.keyboard.press('Enter');
     await expect(dashboard.headline).toContainText('Two things are broken');
 
+    await button(page, 'time publishes now').click();
+    await expectGoodLooks(page, 'faults-broken');
+
     await page.getByLabel('Save what is broken now as').fill('<b>Mine</b>');
     await button(page, 'save').click();
     await button(page, `heal: ${leader} → ${one} is cut`).click();
     await expect(page.getByRole('log')).toContainText(`Healed: ${leader} → ${one} is no longer cut.`);
-    await dashboard.open(page.url());
+    await dashboard.open('/');
+    await dashboard.row(leader).getByRole('link', { name: `Injected: ${leader} → ${other} is delayed` }).click();
     await button(page, 'run: <b>Mine</b>').click();
     await expect(dashboard.headline).toContainText('Two things are broken');
-    await expectGoodLooks(page, 'faults-broken');
     await button(page, 'delete: <b>Mine</b>').click();
     await expect(button(page, 'run: <b>Mine</b>')).toHaveCount(0);
   });

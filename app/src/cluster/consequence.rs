@@ -23,6 +23,13 @@ pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
             NodeAction::Start
         }
     },
+    |node| {
+        if node.frozen {
+            NodeAction::Resume
+        } else {
+            NodeAction::Freeze
+        }
+    },
     |_| NodeAction::Restart,
     |_| NodeAction::Kill,
 ];

@@ -1,7 +1,7 @@
 //! The row of one node: its name and state, its log, its clock, its latencies and its controls.
 
 use leptos::prelude::*;
-use wiber_protocol::status::{Formation, Standing};
+use wiber_protocol::status::{FaultKind, Formation, Standing};
 
 use super::{
     controls::NodeControls,
@@ -14,8 +14,10 @@ use super::{
     scales::{ClockCell, LatencyCell},
 };
 use crate::{
+    injected,
     live::use_live,
     pages,
+    prefix::prefixed,
     reactive::{derived, each_name, memo},
     ui::{
         glossary::{Word, explained},
@@ -82,7 +84,22 @@ pub fn NodeRow(#[prop(into)] id: String, facts: Facts) -> impl IntoView {
                 <i>{age}</i>
             </p>
             <NodeControls id node facts />
+            {fault_note(node)}
         </article>
+    }
+    .into_any()
+}
+
+/// Lists the node's injected faults, with a link to the fault studio. The role already says that a node is frozen.
+fn fault_note(node: Memo<NodeView>) -> AnyView {
+    let text = memo(move || {
+        let mut faults = node.with(injected::faults_of);
+        faults.retain(|fault| fault.kind != FaultKind::Freeze);
+        list(&faults.iter().map(injected::describe).collect::<Vec<_>>())
+    });
+    let href = prefixed(&format!("/faults?node={}", node.read_untracked().id));
+    view! {
+        <a class="fault-note alarm small" href=href hidden=move || text.read().is_empty()>"Injected: "{text}</a>
     }
     .into_any()
 }

@@ -46,7 +46,7 @@ pub(super) fn of_fault(model: &Model, fault: &Fault) -> String {
         same @ Outlook::Continues { .. }
             if same == model.outlook() && fault.amount != 0 && fault.kind != FaultKind::Loss =>
         {
-            format!("{direct} Publishing does not wait for this, and goes on as it is.")
+            format!("{direct} Publishing goes on as it is: the fastest majority is enough.")
         }
         _ => format!("{direct} {}", of_publishing(&after)),
     }
@@ -71,7 +71,7 @@ pub(super) fn of_publishing(model: &Model) -> String {
     match model.outlook() {
         Outlook::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
         Outlook::Unstable => {
-            "Answers come too late for the leader: publishes can stall, and the leader may change.".to_owned()
+            "Heartbeats time out: publishes are slow or stall, and the leader may change.".to_owned()
         }
         Outlook::Election { candidates, is_late } => {
             let when = if is_late || model.heartbeat_ms >= 1_000 {
@@ -83,7 +83,7 @@ pub(super) fn of_publishing(model: &Model) -> String {
                 [only] => format!("Only {only} reaches a majority, and can lead if its log is complete"),
                 _ => format!("{} can elect a leader {when}", list(&candidates)),
             };
-            format!("{who}. Publishes wait until then.")
+            format!("{who}. Publishes stall until clients try that leader.")
         }
         Outlook::Continues {
             through,

@@ -10,11 +10,12 @@ use super::{
 };
 use crate::{
     injected::describe,
-    live::Connection,
+    invariants::InvariantsReport,
     reactive::{derived, each_name, memo},
+    rest::Loaded,
     ui::{
         ErrorNote,
-        headline::{Clauses, Headline, coloured, plain},
+        headline::{Clauses, Headline, Piece, coloured, plain},
         node_state::{ClusterSummary, Colour},
         title_text,
     },
@@ -45,6 +46,18 @@ fn headline(model: &Model, term: u64) -> Headline {
     }
 }
 
+/// Returns the clause about the invariants, or `None` before the first check.
+fn verdict(report: &InvariantsReport) -> Option<Vec<Piece>> {
+    if report.lights.iter().any(|light| light.violation.is_some()) {
+        return Some(vec![coloured("an invariant is violated", Colour::Alarm)]);
+    }
+    report
+        .lights
+        .iter()
+        .any(|light| light.checks > 0)
+        .then(|| vec![plain("every check passes")])
+}
+
 fn explanation(model: &Model) -> String {
     match model.faults.len() {
         0 => "Whatever you break here, no acknowledged message may be lost.".to_owned(),
@@ -57,13 +70,13 @@ fn explanation(model: &Model) -> String {
     }
 }
 
-pub(super) fn lede(studio: Studio) -> AnyView {
+pub(super) fn lede(studio: Studio, invariants: Loaded<InvariantsReport>) -> AnyView {
     let Studio { live, model, .. } = studio;
     let headline = memo(move || {
         let mut headline = headline(&model.read(), ClusterSummary::of_nodes(&live.nodes()).term);
-        if live.connection() == Connection::Lost {
-            headline.clauses = vec![vec![coloured("No connection to the gateway", Colour::Alarm)]];
-        }
+        headline
+            .clauses
+            .extend(invariants.value.read().as_ref().and_then(verdict));
         headline
     });
     let listed = memo(move || {

@@ -20,7 +20,7 @@ use leptos::prelude::*;
 use self::studio::Studio;
 use crate::{
     cluster::event_list::EventList,
-    invariants::Invariants,
+    invariants::{self, Invariants},
     prefix::prefixed,
     reactive::{derived, memo},
 };
@@ -28,16 +28,17 @@ use crate::{
 #[component]
 pub fn FaultsPage() -> impl IntoView {
     let studio = Studio::new();
+    let report = invariants::load_report();
     let is_allowed = memo(move || !studio.model.read().allowing.is_empty());
     view! {
         <div class="fault-studio">
-            {lede::lede(studio)}
+            {lede::lede(studio, report)}
             <div class="two">
                 <div>
                     {move || if is_allowed.get() { (stage(studio), scenario_list::scenarios(studio)).into_any() } else { how_to_allow(studio) }}
                 </div>
                 <div>
-                    <Invariants />
+                    <Invariants report />
                     <EventList />
                 </div>
             </div>

@@ -42,7 +42,7 @@ fn the_forecast_depends_on_what_is_broken_already() {
             "after some seconds",
         ),
         (link(Delay, "n2", "n1", 50), "as it is", "at least 50"),
-        (link(Delay, "n2", "n1", 100), "as it is", "too late"),
+        (link(Delay, "n2", "n1", 100), "as it is", "time out"),
         (Fault::new(Disk, "n2", None, 120), "as it is", "at least 120"),
         (
             Fault::new(Freeze, "n2", None, 1),

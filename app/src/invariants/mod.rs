@@ -18,10 +18,14 @@ use crate::{
     words::{counted, grouped},
 };
 
+/// Keeps the results of the checks loaded.
+pub fn load_report() -> Loaded<InvariantsReport> {
+    load(Refresh::Seconds(2), || "/api/invariants".to_owned())
+}
+
 #[component]
-pub fn Invariants() -> impl IntoView {
+pub fn Invariants(report: Loaded<InvariantsReport>) -> impl IntoView {
     let live = use_live();
-    let report = load::<InvariantsReport>(Refresh::Seconds(2), || "/api/invariants".to_owned());
     let is_old =
         memo(move || live.paused() || live.connection() == Connection::Lost || report.error.read().is_some());
     let how = derived(move || {

@@ -20,6 +20,7 @@ pub fn node_state_changed(painted: &NodeView, now: &NodeView) -> bool {
                 || old.leader != new.leader
                 || old.voted_for != new.voted_for
                 || old.formation != new.formation
+                || old.faults != new.faults
                 || !clocks_stand_alike(&old.clock, &new.clock)
         }
         (None, None) => false,

@@ -38,20 +38,27 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
     };
     Headline {
         clauses: vec![clause, alive_clause(summary)],
-        explanation: format!("{} Until then, publishes are refused{reads}.", remedy(summary)),
+        explanation: format!(
+            "{} Until then, publishes are refused{reads}.",
+            remedy(nodes, summary)
+        ),
         ..Headline::default()
     }
 }
 
 /// Returns how to regain a majority. Why a running node does not count is told below the log.
-fn remedy(summary: &ClusterSummary) -> String {
+fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     let needed = summary.majority().saturating_sub(summary.alive.len());
     let is_stopped = |id: &String| !summary.running.contains(id);
     let mut usable = summary.lost.clone();
     usable.retain(|id| is_stopped(id) || summary.live.contains(id));
     let mut stopped = usable.clone();
     stopped.retain(is_stopped);
-    if usable.is_empty() {
+    let mut frozen = summary.lost.clone();
+    frozen.retain(|id| nodes.iter().any(|node| node.frozen && node.id == *id));
+    if frozen.len() >= needed.max(1) {
+        format!("Resume {} to regain a majority.", some_of(needed, &frozen))
+    } else if usable.is_empty() {
         "The other nodes are starting.".to_owned()
     } else if stopped.len() >= needed.min(usable.len()) {
         format!("Start {} to regain a majority.", some_of(needed, &stopped))
