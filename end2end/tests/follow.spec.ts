@@ -36,7 +36,8 @@ test('a message is followed from publish to delivery, and missing steps are name
 
   // More publishes than a node follows: some still have every step.
   for (let n = 0; n < 100; n++) await Promise.all([1, 2, 3, 4].map(() => publish('load', 'busy')));
-  await expect.poll(async () => (await traced('')).message.place.offset).toBeGreaterThan(150);
+  const newestComplete = async () => (await publish('load', 'busy').then(() => traced(''))).message?.place.offset ?? 0;
+  await expect.poll(newestComplete).toBeGreaterThan(400);
   let offset = 200;
   while ((await traced(`topic=load&offset=${offset}`)).way.missing.length === 0 && offset < 400) offset++;
   await dashboard.open(`/timeline/message?topic=load&offset=${offset}`);

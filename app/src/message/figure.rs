@@ -132,19 +132,19 @@ impl Figure<'_> {
             self.point(&hop.to, hop.arrived_us)?,
         );
         self.ink.arrow(colour(span), from, to);
-        let (side, word) = match span.step {
-            Step::Forwarded => ("before", "forward"),
-            Step::Replicated if span.waited => ("after", "copy"),
-            Step::Flushed if span.waited => ("before", "I have it"),
+        let word = match span.step {
+            Step::Forwarded => "forward",
+            Step::Replicated if span.waited => "copy",
+            Step::Flushed if span.waited => "I have it",
             _ => return None,
         };
         // The label stands in the middle between the first two lanes that the arrow crosses.
         let share = self.lane_gap / 2.0 / (to.1 - from.1).abs();
         let at = (
             from.0 + (to.0 - from.0) * share,
-            from.1 + (to.1 - from.1) * share + 4.0,
+            from.1 + (to.1 - from.1) * share + 4.0 + 4.0_f64.copysign(to.1 - from.1),
         );
-        self.ink.text(&format!("{side} aside wide"), at, word);
+        self.ink.text("before aside wide", at, word);
         Some(())
     }
 

@@ -35,6 +35,11 @@ pub(super) fn steps(facts: &Facts<'_>, voted_us: i64) -> Vec<Draft> {
     .change(winner, Change::Role(Role::Leader))
     .change(winner, Change::LastIndex(first_index))
     .counting(winner);
+    if let Cause::Handover(old) = facts.cause
+        && old != winner
+    {
+        wins = wins.change(old, Change::Role(Role::Follower));
+    }
     let Some(commit) = commit else { return vec![wins] };
     let mut commits = settles(facts, commit, first_index, won_us);
     for node in facts.voters.iter().filter(|node| **node != winner) {
