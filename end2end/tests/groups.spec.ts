@@ -123,6 +123,12 @@ test('a dead letter is published again exactly and once', async ({ cluster, dash
   expect(records).toEqual([expect.objectContaining({ data: bytes.toString('base64'), key: 'k', headers: { source: 'shop' } })]);
   expect((await request.post('/api/topics/jobs/republish', { data: { offset: 1 } })).status()).toBe(404);
 
+  const html = async (role: 'look' | 'publish') =>
+    (await request.get('/topics/jobs/groups/work', { headers: { authorization: `Bearer ${cluster.token(role)}` } })).text();
+  expect(await html('publish')).toContain(bytes.toString('base64'));
+  expect(await html('look')).toContain('returned by its member');
+  expect(await html('look')).not.toContain(bytes.toString('base64'));
+
   expectedConsole.push(/status of 503/);
   const [second, last] = cluster.ids.filter((id) => id !== leader);
   for (const id of [second, leader]) await expect(await request.post(`/api/nodes/${id}/kill`)).toBeOK();

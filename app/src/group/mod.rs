@@ -45,7 +45,7 @@ impl Groups {
     fn load(topic: Memo<String>, only: Option<Memo<String>>) -> Self {
         let report = rest::load(Refresh::Seconds(1), move || {
             let (topic, only) = (topic.get(), only.map(|name| name.get()));
-            // The router empties the names while it leaves the page.
+            // The names are empty while the router leaves the page.
             if topic.is_empty() || only.as_deref() == Some("") {
                 return String::new();
             }

@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use leptos_meta::Title;
-use leptos_router::hooks::use_params_map;
+use leptos_router::hooks::use_location;
 
 use super::{
     Group, Groups,
@@ -11,7 +11,7 @@ use super::{
     headline,
     members::members,
     moving::position,
-    parts::{Operation, link, paragraph, span, stale_note},
+    parts::{Operation, link, paragraph, parameter, span, stale_note},
     settings::{deletion, settings},
     trend::trend,
 };
@@ -23,9 +23,8 @@ use crate::{
 
 #[component]
 pub fn GroupPage() -> impl IntoView {
-    let params = use_params_map();
-    let [topic, name] =
-        ["topic", "group"].map(|key| memo(move || params.read().get(key).unwrap_or_default()));
+    let path = use_location().pathname;
+    let [topic, name] = [0, 1].map(|at| memo(move || names_in(&path.read())[at].clone()));
     let group = Group {
         all: Groups::load(topic, Some(name)),
         name,
@@ -44,6 +43,15 @@ pub fn GroupPage() -> impl IntoView {
             {move || exists.get().then(|| untrack(|| figures(group, deleting)))}
         </div>
     }
+}
+
+/// Returns the topic and the group of a path. The router's own parameters are decoded twice.
+fn names_in(path: &str) -> [String; 2] {
+    let parts: Vec<_> = path.trim_end_matches('/').split('/').collect();
+    let [.., "topics", topic, "groups", group] = parts[..] else {
+        return Default::default();
+    };
+    [topic, group].map(|part| parameter(&format!("={}", part.replace('+', "%2B").replace('&', "%26")), ""))
 }
 
 fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {

@@ -18,7 +18,22 @@ pub(crate) fn paragraph(class: &'static str, text: Memo<String>) -> AnyView {
 }
 
 pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) -> AnyView {
-    view! { <a class=class href=href hidden=move || text.read().is_empty()>{text}</a> }.into_any()
+    view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{text}</a> }.into_any()
+}
+
+/// Returns the `rel` of a link. The router would put a wrong URL into the history if a name contains `%`.
+pub(crate) fn relation(href: &str) -> Option<&'static str> {
+    href.contains("%25").then_some("external")
+}
+
+/// Returns the value of `name` in a URL's query, or an empty text.
+pub(crate) fn parameter(query: &str, name: &str) -> String {
+    let pairs: Vec<(String, String)> = serde_urlencoded::from_str(query).unwrap_or_default();
+    pairs
+        .into_iter()
+        .find(|pair| pair.0 == name)
+        .unwrap_or_default()
+        .1
 }
 
 /// A table cell. Narrow screens show `label` beside the text.

@@ -5,7 +5,6 @@ use leptos::prelude::*;
 use super::{List, texts};
 use crate::{
     group::parts::{link, span, text_if},
-    live::use_live,
     pages,
     reactive::{each_name, memo},
     ui::headline::separator,
@@ -48,16 +47,7 @@ pub(super) fn lede(list: List) -> AnyView {
 }
 
 fn gloss(list: List) -> Vec<AnyView> {
-    let live = use_live();
-    let limit = memo(move || {
-        let statuses = live
-            .nodes()
-            .into_iter()
-            .filter(|node| node.live)
-            .filter_map(|node| node.status);
-        let newest = statuses.max_by_key(|status| status.commit_index)?;
-        Some((newest.topic_count, newest.limits?.topics.max))
-    });
+    let limit = memo(move || list.read(|overview| Some((overview.all.topics, overview.max_topics?))));
     let is_near_limit = move || limit.get().is_some_and(|(count, max)| count >= max - max / 5);
     let names = memo(move || {
         list.read(|overview| {

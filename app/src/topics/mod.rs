@@ -7,11 +7,11 @@ mod texts;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
-use leptos_router::hooks::use_query_map;
+use leptos_router::hooks::use_location;
 use wiber_protocol::overview::{Overview, OverviewQuery, TopicOrder};
 
 use crate::{
-    group::parts::{link, span, stale_note, text_if},
+    group::parts::{link, parameter, span, stale_note, text_if},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Loaded, Refresh, encoded},
@@ -53,10 +53,10 @@ fn href(filter: &str, sort: TopicOrder, after: &str) -> String {
 
 #[component]
 pub fn TopicsPage() -> impl IntoView {
-    let params = use_query_map();
+    // The router's own map decodes each value twice.
+    let search = use_location().search;
     let query = memo(move || {
-        let [filter, sort, after] =
-            ["filter", "sort", "after"].map(|name| params.read().get(name).unwrap_or_default());
+        let [filter, sort, after] = ["filter", "sort", "after"].map(|name| parameter(&search.read(), name));
         OverviewQuery {
             filter: filter.trim().to_owned(),
             sort: TopicOrder::ALL

@@ -5,7 +5,7 @@ use wiber_protocol::overview::{TopicFamily, TopicOrder, TopicRow};
 
 use super::{List, href, texts};
 use crate::{
-    group::parts::{cell, count_or_none, drawing, link, paragraph, span, text_if},
+    group::parts::{cell, count_or_none, drawing, link, paragraph, relation, span, text_if},
     pages,
     reactive::{each_name, memo},
     ui::glossary::{Word, explained},
@@ -114,9 +114,11 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
 
 fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
     let href = pages::topic(&name);
+    let rel = relation(&href);
     let (prefix, own) = name.split_at(family.read_untracked().prefix.len());
     let title =
-        view! { <a href=href><span class="qq">{prefix.to_owned()}</span>{own.to_owned()}</a> }.into_any();
+        view! { <a href=href rel=rel><span class="qq">{prefix.to_owned()}</span>{own.to_owned()}</a> }
+            .into_any();
     let row = memo(move || {
         family
             .read()

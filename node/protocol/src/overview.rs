@@ -65,6 +65,8 @@ pub struct OverviewQuery {
 pub struct Overview {
     /// All topics, whatever the filter.
     pub all: TopicTotals,
+    /// The cluster's limit of topics, if known.
+    pub max_topics: Option<u64>,
     /// True if only the first topics by name were read, because of the nodes' version or the gateway's rights.
     pub is_partial: bool,
     /// How long ago the gateway got this overview from a node.

@@ -2,6 +2,7 @@
 //!
 //! All values are the node's own state at `at_us`. An unknown value is `null`, never 0.
 
+#[cfg(not(target_arch = "wasm32"))]
 mod capacity;
 mod clock;
 #[cfg(not(target_arch = "wasm32"))]
@@ -11,6 +12,7 @@ mod members;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(not(target_arch = "wasm32"))]
 pub use self::capacity::{CleaningStatus, LimitUse, LimitsStatus};
 pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
@@ -173,6 +175,7 @@ pub struct NodeStatus {
     pub log_format: Option<u32>,
     #[cfg(not(target_arch = "wasm32"))]
     pub cleaning: Option<CleaningStatus>,
+    #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
     /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
     /// `cluster.yaml` and the committed membership.

@@ -53,7 +53,10 @@ pub(super) async fn overview(
         after = Some(last);
         tokio::task::yield_now().await;
     }
-    Ok(Json(scan.finish()))
+    Ok(Json(Overview {
+        max_topics: Some(replica.log_format.limits().topics.max),
+        ..scan.finish()
+    }))
 }
 
 /// Scans the next names. Returns the last of them, or `None` at the end.
