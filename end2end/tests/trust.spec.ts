@@ -55,7 +55,6 @@ test('in 60 looks under load, no report contradicts another', async ({ cluster }
       }
     }
     load.kill();
-    console.log('MOMENTS', commits.size, Math.max(...commits));
   }
   expect(commits.size, 'different moments: a view that stands still is consistent, too').toBeGreaterThan(15);
 });
@@ -118,14 +117,12 @@ test.describe('without JavaScript', () => {
     await act(cluster, second, 'stop');
     await expectStory(`: ${second} handed leadership over.*leads term`);
     const before = await story(page);
-    console.log(before);
     expect(before).not.toMatch(/found running|heard no leader for/);
 
     await cluster.stopGateway('SIGKILL');
     await cluster.startGateway();
     await expectStory('Lamport clock jumped.*handed leadership over.*leads term.*an earlier gateway had started it');
     const after = (await story(page)).split('\n');
-    console.log(after);
     const elections = after.filter((line) => /asks for votes|leads term/.test(line));
     expect(elections).toEqual(before.split('\n').filter((line) => elections.includes(line)));
   });
