@@ -28,8 +28,9 @@ pub(super) fn escaped(text: &str) -> String {
             '&' => html.push_str("&amp;"),
             '<' => html.push_str("&lt;"),
             '\n' | '\t' => html.push(letter),
-            '\0'..' ' => html.extend(char::from_u32(u32::from('␀') + u32::from(letter))),
-            _ if controls_terminal(letter) => html.extend(letter.escape_unicode()),
+            _ if controls_terminal(letter) => {
+                html.extend(["<span class=qq>", &letter.escape_default().to_string(), "</span>"]);
+            }
             _ => html.push(letter),
         }
     }

@@ -85,10 +85,14 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
     // The record is loaded again when there is a sign that it has appeared or disappeared.
     let signs = memo(move || {
         let (window, offset) = (feed.window.read(), offset.get());
+        let is_in_range = window.stored.contains(&offset);
+        let is_listed = window.first_from(offset) == Some(offset);
+        let details = topic.details.get().filter(|_| is_in_range && !is_listed);
         (
             offset,
-            window.stored.contains(&offset),
-            window.first_from(offset) == Some(offset),
+            is_in_range,
+            is_listed,
+            details.map(|topic| topic.high_watermark.saturating_sub(topic.records)),
             topic.listing.error.read().is_some(),
         )
     });
