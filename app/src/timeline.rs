@@ -79,7 +79,7 @@ pub fn TimelinePage() -> impl IntoView {
             <h1>{derived(move || notes::headline(state))}</h1>
             <div class="actions">
                 <a class="btn" href=prefixed("/timeline/message")>"Follow one message"</a>
-                <a class="btn" href=prefixed("/timeline/election")>"Replay the last election"</a>
+                <a class="btn" href=prefixed("/timeline/election")>"Replay an election"</a>
             </div>
             <p class="gloss">
                 "One lane for each node; time runs to the right. An arrow is one message, as its sender and its receiver recorded it."

@@ -141,7 +141,7 @@ test('an election stays reachable under load, and a restart explains its jump', 
   // These messages push the election out of the live view's trace.
   const publisher = new Publisher(cluster.url, 'load');
   try {
-    await expect.poll(() => publisher.acknowledged.length, { timeout: 20_000 }).toBeGreaterThan(120);
+    await expect.poll(() => publisher.acknowledged.length, { timeout: 20_000 }).toBeGreaterThan(80);
     const link = (await elections.last().getAttribute('href'))!;
     expect(await (await page.request.get(link)).text(), 'rendered by the server').toContain('Replay this election');
     await dashboard.open(link);

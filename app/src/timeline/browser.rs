@@ -26,6 +26,7 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     Effect::new(move |_| {
         if let (Some(frame), Some(canvas)) = (frame.get(), canvas.get()) {
             observe(state, &frame, is_on_screen);
+            scroll_to_moment(state, &frame);
             input::listen(state, &frame);
             canvas::keep_painted(state, canvas);
         }
@@ -101,6 +102,17 @@ fn pause_with_page(state: State) {
             state.pause();
         }
     });
+}
+
+/// Brings the diagram into a small window, if the page was opened at a moment.
+fn scroll_to_moment(state: State, frame: &Element) {
+    if state.docked || state.is_live.get_untracked() {
+        return;
+    }
+    let (frame, options) = (frame.clone(), web_sys::ScrollIntoViewOptions::new());
+    options.set_block(web_sys::ScrollLogicalPosition::Nearest);
+    // The router first scrolls to the top of a new page.
+    request_animation_frame(move || frame.scroll_into_view_with_scroll_into_view_options(&options));
 }
 
 /// Follows the width of the diagram, and whether it is on the screen.

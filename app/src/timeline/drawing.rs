@@ -29,6 +29,8 @@ use crate::sort::sort_by_key;
 
 /// The margin to the left of the first event, in pixels.
 const LEFT_PX: i64 = 14;
+/// A narrower diagram is drawn twice as dense, so that a phone shows whole messages.
+const NARROW_PX: i64 = 480;
 
 /// The room for the diagram.
 #[derive(Clone, Copy, Debug)]
@@ -99,9 +101,10 @@ pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) 
 pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size) -> Figure {
     let visible = visible(known, lanes, address);
     let selected = window::selected(known, &visible, address);
+    let is_narrow = size.width < NARROW_PX;
     let scale = Scale {
         axis: address.axis,
-        zoom: address.zoom,
+        zoom: if is_narrow { address.zoom / 2 } else { address.zoom },
     };
     let last_x = size.width - (size.width / 14).max(LEFT_PX);
     let middle_us = address
@@ -132,7 +135,7 @@ pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size
             .filter(|lane| !address.filter.hidden_nodes.contains(&lane.name))
             .collect(),
         address,
-        heights: Heights::of(size.compact || lanes.len() > 4),
+        heights: Heights::of(size.compact || is_narrow || lanes.len() > 4),
         width: size.width,
         xs,
         places,

@@ -142,25 +142,25 @@ pub fn oddities(figure: &Figure, axis: Axis) -> String {
 pub fn legend() -> AnyView {
     let mark = inline_mark;
     let marks = [
-        (mark(Mark::Publish), " received from a client, "),
-        (mark(Mark::Append), " "),
+        (mark(Mark::Publish), "\u{a0}received from a client, "),
+        (mark(Mark::Append), "\u{a0}"),
         (
             explained(Word::Entry, "entry"),
             " appended in memory (the bar below lasts until the flush), ",
         ),
-        (mark(Mark::Flush), " "),
+        (mark(Mark::Flush), "\u{a0}"),
         (explained(Word::Flush, "flushed"), ", "),
-        (mark(Mark::Commit), " "),
+        (mark(Mark::Commit), "\u{a0}"),
         (explained(Word::Commit, "committed"), ", "),
-        (mark(Mark::Apply), " "),
+        (mark(Mark::Apply), "\u{a0}"),
         (explained(Word::Applied, "applied"), ", "),
-        (mark(Mark::Deliver), " answered or delivered, "),
-        (mark(Mark::Vote), " "),
+        (mark(Mark::Deliver), "\u{a0}answered or delivered, "),
+        (mark(Mark::Vote), "\u{a0}"),
         (explained(Word::Vote, "voted"), " (after a "),
         (explained(Word::PreVote, "pre-vote"), "), "),
         (
             mark(Mark::Fault),
-            " fault or lost message. A thick ochre lane is the ",
+            "\u{a0}fault or lost message. A thick ochre lane is the ",
         ),
         (explained(Word::Leader, "leader"), ", a thin one a "),
         (explained(Word::Follower, "follower"), ", a dashed violet one a "),

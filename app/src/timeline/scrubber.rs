@@ -28,8 +28,9 @@ pub fn scrubber(state: State) -> AnyView {
     let start_ms = memo(move || (state.live().heard_at_ms() / ADVANCE_MS + 1) * ADVANCE_MS - HISTORY_MS);
     let won = memo(move || elections(&state.live().cluster_events(), start_ms.get()));
     let marks = derived(move || {
-        let left =
-            |at_ms: i64| percent((to_px(at_ms - start_ms.get()) * 100.0 / to_px(HISTORY_MS)).min(100.0));
+        // Leptos misses a change of `start_ms` if it first checks `won`, which depends on it and stays equal.
+        let start_ms = start_ms.get();
+        let left = |at_ms: i64| percent((to_px(at_ms - start_ms) * 100.0 / to_px(HISTORY_MS)).min(100.0));
         let marks = won
             .get()
             .into_iter()
