@@ -82,8 +82,8 @@ fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
         "before, silence, would I win?, you would, own vote, vote?, yes, leads, committed, back"
     );
     assert_eq!((story.silence_us, story.took_us), (272_000, 281_000));
-    assert!(story.steps[8].explanation.contains("up to 2 entries"));
-    assert!(story.steps[9].explanation.contains("discards 3 entries"));
+    assert!(story.steps[8].explanation.contains("up to 2\u{a0}entries"));
+    assert!(story.steps[9].explanation.contains("discards 3\u{a0}entries"));
 }
 
 #[test]
