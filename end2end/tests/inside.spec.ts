@@ -37,7 +37,7 @@ test('a node’s page shows its log, names a slow disk, and outlives the node', 
 
     await request.post('/api/faults', { data: { kind: 'disk', node: id, amount: 120 } });
     await expect(dashboard.headline).toContainText('its disk is slow', SOON);
-    await expect(page.locator('.multiples .alarm')).toContainText(`${id} slow`);
+    await expect(page.locator('.multiples .alarm[data-selected="true"]')).toContainText(`${id} slow`);
     await expectGoodLooks(page, 'node-slow-disk');
     await page.getByRole('link', { name: 'Cluster', exact: true }).click();
     await expect(dashboard.row(id)).toContainText('slow disk');

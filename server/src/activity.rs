@@ -13,7 +13,7 @@ const CURRENT_SPAN_S: i64 = 5;
 /// There is no current duration if the newest operation is older.
 const CURRENT_AGE_S: i64 = 30;
 /// A disk is slow if its flushes take this long, and [`SLOW_FACTOR`] times as long as those of the fastest disk.
-const SLOW_US: u32 = 10_000;
+const SLOW_US: u32 = 20_000;
 const SLOW_FACTOR: u32 = 5;
 /// Replaces [`SLOW_US`] while fewer than [`CURRENT_SECONDS`] had flushes.
 const SLOW_AT_ONCE_US: u32 = 40_000;
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(slow(&[1, 1, 900], 0), None);
         assert_eq!(slow(&[1, 1, 30, 30], 0), Some(30_000));
         assert_eq!(slow(&[30, 30, 30, 1, 1], 0), None);
-        assert_eq!(slow(&[15], 0), None);
+        assert_eq!(slow(&[30], 0), None);
         assert_eq!(slow(&[200], 0), Some(200_000));
         assert_eq!(slow(&[200], 60_000), None);
     }

@@ -25,7 +25,7 @@ pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
             kind: if mark.records > 0 { "records" } else { "other" }.to_owned(),
             bytes: mark.bytes.into(),
             records: mark.records.into(),
-            detail: Some("unknown".to_owned()),
+
             ..EntrySummary::default()
         });
     LogPage {

@@ -59,11 +59,11 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
             loaded.error.get(),
         ) {
             (Some(at_ms), _) => format!(
-                "As of {} ago. Only the newest entries are known, from its last report.",
+                "As of {} ago. Only the newest entries are known, from its last report, without their topics.",
                 duration((live.now_ms() - at_ms).max(0).unsigned_abs())
             ),
             (None, Some(error)) => format!(
-                "{} Only the newest entries are known, from its last report.",
+                "{} Only the newest entries are known, from its last report, without their topics.",
                 error.detail
             ),
             (None, None) => String::new(),
@@ -167,6 +167,7 @@ fn segments(page: Page, log: Memo<LogPage>) -> AnyView {
             .collect()
     });
     let total = memo(move || match &page.node.read().status {
+        Some(status) if log.read().segments.len() as u64 >= status.storage.segments.max(1) => String::new(),
         Some(status) => format!(
             "{} with {} in all.",
             counted(status.storage.segments, "segment", "segments"),

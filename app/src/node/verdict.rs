@@ -4,6 +4,7 @@ use wiber_protocol::status::{NodeStatus, Role};
 
 use super::{ActivityReport, in_ms};
 use crate::{
+    injected,
     ui::{
         headline::{Headline, coloured, plain},
         node_state::{ClusterSummary, Colour, NodeState},
@@ -62,7 +63,7 @@ pub(super) fn headline(
         .or_else(|| network(status, nodes))
         .or_else(|| lag(status, nodes))
         .or_else(|| other(status, outvoted));
-    let (verdict, explanation) = if let Some((clause, explanation)) = trouble {
+    let (verdict, mut explanation) = if let Some((clause, explanation)) = trouble {
         (coloured(clause, Colour::Alarm), explanation)
     } else {
         let flush = activity.and_then(|report| report.node(id)?.current_flush_us);
@@ -78,6 +79,10 @@ pub(super) fn headline(
             ),
         )
     };
+    let faults: Vec<String> = injected::faults_of(node).iter().map(injected::describe).collect();
+    if !faults.is_empty() {
+        explanation = format!("{explanation} Injected: {}.", list(&faults));
+    }
     of(
         vec![
             vec![name, plain(format!(" {role} term {}", status.term))],

@@ -182,7 +182,7 @@ fn skipped_offsets_are_gaps_and_deleted_ones_are_not() {
 fn a_new_cluster_starts_without_the_facts_of_the_old_one() {
     let new = |status| {
         but(status, |s| {
-            (s.cluster_id, s.tail[0].checksum) = (Some(ClusterId(2)), Some(9))
+            (s.cluster_id, s.tail[0].checksum) = (Some(ClusterId(2)), Some(9));
         })
     };
     check(&[new(leads(at(2, 1), 1)), at(1, 6), new(at(3, 1))], &[]);
@@ -196,4 +196,29 @@ fn a_new_cluster_starts_without_the_facts_of_the_old_one() {
             .iter()
             .all(|light| light.violation.is_none())
     );
+}
+
+#[tokio::test]
+async fn a_violation_becomes_an_alarm_in_the_view() {
+    let yaml = b"nodes:\n  - { id: n1, host: 127.0.0.1, port: 9101 }\n";
+    let config = wiber_protocol::config::ConfigFile::parse_bytes(yaml, "cluster.yaml").unwrap();
+    let cluster = crate::cluster::Cluster::new(&config.cluster());
+    for index in [5, 5, 4] {
+        cluster.status(0, at(1, index));
+    }
+    let is_listed = || {
+        cluster
+            .view()
+            .cluster_events
+            .iter()
+            .any(|event| event.alarm && event.text.contains("fell from 5 to 4"))
+    };
+    let listed = async {
+        while !is_listed() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(10), listed)
+        .await
+        .unwrap();
 }
