@@ -25,8 +25,8 @@ use crate::{
     request::{ApiError, FromParams, GatewayState, Params, QueryOf},
 };
 
-/// How long a node may take for a report. Then the next node is asked.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a busy node may take to scan all topics. Then the next node is asked.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 /// An overview is reused for this time per topic, which is one second for 20,000 topics. So the share of a node's time
 /// that open pages take does not grow with the number of topics.
 const REUSE_US_PER_TOPIC: u64 = 50;
@@ -108,16 +108,17 @@ async fn overview(
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         return Ok(Json(Overview { age_ms, ..overview }));
     }
-    let (reuse, overview) = if let Some(overview) = ask::<Overview>(&reports.gateway, &path).await? {
-        (
-            Duration::from_micros(overview.all.topics * REUSE_US_PER_TOPIC),
-            overview,
-        )
-    } else {
-        let began = Instant::now();
-        let overview = from_listings(&reports.gateway, query).await?;
-        (began.elapsed() * LISTED_REUSE_FACTOR, overview)
-    };
+    let (reuse, overview) =
+        if let Some(overview) = ask::<Overview>(&reports.gateway, &path, SCAN_TIMEOUT).await? {
+            (
+                Duration::from_micros(overview.all.topics * REUSE_US_PER_TOPIC),
+                overview,
+            )
+        } else {
+            let began = Instant::now();
+            let overview = from_listings(&reports.gateway, query).await?;
+            (began.elapsed() * LISTED_REUSE_FACTOR, overview)
+        };
     reports.overviews.put(path, overview.clone(), reuse);
     Ok(Json(overview))
 }
@@ -141,14 +142,18 @@ async fn from_listings(gateway: &GatewayState, query: OverviewQuery) -> Result<O
 }
 
 /// Gets a report from the leader, or else from another member. Returns `None` if the nodes give no such report.
-async fn ask<T: DeserializeOwned>(gateway: &GatewayState, path: &str) -> Result<Option<T>, ApiError> {
+async fn ask<T: DeserializeOwned>(
+    gateway: &GatewayState,
+    path: &str,
+    timeout: Duration,
+) -> Result<Option<T>, ApiError> {
     let mut failure = None;
     for node in gateway.cluster.members_from_leader() {
         let mut request = admin::get("/");
         *request.uri_mut() = path
             .parse()
             .map_err(|_| ApiError::invalid("The query is too long."))?;
-        let reason = match admin::fetch(&node, request, REPORT_TIMEOUT).await {
+        let reason = match admin::fetch(&node, request, timeout).await {
             Ok((StatusCode::OK, body)) => match serde_json::from_slice(&body) {
                 Ok(report) => return Ok(Some(report)),
                 Err(error) => error.to_string(),

@@ -1,5 +1,7 @@
 //! The route `/api/topics/{topic}/groups`.
 
+use std::time::Duration;
+
 use axum::{Json, extract::State};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
@@ -15,6 +17,9 @@ use crate::{
     openapi::schemas::GroupName,
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
 };
+
+/// How long a node may take for a report. Then the next node is asked.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(JsonSchema)]
 pub(super) struct ReportQuery {
@@ -41,7 +46,7 @@ pub(super) async fn report(
     check_topic(&topic)?;
     let only = group.as_ref().map(|group| format!("&group={}", encoded(group)));
     let path = format!("/groups?topic={}{}", encoded(&topic), only.unwrap_or_default());
-    let mut report = match ask(&reports.gateway, &path).await? {
+    let mut report = match ask(&reports.gateway, &path, REPORT_TIMEOUT).await? {
         Some(report) => report,
         None => from_listings(&reports.gateway, &topic, group.as_deref()).await?,
     };
