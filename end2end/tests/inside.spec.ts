@@ -109,6 +109,9 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
   await expect(page).toHaveURL(/lines=10000/);
   await expect(page.locator('.tty[data-link="live"]')).toHaveCount(3);
 
+  // Locators visit every element of the page, which takes seconds with 10,000 lines.
+  const element = (await screen.elementHandle())!;
+  await page.getByRole('searchbox').focus();
   const gaps = await page.evaluateHandle(() => {
     const gaps: number[] = [];
     const frame = (before: number) => requestAnimationFrame((now) => (gaps.push(now - before), frame(now)));
@@ -127,10 +130,14 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
     await delay(Math.max(0, started + n / 5 - Date.now()));
   }
   await expectFluent('5,000 lines a second');
-  await expect(screen).toContainText('Batch 14999 ', SOON);
-  await expect(lines).toHaveCount(10_000);
-  await expect(lines.last()).toBeInViewport();
-  await screen.evaluate(async (screen, gaps) => {
+  const shown = () =>
+    element.evaluate((screen) => {
+      const lines = screen.querySelectorAll('.block > div');
+      const isAtEnd = screen.scrollHeight - screen.scrollTop - screen.clientHeight < 6;
+      return [lines.length, lines[lines.length - 1]?.textContent, isAtEnd];
+    });
+  await expect.poll(shown, SOON).toEqual([10_000, expect.stringContaining('Batch 14999 '), true]);
+  await element.evaluate(async (screen, gaps) => {
     await new Promise(requestAnimationFrame);
     await new Promise(requestAnimationFrame);
     gaps.length = 0;
@@ -141,7 +148,7 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
   }, gaps);
   await expectFluent('scrolling through 10,000 lines');
 
-  await page.getByRole('searchbox').fill('batch 123');
+  await page.keyboard.insertText('batch 123');
   await page.keyboard.type('4');
   await expect(lines).toHaveCount(10);
   await expect(screen.locator('mark').first()).toHaveText('Batch 1234');
