@@ -287,7 +287,7 @@ mod tests {
         );
         let mut unresponsive = gone("n1", true);
         unresponsive.process = crate::view::ProcessState::Running {
-            pid: 7,
+            pid: 41_000,
             by_gateway: true,
         };
         assert!(texts(&[unresponsive]).0.starts_with("Not responding:"));
