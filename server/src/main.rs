@@ -49,7 +49,7 @@ struct Args {
         default_value_t
     )]
     log_format: LogFormat,
-    /// Start the nodes with --allow-faults, so that the page Faults can cut links, slow disks and make clocks wrong
+    /// Start the nodes with --allow-faults, so that the Faults page can cut links, slow disks and make clocks wrong
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
     #[command(flatten)]

@@ -3,7 +3,10 @@
 use std::{net::IpAddr, path::Path};
 
 use wiber_app::service::ServiceError;
-use wiber_net::login::{self, Login, LoginError};
+use wiber_net::{
+    admin::AdminError,
+    login::{self, Login, LoginError},
+};
 use wiber_protocol::{config::ConfigFile, denial};
 
 /// The reason why the nodes would refuse the gateway.
@@ -39,6 +42,12 @@ pub(crate) fn denied(reason: &str) -> Option<ServiceError> {
     } else {
         denial::is_of_connection(reason).then_some(ServiceError::Unavailable(detail))
     }
+}
+
+/// Returns the error for a visitor after a request to the admin port of the node `id` has failed.
+pub(crate) fn unanswered(id: &str, error: &AdminError) -> ServiceError {
+    denied(&error.to_string())
+        .unwrap_or_else(|| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))
 }
 
 fn is_loopback(host: &str) -> bool {

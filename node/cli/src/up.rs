@@ -65,7 +65,7 @@ struct GatewayArgs {
     /// The format of the logs: text or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<OsString>,
-    /// Allow the page Faults to cut links, slow disks and make clocks wrong
+    /// Allow the Faults page to cut links, slow disks and make clocks wrong
     #[arg(long)]
     allow_faults: bool,
     /// Any other options of wiber-gateway

@@ -162,7 +162,7 @@ pub struct NodeStatus {
     /// Missing unless the node runs with `--allow-faults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<FaultStatus>,
-    /// Like `audit`, absent for nodes of older versions and in the gateway's answers.
+    /// This field and `audit` are absent for nodes of older versions and in the gateway's answers.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,

@@ -9,7 +9,7 @@ use wiber_net::admin;
 use wiber_protocol::log_page::LogPage;
 
 use crate::{
-    node_login::denied,
+    node_login::unanswered,
     openapi::{Route, Routes, Section},
     request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
 };
@@ -65,10 +65,9 @@ async fn log(
             .parse()
             .expect("digits are valid in a query");
     }
-    let (status, body) = admin::fetch(&spec, request, LOG_TIMEOUT).await.map_err(|error| {
-        denied(&error.to_string())
-            .unwrap_or_else(|| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))
-    })?;
+    let (status, body) = admin::fetch(&spec, request, LOG_TIMEOUT)
+        .await
+        .map_err(|error| unanswered(&id, &error))?;
     let page = match status {
         StatusCode::OK => serde_json::from_slice(&body)
             .map_err(|error| format!("The answer of {id} cannot be read: {error}.")),

@@ -89,7 +89,7 @@ pub(super) fn notes(facts: &Facts<'_>, shifts: &Shifts<'_>) -> Vec<String> {
     });
     let moved = shifts.0.iter().map(|(node, us)| {
         format!(
-            "The error of {node}’s clock exceeded a hop, so its times are moved by {}.",
+            "{node}’s clock was off by more than the network delay, so its times are moved by {}.",
             lasting(us.abs())
         )
     });
