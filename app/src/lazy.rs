@@ -100,7 +100,10 @@ pub fn when<P: Part>(_: P, wanted: Memo<bool>) -> AnyView {
     Effect::new(move |_| {
         if wanted.get() {
             leptos::task::spawn_local(async move {
-                create.try_set(Some(P::download().await.unwrap_or(not_downloaded)));
+                let downloaded = P::download().await.unwrap_or(not_downloaded);
+                if wanted.try_get_untracked() == Some(true) {
+                    create.try_set(Some(downloaded));
+                }
             });
         } else {
             create.set(None);

@@ -125,12 +125,13 @@ pub(super) fn copy(screen: Screen) {
         let clipboard = window().navigator().clipboard();
         let has_clipboard = !clipboard.is_undefined();
         if has_clipboard && JsFuture::from(clipboard.write_text(&text)).await.is_ok() {
-            copied.set(true);
+            copied.try_set(true);
             TimeoutFuture::new(COPIED_MS).await;
             copied.try_set(false);
-        } else if let (Some(blocks), Ok(Some(selection))) =
-            (screen.blocks.get_untracked(), window().get_selection())
-        {
+        } else if let (Some(blocks), Ok(Some(selection))) = (
+            screen.blocks.try_get_untracked().flatten(),
+            window().get_selection(),
+        ) {
             let _ = selection.select_all_children(&blocks);
         }
     });

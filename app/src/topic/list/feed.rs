@@ -160,6 +160,7 @@ impl Feed {
         let Ok(page) = answer else { return };
         self.is_local.set(page.consistency == Consistency::Local);
         let place = self.topic.place.get();
+        let loaded_before = self.window.read().loaded.clone();
         match request {
             Request::Tail { .. } => return self.take_tail(page),
             Request::Open => {
@@ -175,6 +176,10 @@ impl Feed {
                 self.keep_position();
                 self.window.write().merge(page);
             }
+        }
+        // A lagging node may lack the offsets that the window waits for. Asking it again at once would never end.
+        if request != Request::Open && self.window.read().loaded == loaded_before {
+            return;
         }
         let filling = Request::filling(&place, &self.window.read());
         if let Some(filling) = filling.filter(|_| !request.is_background()) {

@@ -98,7 +98,7 @@ fn in_words(settings: Option<TopicSettings>) -> Vec<(&'static str, String)> {
     let Some(settings) = settings else {
         return vec![(
             "keep",
-            "until the cluster’s retention deletes them: this topic has no settings".to_owned(),
+            "until the cluster’s retention deletes the messages: this topic has no settings".to_owned(),
         )];
     };
     let count = settings

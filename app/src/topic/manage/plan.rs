@@ -63,7 +63,7 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
         path: "/purge",
         body: Some(body),
         consequence: format!(
-            "This deletes {which} below offset {}. Consumer groups that have not read them skip them. It cannot be undone.",
+            "This deletes {which} below offset {}. Consumer groups skip the deleted messages. It cannot be undone.",
             grouped(before)
         ),
     }

@@ -42,7 +42,7 @@ impl Outbox {
     pub(super) fn fail(&mut self, error: &ApiError) -> String {
         self.is_unknown |= !error.is_refusal() && error.status != Some(503);
         let reason = if self.is_unknown {
-            "No confirmation arrived, so the message may or may not be stored. Trying again cannot store it twice.".to_owned()
+            "No confirmation arrived, so the message may or may not be stored. Trying again within ten minutes cannot store it twice.".to_owned()
         } else {
             format!(
                 "Not published: {}",
