@@ -1,9 +1,10 @@
 //! Draws the way of a message: a lane for each node, and below it a bar for each step, on one time axis.
 
 use super::{
-    ink::{Ink, Point, TimeScale, escaped, lasting, ms, real},
+    ink::{Ink, Point, TimeScale, lasting, ms, real},
     story::{MessageSpan, MessageStep as Step, MessageWay},
 };
+use crate::ui::escaped;
 
 /// The height of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;

@@ -3,6 +3,8 @@
 
 use std::fmt::{Arguments, Write as _};
 
+use crate::ui::escaped;
+
 use crate::words::{duration, millis};
 
 /// A position: percent of the width, and pixels from the top.
@@ -131,9 +133,4 @@ pub fn lasting(us: i64) -> String {
         1_000_000..60_000_000 => format!("{:.1} s", real(us) / 1e6),
         _ => duration(us.unsigned_abs() / 1_000),
     }
-}
-
-/// Escapes text for the content of an element.
-pub fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
 }

@@ -8,13 +8,14 @@ mod texts;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
-use leptos_router::hooks::use_query_map;
+use leptos_router::hooks::use_location;
 
 use self::{
     links::{link, use_replace_query},
     story::{FollowedMessage, MessagePlace, MessageTrace, MessageWay},
 };
 use crate::{
+    group::parts::parameter,
     live::use_live,
     pages,
     prefix::prefixed,
@@ -42,9 +43,13 @@ const NO_MESSAGE_YET: [&str; 2] = [
 
 #[component]
 pub fn MessagePage() -> impl IntoView {
-    let params = use_query_map();
+    // The router's own parameters are decoded twice.
+    let search = use_location().search;
     let query = memo(move || {
-        let pair = |name| Some(format!("{name}={}", encoded(&params.read().get(name)?)));
+        let pair = |name| {
+            let value = parameter(&search.read(), name);
+            (!value.is_empty()).then(|| format!("{name}={}", encoded(&value)))
+        };
         ["topic", "offset"]
             .into_iter()
             .filter_map(pair)

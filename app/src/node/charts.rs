@@ -4,7 +4,7 @@ use std::{fmt::Write as _, ops::RangeInclusive};
 
 use super::{ActivityReport, NodeActivity, SECONDS_KEPT, in_ms};
 use crate::{
-    terminal::sgr::escaped,
+    ui::escaped,
     ui::node_state::{Colour, NodeState},
     view::NodeView,
     words::grouped,

@@ -7,7 +7,7 @@ use wiber_protocol::{
 
 use crate::{
     pages,
-    terminal::sgr::escaped,
+    ui::escaped,
     words::{bytes, counted, grouped, head_and_tail},
 };
 

@@ -7,7 +7,7 @@ use super::{Page, entries::position, remark, section, table, verdict::SILENT_MS}
 use crate::{
     cluster::members::Members,
     reactive::memo,
-    terminal::sgr::escaped,
+    ui::escaped,
     ui::glossary::Word,
     view::NodeView,
     words::{NBSP, address, age, count_word, grouped, list, millis},

@@ -6,9 +6,12 @@ use serde::de::DeserializeOwned;
 use super::{Answer, parse, rendered, request};
 use crate::{api::ApiError, live::use_live, reactive::memo};
 
+const RETRY_SECONDS: u32 = 3;
+
 /// When [`load`] repeats a request whose path has not changed. It never does while the page is hidden or paused.
 #[derive(Clone, Copy, Debug)]
 pub enum Refresh {
+    /// Only while the gateway or the cluster is unavailable.
     Never,
     Seconds(u32),
 }
@@ -117,14 +120,19 @@ fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> RwSignal<u32
             start();
         }
     });
-    if let Refresh::Seconds(interval) = refresh {
-        let live = use_live();
-        Effect::new(move |before: Option<()>| {
-            let is_due = live.seconds_shown().is_multiple_of(interval);
-            if is_due && before.is_some() && !requests.read_value().is_running {
-                start();
+    let live = use_live();
+    Effect::new(move |before: Option<()>| {
+        let seconds = live.seconds_shown();
+        let is_due = match refresh {
+            Refresh::Seconds(interval) => seconds.is_multiple_of(interval),
+            Refresh::Never => {
+                seconds.is_multiple_of(RETRY_SECONDS)
+                    && matches!(requests.read_value().taken.1, Some((0 | 502..=504, _)))
             }
-        });
-    }
+        };
+        if is_due && before.is_some() && !requests.read_value().is_running {
+            start();
+        }
+    });
     reloads
 }

@@ -9,6 +9,8 @@
 
 use std::fmt::Write as _;
 
+use crate::ui::escaped;
+
 /// Maximum number of characters of a line that are shown. In a longer line, an ellipsis replaces the rest.
 pub const LINE_CHARS: usize = 4_000;
 
@@ -316,21 +318,6 @@ impl Style {
         classes.extend(self.underline.then_some("under"));
         classes.join(" ")
     }
-}
-
-/// Escapes text for an HTML element or a quoted attribute.
-pub fn escaped(text: &str) -> String {
-    let mut html = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            '&' => html.push_str("&amp;"),
-            '<' => html.push_str("&lt;"),
-            '>' => html.push_str("&gt;"),
-            '"' => html.push_str("&quot;"),
-            _ => html.push(char),
-        }
-    }
-    html
 }
 
 #[cfg(test)]

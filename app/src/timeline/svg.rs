@@ -62,11 +62,7 @@ pub fn elements(items: &[Item<'_>]) -> String {
 
 /// Escapes a text or an attribute value. XML allows no control characters.
 fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
-        .replace(char::is_control, " ")
+    crate::ui::escaped(text).replace(char::is_control, " ")
 }
 
 /// Renders the mark as a small image inside a line of text.

@@ -61,7 +61,12 @@ impl ClockSync {
             return Some(reason.to_owned());
         }
         if !now.is_in_step_with(&self.reading().updated) {
-            return Some("this machine's clock was just set, or the machine slept".to_owned());
+            let reason = if now.injected_ns == self.reading().updated.injected_ns {
+                "this machine's clock was just set, or the machine slept"
+            } else {
+                "its clock has just jumped"
+            };
+            return Some(reason.to_owned());
         }
         if !is_synchronised {
             return Some("has not heard a majority for a moment".to_owned());

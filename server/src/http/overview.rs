@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, http::StatusCode};
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 use wiber_app::{rest::encoded, service::ServiceError};
 use wiber_net::admin;
 use wiber_protocol::{
@@ -36,15 +36,26 @@ const LISTED_REUSE_FACTOR: u32 = 20;
 const MAX_LISTED_PAGES: usize = 20;
 /// Maximum length of `filter` and `after`, in bytes. Every name is shorter.
 const MAX_QUERY_BYTES: usize = 1_024;
+/// Maximum number of scans of all topics at once, and of reads of dead letters. Further requests wait.
+const MAX_AT_ONCE: usize = 2;
 
 #[derive(Clone)]
 struct Reports {
     gateway: GatewayState,
     overviews: Arc<Cache<Overview>>,
     dead_letters: Arc<Cache<Vec<DeadLetter>>>,
+    scans: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
 }
 
 pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
+    let reports = Reports {
+        gateway,
+        overviews: Arc::default(),
+        dead_letters: Arc::default(),
+        scans: Semaphore::new(MAX_AT_ONCE).into(),
+        reads: Semaphore::new(MAX_AT_ONCE).into(),
+    };
     Routes::new()
         .add(
             overview,
@@ -58,7 +69,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
                 .summary(Section::Groups, "Inspect groups")
                 .details("An unknown topic has no groups. Times are cluster time, in Unix milliseconds."),
         )
-        .with_state(Reports { gateway, overviews: Arc::default(), dead_letters: Arc::default() })
+        .with_state(reports)
         .add(
             dead_letters::republish,
             Route::post("/api/topics/{topic}/republish", "republish_dead_letter")
@@ -104,6 +115,7 @@ async fn overview(
         encoded(&query.filter),
         encoded(&query.after)
     );
+    let _turn = reports.scans.acquire().await;
     if let Some((overview, age)) = reports.overviews.get(&path) {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         return Ok(Json(Overview { age_ms, ..overview }));

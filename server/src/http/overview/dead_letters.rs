@@ -53,7 +53,11 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
         .limit(MAX_LISTED)
         .max_bytes(MAX_READ_BYTES)
         .consistency(consistency);
-    let page = (timeout(READ_TIMEOUT, client.read_page(&read)).await.ok()?)
+    let reading = async {
+        let _turn = reports.reads.acquire().await;
+        client.read_page(&read).await
+    };
+    let page = (timeout(READ_TIMEOUT, reading).await.ok()?)
         .inspect_err(|error| tracing::debug!("cannot read {}: {error}", group.dead_topic))
         .ok()?;
     let mut letters: Vec<_> = page
