@@ -81,7 +81,7 @@ pub fn ElectionPage() -> impl IntoView {
             " No node is known to lead now: a leader needs a majority."
         };
         story.with(|story| format!(
-            "The election of {} took {}. It plays at a hundredth of its speed, and short steps wait to be read.{now}",
+            "The election of {} took {}. It plays at a hundredth of its speed, and each step stays long enough to be read.{now}",
             live.time_of_day(story.result.at_us / 1_000),
             lasting(story.took_us),
         ))
@@ -150,8 +150,8 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
 
 fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
     let figure = derived(move || {
-        let (current, dwell_ms) = (player.current.get(), player.dwell_ms.get());
-        story.with(|story| fan::draw(story, current, dwell_ms))
+        // The story must be read first: see `Player::position`.
+        fan::draw(&story.get(), player.current.get(), player.dwell_ms.get())
     });
     let key = explained_text(
         "A thick line is the [leader], a thin one a [follower], a dashed one a [candidate]. A diamond is a [vote] in this \

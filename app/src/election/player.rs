@@ -84,6 +84,13 @@ impl Player {
         self.story.read().steps.len()
     }
 
+    /// Returns the index of the shown step and the number of steps. Reads the story first: an effect that first reads
+    /// `current` misses a change of the story that leaves `current` equal.
+    fn position(self) -> (usize, usize) {
+        let count = self.count();
+        (self.current.get(), count)
+    }
+
     fn href(self, index: usize) -> String {
         let term = self.story.read().result.term;
         format!("{}&step={}", pages::election(term), (index + 1).min(self.count()))
@@ -100,10 +107,8 @@ impl Player {
     pub(super) fn controls(self) -> AnyView {
         let step = move |class: &'static str, name: &'static str, by: isize| {
             let target = move || {
-                self.current
-                    .get()
-                    .checked_add_signed(by)
-                    .filter(|index| *index < self.count())
+                let (current, count) = self.position();
+                current.checked_add_signed(by).filter(|index| *index < count)
             };
             let href = derived(move || self.href(target().unwrap_or(self.current.get())));
             let is_off = derived(move || target().is_none().to_string());
@@ -111,7 +116,10 @@ impl Player {
                 .into_any()
         };
         let word = derived(move || if self.is_playing.get() { "Pause" } else { "Play" }.to_owned());
-        let place = derived(move || format!("step {} of {}", self.current.get() + 1, self.count()));
+        let place = derived(move || {
+            let (current, count) = self.position();
+            format!("step {} of {count}", current + 1)
+        });
         view! {
             <p class="replay-controls">
                 {step("btn earlier", "Previous step", -1)}

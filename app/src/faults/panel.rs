@@ -147,6 +147,11 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             studio.set(&fault);
         }
     };
+    // A memo, because an effect would miss a change of the model that leaves `request` equal.
+    let outlook = memo(move || match request.get() {
+        Ok(fault) => forecast::of_fault(&studio.model.read(), &fault),
+        Err(obstacle) => obstacle,
+    });
     let forecast_id = format!("forecast-{}", kind as u8);
     view! {
         <form aria-label=words.inject class:faulty=move || active.get() != 0 on:submit=submit>
@@ -158,9 +163,7 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
                 {derived(move || if heals() { words.heal } else { words.inject }.to_owned())}
             </button>
             {(!words.unit.is_empty()).then(|| field(words.unit, text, typed))}
-            <p id=forecast_id.clone()>
-                {derived(move || request.get().map_or_else(|why| why, |fault| forecast::of_fault(&studio.model.read(), &fault)))}
-            </p>
+            <p id=forecast_id.clone()>{outlook}</p>
         </form>
     }
     .into_any()

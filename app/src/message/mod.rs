@@ -152,7 +152,7 @@ fn where_the_time_went(way: Memo<MessageWay>) -> AnyView {
     let key = explained_text(
         "A hollow square: the [entry] is in a node’s memory. A solid one: it is [flushed] to the disk. The green dot: the \
          [leader] knows that a [majority] has it, so it is [committed]. The axis is [cluster time]. Clients record nothing, \
-         so their arrows have no duration. Usual is the median of up to 20 neighbouring messages.",
+         so their arrows have no duration. “Usual” is the median of up to 20 neighbouring messages.",
         &[
             Word::Entry,
             Word::Flush,
@@ -166,7 +166,7 @@ fn where_the_time_went(way: Memo<MessageWay>) -> AnyView {
         <section hidden=derived(move || !way.with(texts::is_drawn))>
             <div class="title">
                 <h2>"Where the time went"</h2>
-                <p>"Strong is what the message waited for, faint is what ran beside it."</p>
+                <p>"The message waited for the strong steps. The faint steps ran in parallel."</p>
                 <p class="end">{derived(move || way.with(texts::sum).unwrap_or_default())}</p>
             </div>
             <div class="set" inner_html=derived(move || way.with(figure::draw))></div>
