@@ -74,6 +74,7 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     on_cleanup(move || handle.remove());
 }
 
+/// Returns whether the key belongs to a form field or to a confirmation.
 fn is_typing(event: &KeyboardEvent) -> bool {
     event
         .target()
@@ -81,6 +82,7 @@ fn is_typing(event: &KeyboardEvent) -> bool {
         .is_some_and(|element| {
             matches!(element.tag_name().as_str(), "INPUT" | "TEXTAREA" | "SELECT")
                 || element.is_content_editable()
+                || matches!(element.closest("dialog[open]:not(.keys)"), Ok(Some(_)))
         })
 }
 
