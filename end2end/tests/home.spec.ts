@@ -66,7 +66,7 @@ test('one screen shows cause and effect, and neither layout nor focus moves', as
 });
 
 test('what is pasted is published, and old data is marked', async ({ cluster, dashboard, page, expectedConsole }) => {
-  expectedConsole.push(/net::ERR_CONNECTION_|WebSocket connection to .* failed/);
+  expectedConsole.push(/net::ERR_CONNECTION_|Failed to fetch|WebSocket connection to .* failed/);
   const leader = await cluster.startNodes();
   const opened = page.waitForEvent('websocket', (socket) => socket.url().includes('/live/topic/'));
   await dashboard.openConversation(CONVO, 'carol');

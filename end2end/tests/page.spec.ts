@@ -63,6 +63,7 @@ test('help, navigation, writing and pausing work with the keyboard alone', async
   await expect(page).toHaveURL(/\/$/);
 
   await page.keyboard.press('m');
+  await expect(page.getByLabel('Message', { exact: true })).toBeFocused();
   await page.keyboard.type('by keyboard? yes');
   await page.keyboard.press('Enter');
   await expect(dashboard.message('by keyboard? yes')).toHaveAttribute('data-state', 'delivered');

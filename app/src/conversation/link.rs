@@ -167,15 +167,31 @@ async fn ensure_history(context: Context) -> HistoryState {
     }
 }
 
-async fn read_frames(mut socket: WebSocket, context: Context, backoff: &mut Backoff) -> NextStep {
-    while let Some(Ok(Message::Text(text))) = socket.next().await {
-        let Ok(frame) = serde_json::from_str(&text) else {
-            continue;
-        };
-        match handle_frame(frame, context) {
-            NextStep::Continue => backoff.reset(),
-            then => return then,
+/// Handles the frames in batches, so that a busy topic does not repaint the list for every message.
+async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff) -> NextStep {
+    const MAX_BATCH: usize = 4_096;
+    /// The pause after a batch, by its size, in milliseconds. A full batch is followed by the next one at once.
+    fn pause_ms(frames: usize) -> u32 {
+        match frames {
+            MAX_BATCH => 0,
+            ..=2 => 60,
+            _ => 300,
         }
+    }
+    let mut batches = socket.ready_chunks(MAX_BATCH);
+    while let Some(batch) = batches.next().await {
+        let pause_ms = pause_ms(batch.len());
+        for message in batch {
+            let Ok(Message::Text(text)) = message else {
+                return NextStep::Reconnect;
+            };
+            match serde_json::from_str(&text).map(|frame| handle_frame(frame, context)) {
+                Ok(NextStep::Continue) => backoff.reset(),
+                Ok(then) => return then,
+                Err(error) => leptos::logging::warn!("unreadable frame on /live/topic: {error}"),
+            }
+        }
+        TimeoutFuture::new(pause_ms).await;
     }
     NextStep::Reconnect
 }

@@ -92,7 +92,7 @@ pub(super) fn lede(studio: Studio, invariants: Loaded<InvariantsReport>) -> AnyV
     view! {
         <Title text=title_text(move || format!("{} · Faults · Wiber", headline.read().plain_text())) />
         <div class="lede">
-            <h1>{crate::ui::stale::last_known(live)}<Clauses headline /></h1>
+            <h1><Clauses headline /></h1>
             <div class="actions">
                 {button("btn primary", "Heal everything", "", is_idle, Box::new(move || studio.heal_everything()))}
             </div>

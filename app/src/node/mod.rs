@@ -85,7 +85,7 @@ fn lede(page: Page, known: Memo<Vec<String>>) -> AnyView {
     view! {
         <Title text=title_text(move || title.get()) />
         <div class="lede">
-            <h1>{crate::ui::stale::last_known(live)}<Clauses headline /></h1>
+            <h1><Clauses headline /></h1>
             <div class="actions">
                 {each_name(known, controls)}
                 <nav aria-label="Nodes">{each_name(memo(move || live.node_ids()), move |id| node_link(page, id))}</nav>

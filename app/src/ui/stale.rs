@@ -52,11 +52,6 @@ where
     })
 }
 
-/// The words before a headline in the present tense, while the gateway is lost.
-pub fn last_known(live: Live) -> AnyView {
-    derived(move || (Cause::of(live) == Some(Cause::Lost)).then_some("Last known: ")).into_any()
-}
-
 /// Formats a time of day without its milliseconds.
 pub fn to_the_second(live: Live, at_ms: i64) -> String {
     live.time_of_day(at_ms).chars().take(8).collect()
