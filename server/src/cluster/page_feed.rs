@@ -6,7 +6,7 @@
 //! |---|---|
 //! | a node's state, a line of *What happened* | at once |
 //! | log positions | at once, but only once a second while they keep changing |
-//! | trace events, if the page shows them | at once, but at most ten times a second |
+//! | trace events, if the page shows them | at once, but at most ten times a second, and less often the more there are |
 //! | heartbeats, ages and latencies | every two seconds |
 //!
 //! All changed nodes are sent together, so the page shows only views that the gateway has had.
@@ -28,7 +28,6 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(IDLE_FRAME_MS as u64);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// How many frames with log positions may be sent ahead of [`BUSY_INTERVAL`].
 const BURST: u32 = 6;
-const TRACE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The frames for one page.
 pub(crate) struct PageFeed {
@@ -103,7 +102,12 @@ impl PageFeed {
         if self.waiting.trace.iter().all(is_beat) {
             return self.nodes_due();
         }
-        self.nodes_due().min(self.trace_sent_at + TRACE_INTERVAL)
+        let interval = match self.waiting.trace.len() {
+            ..64 => BUSY_INTERVAL / 10,
+            64..600 => BUSY_INTERVAL / 2,
+            _ => BUSY_INTERVAL,
+        };
+        self.nodes_due().min(self.trace_sent_at + interval)
     }
 
     fn nodes_due(&self) -> Instant {

@@ -28,6 +28,9 @@ const REST: Duration = Duration::from_millis(250);
 /// The rest after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
 const LONG_REST: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
+/// The rest after skipping [`FLOOD`] messages or more. Each answer then replaces the whole list, on a busy machine.
+const FLOOD_REST: Duration = Duration::from_secs(3);
+const FLOOD: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tail {
@@ -195,18 +198,22 @@ impl Feed {
     }
 
     fn take_tail(self, page: SearchPage) {
-        let mut is_heavy = page.records.iter().map(|record| record.bytes).sum::<u64>() >= HEAVY_BYTES;
+        let is_heavy = page.records.iter().map(|record| record.bytes).sum::<u64>() >= HEAVY_BYTES;
+        let mut skipped = 0;
         if !self.is_following() {
             self.has_news.set(true);
         } else if page.from < page.before {
-            let skipped = self.window.write().merge(page);
+            skipped = self.window.write().merge(page);
             self.skipped.set(skipped);
-            is_heavy |= skipped > 0;
         }
         self.is_resting.set(true);
         set_timeout(
             move || _ = self.is_resting.try_set(false),
-            if is_heavy { LONG_REST } else { REST },
+            match skipped {
+                0 if !is_heavy => REST,
+                FLOOD.. => FLOOD_REST,
+                _ => LONG_REST,
+            },
         );
     }
 }
