@@ -70,7 +70,20 @@ pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
 
 /// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
 pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
-    let middle = events.partition_point(|event| middle_us.is_none_or(|us| event.corrected_us < us));
+    // Fewer events can be wider than more. So a search from the middle could change the picture when the user pauses.
+    let newest = fit_around(events, events.len(), scale, width);
+    match (middle_us, events.get(newest.start + newest.len() / 2)) {
+        (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(
+            events,
+            events.partition_point(|event| event.corrected_us < us),
+            scale,
+            width,
+        ),
+        _ => newest,
+    }
+}
+
+fn fit_around(events: &[&TraceEvent], middle: usize, scale: Scale, width: i64) -> Range<usize> {
     let around = |count: usize| {
         let start = middle.saturating_sub(count / 2).min(events.len() - count);
         start..start + count

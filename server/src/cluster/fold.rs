@@ -55,8 +55,9 @@ struct NodeFold {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Whether a cluster event has said why the node takes no part in the cluster.
-    is_explained: bool,
+    /// Set once a cluster event has said why the node takes no part in the cluster: the process id, and whether the
+    /// reason was the node's own. A change of either is a new event.
+    explained: Option<(u32, bool)>,
 }
 
 impl NodeFold {
@@ -76,7 +77,7 @@ impl NodeFold {
             rate: Rate::default(),
             is_configured,
             is_removed: false,
-            is_explained: false,
+            explained: None,
         }
     }
 

@@ -95,7 +95,11 @@ impl Fold {
                 (Some(members), Some(status)) => event_texts::of_standing(status, members),
                 _ => None,
             };
-            let was_explained = std::mem::replace(&mut fold.is_explained, text.is_some());
+            let explained = text
+                .as_ref()
+                .and(fold.view.status.as_ref())
+                .map(|status| (status.pid, status.out_of_service.is_some()));
+            let was_explained = std::mem::replace(&mut fold.explained, explained) == explained;
             if let Some(text) = text.filter(|_| !was_explained) {
                 self.add_event(Some(node), at_ms, text);
             }
