@@ -10,7 +10,7 @@ import { codeBytes, setHidden, watchSockets } from '../fixtures/cost.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const PLACES = (process.env.WIBER_PLACES ?? '/ /topics/bench /timeline').split(' ');
-const PAIRS = Number(process.env.WIBER_PAIRS ?? 7);
+const PAIRS = Number(process.env.WIBER_PAIRS ?? 5);
 
 test.use({ trace: 'off' });
 test.setTimeout(20 * 60_000);

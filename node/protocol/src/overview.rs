@@ -54,6 +54,7 @@ impl TopicOrder {
 pub struct OverviewQuery {
     /// A part of the name, `^` and the start of the name, or a pattern.
     pub filter: String,
+    /// The order of the topics.
     pub sort: TopicOrder,
     /// The value of `next_after` on the previous page.
     pub after: String,
