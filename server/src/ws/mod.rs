@@ -160,17 +160,16 @@ impl Sockets {
                 format!("Too many WebSockets: {} are open. Try again later.", self.limit),
             )
         })?;
-        let sockets = self.clone();
+        // Shutdown waits for this token, so that every socket can send its close frame. The token must exist before the
+        // browser gets the answer to its upgrade.
+        let (tracked, closing) = (self.tasks.token(), self.closing.clone());
         let Upgrade { upgrade, revoked } = upgrade;
         let upgrade = upgrade
             .max_message_size(MAX_INCOMING_BYTES)
             .max_frame_size(MAX_INCOMING_BYTES);
         Ok(upgrade.on_upgrade(async move |socket| {
-            let closing = sockets.closing.clone();
-            // Shutdown waits for the tracked tasks, so that every socket can send its close frame.
-            let pumping = pump::pump(socket, frames, input, closing, revoked);
-            sockets.tasks.track_future(pumping).await;
-            drop(slot);
+            pump::pump(socket, frames, input, closing, revoked).await;
+            drop((slot, tracked));
         }))
     }
 }
