@@ -26,7 +26,8 @@ export default defineConfig({
     viewport: { width: 1440, height: 900 },
     locale: 'en-GB',
     screenshot: 'only-on-failure',
-    trace: { mode: 'retain-on-failure', screenshots: false },
+    // Snapshots copy the whole page at every step, which CI has no time for.
+    trace: { mode: 'retain-on-failure', screenshots: false, snapshots: process.env.CI !== 'true' },
     launchOptions: {
       executablePath: installed,
       args: [
