@@ -6,6 +6,9 @@ import { expectGoodLooks } from '../fixtures/looks.ts';
 import { Publisher } from '../fixtures/publisher.ts';
 import { expect, test } from '../fixtures/test.ts';
 
+// A snapshot of 10,000 lines would block the page whose frames a test measures.
+test.use({ trace: 'off' });
+
 test.use({ gatewayOptions: ['--allow-faults'] });
 const SOON = { timeout: 10_000 };
 
