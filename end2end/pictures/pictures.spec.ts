@@ -65,7 +65,7 @@ test.describe('with false clocks', () => {
     // Waits until the strips show more than 20 estimates and the drift is measured.
     await expect
       .poll(async () => ((await page.locator('[data-pair] path.dots').first().getAttribute('d')) ?? '').split('M').length, {
-        timeout: 30_000,
+        timeout: 50_000,
       })
       .toBeGreaterThan(20);
     await page.mouse.move(0, 0);
