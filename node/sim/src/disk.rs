@@ -68,6 +68,10 @@ impl Disk for SimDisk {
         Ok(self.file(path, file))
     }
 
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        Some(self.file(path, self.memory.open_direct(path)?))
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.seen(to, self.memory.rename(from, to))
     }

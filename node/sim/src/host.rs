@@ -135,7 +135,7 @@ impl Host {
             config,
             timings,
             index,
-            disk: Mutex::new(MemoryDisk::new()),
+            disk: Mutex::new(blank_disk(index)),
             sync_ms: AtomicU64::new(1),
             step_takes_power: AtomicBool::new(false),
             excused: AtomicBool::new(false),
@@ -418,7 +418,7 @@ impl Host {
             }
             End::PowerLoss => disk.crash(self.dice.word()),
             End::Wipe => {
-                *self.disk.lock() = MemoryDisk::new();
+                *self.disk.lock() = blank_disk(self.index);
                 self.is_full.store(false, Relaxed);
             }
         }
@@ -434,4 +434,11 @@ fn clock(world: &World, index: usize) -> SimClock {
     let within =
         |most: u64| i64::try_from(dice.between(0, 2 * most)).unwrap_or(0) - i64::try_from(most).unwrap_or(0);
     SimClock::new(world.clone(), within(300_000), within(100_000))
+}
+
+/// Returns an empty disk for the host at `index`. Every other host has a file system with direct writes.
+fn blank_disk(index: usize) -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    disk.offer_direct_writes(index.is_multiple_of(2));
+    disk
 }

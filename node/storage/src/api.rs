@@ -96,7 +96,7 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// writer's thread.
 pub trait Observer: Send + Sync {
     /// A flush ended. `bytes` is the number of bytes written since the previous flush, `elapsed` is the duration of the
-    /// sync alone, and `last_index` is the newest durable index.
+    /// last write and the sync, and `last_index` is the newest durable index.
     ///
     /// Also called after the newest entries were deleted, because `last_index` may then be lower. In this case, `bytes`
     /// and `elapsed` are 0.

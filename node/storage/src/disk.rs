@@ -5,12 +5,20 @@
 
 use std::{io, path::Path, sync::Arc};
 
+/// The unit of direct writes, in bytes.
+pub(crate) const BLOCK_BYTES: usize = 4096;
+
 /// A file system and a clock.
 pub trait Disk: Send + Sync {
     /// Creates an empty file for reading and writing. Fails if the file exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+    /// Opens an existing file for direct writes, which bypass the page cache. Returns `None` if that is not possible.
+    ///
+    /// The position, the length and the memory address of each write must be multiples of 4,096. The file's other handles
+    /// read what was written, and their syncs make it durable.
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>>;
     /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn unlink(&self, path: &Path) -> io::Result<()>;

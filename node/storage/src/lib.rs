@@ -66,6 +66,7 @@
 //! copy is never taken for a real frame.
 
 mod api;
+mod appender;
 mod disk;
 mod error;
 mod failure;

@@ -42,6 +42,7 @@ struct Inner {
     /// The free space on the disk, in bytes. `None` if there is no limit.
     free_bytes: Option<u64>,
     is_copy_on_write: bool,
+    offers_direct_writes: bool,
     counts: DiskCounts,
 }
 
@@ -129,6 +130,11 @@ impl MemoryDisk {
         self.inner.lock().is_copy_on_write = is_copy_on_write;
     }
 
+    /// Decides whether [`crate::Disk::open_direct`] succeeds. At first it does not.
+    pub fn offer_direct_writes(&self, is_offered: bool) {
+        self.inner.lock().offers_direct_writes = is_offered;
+    }
+
     /// Returns whether the power has failed because of [`MemoryDisk::cut_power_after`].
     pub fn is_off(&self) -> bool {
         self.inner.lock().changes_left == Some(0)
@@ -203,6 +209,7 @@ impl MemoryDisk {
             names: inner.names.clone(),
             durable_names: inner.names.clone(),
             folders: inner.folders.clone(),
+            offers_direct_writes: inner.offers_direct_writes,
             ..Inner::default()
         };
         Self {
@@ -269,6 +276,7 @@ impl MemoryDisk {
             disk: self.clone(),
             file,
             epoch,
+            is_direct: false,
         })
     }
 }

@@ -54,6 +54,22 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile(file)))
     }
 
+    #[cfg(target_os = "linux")]
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        use rustix::fs::{FsWord, Mode, OFlags, fstatfs, open};
+        // These two file systems keep cached reads consistent with direct writes.
+        const EXT4: FsWord = 0xef53;
+        const XFS: FsWord = 0x5846_5342;
+        let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+        let file = open(path, flags, Mode::empty()).ok()?;
+        matches!(fstatfs(&file).ok()?.f_type, EXT4 | XFS).then(|| Arc::new(RealFile(file.into())) as _)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn open_direct(&self, _: &Path) -> Option<Arc<dyn DiskFile>> {
+        None
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
@@ -143,7 +159,14 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
-        self.0.write_all_at(buf, position)
+        let written = self.0.write_all_at(buf, position);
+        // A disk with larger blocks refuses direct writes. The file then uses the page cache.
+        #[cfg(target_os = "linux")]
+        if written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+            rustix::fs::fcntl_setfl(&self.0, rustix::fs::OFlags::empty())?;
+            return self.0.write_all_at(buf, position);
+        }
+        written
     }
 
     #[cfg(target_os = "linux")]

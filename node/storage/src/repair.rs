@@ -3,10 +3,7 @@
 //!
 //! The previous process may have ended before its newest data was on disk. So repair writes and syncs this data again.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::path::{Path, PathBuf};
 
 use crate::{
     api::{LogOptions, Recovered},
@@ -187,14 +184,8 @@ impl Resuming<'_> {
         let header = &found.last_header;
         let path = segment_path(self.dir, header.base_index);
         let file = with_context("open", &path, self.disk.open(&path))?;
-        // There is always a last segment, because recovery refuses a log without segments.
-        let (id, len_bytes, from) = found.segments.last().map_or((SegmentId(0), 0, 0), |segment| {
-            (
-                segment.id,
-                segment.len_bytes,
-                segment.nearest(found.scanned.flushed_end).1,
-            )
-        });
+        let segment = (found.segments.last()).expect("recovery refuses a log without segments");
+        let (len_bytes, (_, from)) = (segment.len_bytes, segment.nearest(found.scanned.flushed_end));
         // Zeros after the last frame stay. Truncating the file would also give up its reserved disk space.
         if found.recovered.cut_bytes > 0 {
             with_context("truncate", &path, file.set_len(len_bytes))?;
@@ -209,16 +200,7 @@ impl Resuming<'_> {
             prefix_hash: found.scanned.prefix_hash,
             chain_from: header.chain_from,
         };
-        let stamp = self.options.stamp;
-        Ok(Tail::resume(
-            path,
-            Arc::clone(&file),
-            stamp,
-            id,
-            header.base_index,
-            len_bytes,
-            end,
-        ))
+        Tail::resume(self.disk, path, file, self.options.stamp, segment, end)
     }
 }
 

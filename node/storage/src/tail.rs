@@ -10,10 +10,11 @@ use std::{
 
 use crate::{
     api::{Stamp, StoredEntry},
+    appender::Appender,
     disk::{Disk, DiskFile},
     failure::{Failure, with_context},
-    format::{FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes},
-    segment::{SPARSE_INDEX_SPACING_BYTES, SegmentId, segment_path},
+    format::{FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes},
+    segment::{SPARSE_INDEX_SPACING_BYTES, Segment, SegmentId, segment_path},
 };
 
 /// If the buffer reaches this size, its frames are written before the next flush, to limit the memory.
@@ -27,14 +28,12 @@ pub(crate) struct Tail {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     seed: FrameSeed,
-    /// The size of the header and the frames in the file, without the zeros after them.
-    written_bytes: u64,
+    /// Knows where the file's frames end, and has the frames that are not written yet.
+    appender: Appender,
     /// The file can grow to this size even if the disk is full.
     reserved_bytes: u64,
     /// The size of the file, including the zeros after its frames.
     filled_bytes: u64,
-    /// Frames that are not written to the file yet. They will be written at the position `written_bytes`.
-    buf: Vec<u8>,
     /// New points of the sparse index: the log index of an entry, and the entry's position in the file. One point is
     /// added about every [`SPARSE_INDEX_SPACING_BYTES`].
     index_points: Vec<(u64, u64)>,
@@ -127,7 +126,8 @@ impl Tail {
         };
         let file = with_context("create", &path, disk.create(&path))?;
         with_context("write", &path, file.write_at(&header.encode(), 0))?;
-        let mut tail = Self::resume(path, file, stamp, id, end.index, SEGMENT_HEADER_BYTES as u64, end);
+        let segment = Segment::new(id, end.index);
+        let mut tail = Self::resume(disk, path, file, stamp, &segment, end)?;
         tail.reserve(reserve_bytes)?;
         with_context("fsync", &tail.path, tail.file.sync_all())?;
         with_context("fsync", dir, disk.sync_dir(dir))?;
@@ -175,37 +175,36 @@ impl Tail {
         UnusedReservation {
             path: self.path.clone(),
             file: Arc::clone(&self.file),
-            size_bytes: self.written_bytes,
-            is_needed: self.reserved_bytes.max(self.filled_bytes) > self.written_bytes,
+            size_bytes: self.appender.written_bytes(),
+            is_needed: self.reserved_bytes.max(self.filled_bytes) > self.appender.written_bytes(),
         }
     }
 
-    /// Continues a segment whose first `written_bytes` are durable.
+    /// Continues `segment` after its last frame. The frames must be durable.
     pub(crate) fn resume(
+        disk: &dyn Disk,
         path: PathBuf,
         file: Arc<dyn DiskFile>,
         stamp: Stamp,
-        id: SegmentId,
-        base_index: u64,
-        written_bytes: u64,
+        segment: &Segment,
         end: End,
-    ) -> Self {
-        Self {
-            id,
+    ) -> Result<Self, Failure> {
+        let appender = Appender::open(disk, &path, &file, segment.len_bytes);
+        Ok(Self {
+            id: segment.id,
+            appender: with_context("read", &path, appender)?,
             path,
             file,
-            seed: FrameSeed::new(stamp, base_index),
-            written_bytes,
-            reserved_bytes: written_bytes,
-            filled_bytes: written_bytes,
-            buf: Vec::new(),
+            seed: FrameSeed::new(stamp, segment.base_index),
+            reserved_bytes: segment.len_bytes,
+            filled_bytes: segment.len_bytes,
             index_points: Vec::new(),
             unsynced_bytes: 0,
             end_index: end.index,
             last_term: end.last_term,
             prefix_hash: end.prefix_hash,
             chain_from: end.chain_from,
-        }
+        })
     }
 
     pub(crate) fn end(&self) -> End {
@@ -223,7 +222,7 @@ impl Tail {
 
     /// Returns the size of the segment, including buffered frames.
     pub(crate) fn len_bytes(&self) -> u64 {
-        self.written_bytes + self.buf.len() as u64
+        self.appender.written_bytes() + self.appender.pending_bytes() as u64
     }
 
     /// Returns whether an entry of `entry_len` bytes belongs in the next segment. Every segment takes at least one
@@ -254,16 +253,15 @@ impl Tail {
         {
             self.index_points.push((entry.index, position));
         }
-        let frame_end = self.buf.len() + header.frame_bytes();
-        self.buf.reserve(header.frame_bytes());
-        self.buf.extend_from_slice(&header.encode(self.seed, position));
-        self.buf.extend_from_slice(&entry.bytes);
-        self.buf.resize(frame_end, 0);
+        let padding_bytes = header.frame_bytes() - FRAME_HEADER_BYTES - entry.bytes.len();
+        self.appender.push(&header.encode(self.seed, position));
+        self.appender.push(&entry.bytes);
+        self.appender.push(&[0; 8][..padding_bytes]);
         self.unsynced_bytes += header.frame_bytes() as u64;
         self.end_index = entry.index + 1;
         self.last_term = entry.term;
         self.prefix_hash = prefix_hash;
-        if self.buf.len() >= WRITE_CHUNK_BYTES {
+        if self.appender.pending_bytes() >= WRITE_CHUNK_BYTES {
             self.write_out(0)?;
         }
         Ok(())
@@ -273,7 +271,7 @@ impl Tail {
     /// faster than making the file longer.
     fn zeros_ahead(&self, fill_bytes: u64) -> u64 {
         let end = self.len_bytes();
-        if self.buf.len() > FILL_FOR_BYTES || end <= self.filled_bytes {
+        if self.appender.pending_bytes() > FILL_FOR_BYTES || end <= self.filled_bytes {
             return 0;
         }
         // Writing zeros beyond the reserved space could fail on a full disk.
@@ -281,32 +279,22 @@ impl Tail {
     }
 
     fn write_out(&mut self, zeros: u64) -> Result<(), Failure> {
-        if self.buf.is_empty() {
-            return Ok(());
+        if self.appender.pending_bytes() > 0 {
+            let written = self.appender.write(usize::try_from(zeros).unwrap_or(0));
+            let end = with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
+            self.filled_bytes = self.filled_bytes.max(end);
         }
-        let len = self.buf.len();
-        self.buf.resize(len + usize::try_from(zeros).unwrap_or(0), 0);
-        let written = self.file.write_at(&self.buf, self.written_bytes);
-        let filled_bytes = self.written_bytes + self.buf.len() as u64;
-        // After a failed write, the buffer must contain only the frames, so that they can be written again.
-        self.buf.truncate(len);
-        with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
-        self.filled_bytes = self.filled_bytes.max(filled_bytes);
-        self.written_bytes += len as u64;
-        self.buf.clear();
-        // Frees memory if a large entry has made the buffer grow.
-        self.buf.shrink_to(2 * WRITE_CHUNK_BYTES);
         Ok(())
     }
 
     /// Writes the buffered frames, and up to `fill_bytes` of zeros after them, and syncs the file. Returns the number
-    /// of synced bytes and the duration of the sync in microseconds, or `None` if there was nothing to sync.
+    /// of synced bytes and the duration of both steps in microseconds, or `None` if there was nothing to sync.
     pub(crate) fn flush(&mut self, disk: &dyn Disk, fill_bytes: u64) -> Result<Option<(u64, u64)>, Failure> {
         if self.unsynced_bytes == 0 {
             return Ok(None);
         }
-        self.write_out(self.zeros_ahead(fill_bytes))?;
         let start_us = disk.now_us();
+        self.write_out(self.zeros_ahead(fill_bytes))?;
         with_context("fdatasync", &self.path, self.file.sync_data())?;
         let elapsed_us = disk.now_us().saturating_sub(start_us);
         Ok(Some((std::mem::take(&mut self.unsynced_bytes), elapsed_us)))

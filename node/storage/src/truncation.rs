@@ -61,8 +61,9 @@ impl Writer {
         }
         with_context("truncate", &path, file.set_len(len_bytes)).map_err(Failure::of_repeatable_write)?;
         with_context("fsync", &path, file.sync_all())?;
-        let stamp = self.options.stamp;
-        self.tail = Tail::resume(path, file, stamp, segment.id, segment.base_index, len_bytes, end);
+        let mut segment = segment;
+        segment.len_bytes = len_bytes;
+        self.tail = Tail::resume(&*self.disk, path, file, self.options.stamp, &segment, end)?;
         self.must_roll = false;
         Ok(())
     }

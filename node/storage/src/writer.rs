@@ -131,18 +131,18 @@ impl Writer {
 
     /// Runs one command. If it fails because the disk is full, the same command can run again.
     fn execute(&mut self, task: &Task) -> Result<(), Failure> {
-        match task {
-            Task::Append { entries, .. } => return self.append(entries),
-            Task::Committed { term, index } => return self.save_committed(*term, *index),
-            _ => self.flush_staged()?,
+        if let Task::Append { entries, .. } = task {
+            return self.append(entries);
         }
+        self.flush_staged()?;
         match task {
             Task::Vote { vote, .. } => self.save_vote(vote),
             Task::Truncate { end_index, .. } => self.truncate(*end_index),
             Task::Purge { term, index, .. } => self.purge(*term, *index),
             Task::RaiseVersion { .. } => self.raise_version(),
             Task::Probe { .. } => self.save_start(self.start),
-            Task::Append { .. } | Task::Committed { .. } | Task::Barrier { .. } => Ok(()),
+            Task::Committed { term, index } => self.save_committed(*term, *index),
+            Task::Append { .. } | Task::Barrier { .. } => Ok(()),
         }
     }
 

@@ -248,9 +248,11 @@ impl Model {
     }
 }
 
-fn run(cycles: &[PowerCycle], hot_tail_bytes: usize, fill_bytes: u64) {
+fn run(cycles: &[PowerCycle], hot_tail_bytes: usize, fill_bytes: u64, is_direct: bool) {
+    let disk = MemoryDisk::new();
+    disk.offer_direct_writes(is_direct);
     let mut model = Model {
-        disk: MemoryDisk::new(),
+        disk,
         hot_tail_bytes,
         fill_bytes,
         view: View::default(),
@@ -302,8 +304,9 @@ proptest! {
         cycles in proptest::collection::vec(cycle(), 1..6),
         hot_tail_bytes in prop_oneof![Just(0_usize), Just(2_000)],
         fill_bytes in prop_oneof![Just(0_u64), Just(150), Just(2_000)],
+        is_direct: bool,
     ) {
-        run(&cycles, hot_tail_bytes, fill_bytes);
+        run(&cycles, hot_tail_bytes, fill_bytes, is_direct);
     }
 }
 

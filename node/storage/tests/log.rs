@@ -220,6 +220,42 @@ fn a_read_detects_a_flipped_byte_and_reports_its_position() {
     );
 }
 
+/// On ext4 and XFS, the writer bypasses the page cache that the readers use.
+#[test]
+fn an_entry_is_readable_from_its_file_while_later_ones_are_written_to_the_same_block() {
+    const ENTRIES: u64 = 600;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let options = wiber_storage::LogOptions {
+        reserve_bytes: 1 << 20,
+        fill_bytes: 32 << 10,
+        ..options(1 << 20, 0)
+    };
+    let open = || {
+        let disk = Arc::new(RealDisk::new());
+        Log::open(dir.path(), options.clone(), disk, Arc::new(NoObserver))
+    };
+    let (log, _) = open().unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while log.flushed_index() < Some(ENTRIES - 1) && log.failed().is_none() {
+                if let Some(last) = log.flushed_index() {
+                    let read = log.read(last, last + 1, usize::MAX).unwrap();
+                    assert_eq!(read, [entry(last, 1, 333, 0)]);
+                }
+            }
+        });
+        for index in 0..ENTRIES {
+            let (done, wait) = waiting();
+            log.append(vec![entry(index, 1, 333, 0)], done).unwrap();
+            wait().unwrap();
+        }
+    });
+    log.close();
+    let (log, recovered) = open().unwrap();
+    assert_eq!((recovered.last, recovered.cut_bytes), (Some((1, ENTRIES - 1)), 0));
+    assert_eq!(log.read(0, ENTRIES, usize::MAX).unwrap(), entries(0..ENTRIES, 1, 333));
+}
+
 #[test]
 fn reads_during_truncations_and_purges_see_one_history() {
     let dir = tempfile::tempdir().unwrap();

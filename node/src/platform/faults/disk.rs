@@ -58,6 +58,10 @@ impl Disk for Slow<dyn Disk> {
         self.inner.open(path).map(|file| self.slow(file))
     }
 
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        self.inner.open_direct(path).map(|file| self.slow(file))
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.inner.rename(from, to)
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Change, Content, DiskOp, Inner, MemoryDisk, NameChange};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 
 impl Disk for MemoryDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -25,6 +25,16 @@ impl Disk for MemoryDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let inner = self.inner.lock();
         Ok(self.handle(inner.find(path)?, inner.epoch))
+    }
+
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        let inner = self.inner.lock();
+        Some(Arc::new(MemoryFile {
+            disk: self.clone(),
+            file: inner.find(path).ok().filter(|_| inner.offers_direct_writes)?,
+            epoch: inner.epoch,
+            is_direct: true,
+        }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -94,6 +104,7 @@ pub(super) struct MemoryFile {
     pub(super) disk: MemoryDisk,
     pub(super) file: usize,
     pub(super) epoch: u64,
+    pub(super) is_direct: bool,
 }
 
 impl MemoryFile {
@@ -145,8 +156,13 @@ impl DiskFile for MemoryFile {
     }
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
+        let position = to_usize(position)?;
+        let is_aligned = |number: &usize| number.is_multiple_of(BLOCK_BYTES);
+        if self.is_direct && ![position, buf.len(), buf.as_ptr().addr()].iter().all(is_aligned) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
         self.change(Change::Write {
-            position: to_usize(position)?,
+            position,
             bytes: buf.to_vec(),
         })
     }

@@ -207,6 +207,10 @@ impl Disk for HookedDisk {
         Ok(self.file(self.disk.open(path)?))
     }
 
+    fn open_direct(&self, _: &Path) -> Option<Arc<dyn DiskFile>> {
+        None
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)
     }
