@@ -201,6 +201,7 @@ impl Node {
         let clients = Arc::new(Clients {
             replica: replica.clone(),
             stamper: Arc::new(stamper),
+            coordinators: Arc::default(),
             trace,
             counters: local.counters.clone(),
             cursors: Arc::default(),
@@ -315,6 +316,7 @@ impl Node {
             self.host_names.clone(),
             self.board.clone(),
             self.operator.clone(),
+            self.clients.coordinators.clone(),
             ended.clone(),
         ));
         let listener = tokio::net::TcpListener::from_std(ports.time_lines)?;

@@ -12,7 +12,6 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
-    consumer_groups::Coordinators,
     disk_space::DiskSpace,
     history::Histories,
     index::Index,
@@ -38,8 +37,6 @@ pub struct Replica {
     pub watermarks: Arc<Watermarks>,
     pub rates: Arc<Rates>,
     pub publisher: Publisher,
-    /// The coordinators of the consumer groups that have members on this node.
-    pub coordinators: Arc<Coordinators>,
     pub links: Arc<Links>,
     /// The comparisons of this node's committed log with those of the other members.
     pub histories: Arc<Histories>,

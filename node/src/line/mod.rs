@@ -23,6 +23,7 @@ pub use memory_budget::MemoryBudget;
 pub use subscription::LAG_RECORDS;
 
 use crate::{
+    consumer_groups::Coordinators,
     metrics::Counters,
     publish::Stamper,
     replica::{Replica, ReplicaCell},
@@ -36,6 +37,8 @@ const NOT_LOADED: &str = "this node has not loaded its log yet, or is not in a c
 pub struct Clients {
     pub replica: ReplicaCell,
     pub stamper: Arc<Stamper>,
+    /// The coordinators of the consumer groups that have members on this node.
+    pub coordinators: Arc<Coordinators>,
     pub trace: Trace,
     pub counters: Arc<Counters>,
     /// The number of running subscriptions of all connections.

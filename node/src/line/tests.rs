@@ -26,6 +26,7 @@ fn clients() -> Arc<Clients> {
     let lamport = Arc::new(lamport);
     let name = || "n1".to_owned();
     Arc::new(Clients {
+        coordinators: Arc::default(),
         replica: ReplicaCell::default(),
         stamper: Arc::new(Stamper::new(name(), clock.clone(), lamport.clone(), 1)),
         trace: Trace::new(name(), 0, clock, lamport, 1),

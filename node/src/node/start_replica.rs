@@ -217,7 +217,6 @@ impl Node {
             running: RunningTime::new(self.local.clock.monotonic_us()),
             candidacy,
             leader_heard: Mutex::default(),
-            coordinators: Arc::default(),
             majority_lost: AtomicBool::new(false),
             heartbeats_paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),

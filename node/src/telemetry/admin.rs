@@ -49,7 +49,7 @@ use wiber_protocol::status::{ClockFault, Fault, InjectedFault, NodeStatus, Role}
 
 use self::events::Events;
 use crate::{
-    clock::FaultError, membership::operator::Operator, metrics::Counters, security::Gate, trace::Trace,
+    clock::FaultError, consumer_groups::Coordinators, membership::operator::Operator, metrics::Counters, security::Gate, trace::Trace,
 };
 
 /// The functions of a node that the admin port uses.
@@ -96,6 +96,7 @@ pub type BackupParts = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 struct Admin {
     source: Arc<dyn StatusSource>,
     operator: Arc<Operator>,
+    coordinators: Arc<Coordinators>,
     events: Arc<Events>,
 }
 
@@ -108,6 +109,7 @@ pub async fn serve(
     host_names: Vec<String>,
     source: Arc<dyn StatusSource>,
     operator: Arc<Operator>,
+    coordinators: Arc<Coordinators>,
     shutdown: CancellationToken,
 ) {
     let events = Arc::new(Events::new(Arc::clone(&source), shutdown.clone()));
@@ -115,6 +117,7 @@ pub async fn serve(
         Admin {
             source,
             operator,
+            coordinators,
             events: Arc::clone(&events),
         },
         host_names,

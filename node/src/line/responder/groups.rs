@@ -68,7 +68,7 @@ impl Responder {
             max_in_flight: max_in_flight as usize,
             limit: member.limit.unwrap_or(u64::MAX),
         };
-        let coordinators = replica.coordinators.clone();
+        let coordinators = self.clients.coordinators.clone();
         let joined = coordinators.join(&replica, &stamper, term, names, capacity, self.address);
         let (membership, handle) = match joined.await {
             Ok(joined) => joined,
@@ -129,7 +129,7 @@ impl Responder {
         if replica.state.read().groups.get(topic, group).is_some() {
             return Ok(Ok(1));
         }
-        replica.coordinators.forget_history(topic, group);
+        self.clients.coordinators.forget_history(topic, group);
         self.first_offset(replica, topic, start).await
     }
 
@@ -181,7 +181,7 @@ impl Responder {
         lines.retain(|line| self.rights.lists(&line.topic));
         if matches!(replica.leader(), Leader::Own { .. }) {
             for line in &mut lines {
-                let members = replica.coordinators.members(&line.topic, &line.group);
+                let members = self.clients.coordinators.members(&line.topic, &line.group);
                 line.members = Some(members as u64);
             }
         }

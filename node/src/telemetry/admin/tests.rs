@@ -133,6 +133,7 @@ impl Served {
             vec!["box7".into()],
             source,
             operator,
+            Arc::default(),
             shutdown.clone(),
         ));
         Self {

@@ -37,7 +37,7 @@ pub(super) async fn overview(
     let leads = matches!(replica.leader(), Leader::Own { .. });
     let mut groups = replica.state.read().group_lines(|_| true);
     for line in &mut groups {
-        line.members = leads.then(|| replica.coordinators.members(&line.topic, &line.group) as u64);
+        line.members = leads.then(|| admin.coordinators.members(&line.topic, &line.group) as u64);
         // Dead letters that were deleted need no attention.
         let dead_topic = dead_letter_topic(&line.topic, &line.group);
         let stored = replica
@@ -98,7 +98,7 @@ pub(super) async fn groups(
     keep_most_lagging(&mut lines);
     let mut groups = Vec::new();
     for line in lines {
-        if let Some(mut report) = replica.coordinators.report(&replica, &topic, &line.group).await {
+        if let Some(mut report) = admin.coordinators.report(&replica, &topic, &line.group).await {
             if group.is_none() {
                 (report.members, report.events) = (Vec::new(), Vec::new());
             }
