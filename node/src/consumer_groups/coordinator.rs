@@ -4,6 +4,8 @@
 //! it, does not acknowledge it in time, or leaves. After the maximum number of delivery attempts, the record becomes a
 //! dead letter.
 //!
+//! A member's next record is planned as soon as its acknowledgement is submitted, so that both share one commit.
+//!
 //! A new leader does not know which records are still being processed. It redelivers all unacknowledged records at
 //! once, so two members may process the same record. If a record has no delivery attempts left, the new leader waits
 //! for the acknowledgement timeout, and then makes the record a dead letter.
@@ -125,9 +127,10 @@ struct Member {
 }
 
 impl Member {
-    fn capacity(&self) -> usize {
+    /// Returns how many more records the member can take once it holds `released` fewer.
+    fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
-        self.max_in_flight.saturating_sub(self.held).min(remaining)
+        (self.max_in_flight + released).saturating_sub(self.held).min(remaining)
     }
 }
 
@@ -136,6 +139,8 @@ struct PendingAck {
     member: MemberId,
     delivery: u32,
     deadline: Duration,
+    /// Whether an acknowledgement is on its way into the log.
+    is_acking: bool,
 }
 
 /// The coordinator of a group. All times are durations since the coordinator started.
@@ -205,6 +210,16 @@ impl Coordinator {
         true
     }
 
+    /// Notes that an acknowledgement of `offsets` was submitted. It will precede the next plan in the log.
+    pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: View<'_>) {
+        // The state refuses an acknowledgement that goes beyond the delivered records.
+        if !offsets.is_empty() && *offsets.end() <= view.group.highest() {
+            for (_, pending_ack) in self.pending_acks.range_mut(offsets) {
+                pending_ack.is_acking = true;
+            }
+        }
+    }
+
     /// Lets a member receive one more record, in place of one that was deleted before it was sent.
     pub(crate) fn refund(&mut self, member: MemberId) {
         if let Some(member) = self.members.get_mut(&member) {
@@ -262,6 +277,23 @@ impl Coordinator {
 
     /// Returns the next plan. `is_ready` returns whether a member can receive records now.
     pub(crate) fn plan(&self, now: Duration, view: View<'_>, is_ready: impl Fn(MemberId) -> bool) -> Plan {
+        let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
+        for pending_ack in self.pending_acks.values().filter(|pending_ack| pending_ack.is_acking) {
+            *acking.entry(pending_ack.member).or_default() += 1;
+        }
+        let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
+        // A member may leave as soon as its acknowledgement is confirmed. A record must not spend its last attempt on
+        // such a member, or it would become a dead letter unseen.
+        let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
+            record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
+        };
+        if plan.deliver.iter().any(is_at_risk) {
+            return self.plan_for(now, view, self.capacities(&is_ready, &BTreeMap::new()));
+        }
+        plan
+    }
+
+    fn plan_for(&self, now: Duration, view: View<'_>, mut capacities: VecDeque<(MemberId, usize)>) -> Plan {
         let (group, next) = (view.group, view.group.next_offset());
         let is_abandoned =
             |offset: &u64| view.topic.is_gap(*offset) && !self.pending_acks.contains_key(offset);
@@ -274,15 +306,17 @@ impl Coordinator {
                 .collect(),
             ..Plan::default()
         };
-        let mut capacities = self.capacities(is_ready);
         let may_dead_letter = now >= self.no_dead_letters_before;
         let earlier_leaders_expired = now >= self.earlier_leaders_expire_at;
-        let window_end = view.topic.window_end(next);
+        let (window_end, highest) = (view.topic.window_end(next), group.highest());
         for offset in view
             .topic
             .stored_from(next)
             .take_while(|offset| *offset <= window_end)
         {
+            if capacities.is_empty() && offset > highest {
+                break;
+            }
             if group.is_done(offset) || self.pending_acks.contains_key(&offset) {
                 continue;
             }
@@ -315,12 +349,13 @@ impl Coordinator {
     }
 
     /// Returns the ready members with their free capacity. The list begins with the member whose turn is next.
-    fn capacities(&self, is_ready: impl Fn(MemberId) -> bool) -> VecDeque<(MemberId, usize)> {
+    /// `released` says for each member how many of its records no longer count as held.
+    fn capacities(&self, is_ready: impl Fn(MemberId) -> bool, released: &BTreeMap<MemberId, usize>) -> VecDeque<(MemberId, usize)> {
         let later = self.members.range(self.last_served + 1..);
         let earlier = self.members.range(..=self.last_served);
         later
             .chain(earlier)
-            .map(|(id, member)| (*id, member.capacity()))
+            .map(|(id, member)| (*id, member.capacity(released.get(id).copied().unwrap_or(0))))
             .filter(|(id, capacity)| *capacity > 0 && is_ready(*id))
             .collect()
     }
@@ -352,6 +387,7 @@ impl Coordinator {
                 member: *id,
                 delivery: delivered.delivery,
                 deadline,
+                is_acking: false,
             };
             self.pending_acks.insert(delivered.offset, pending_ack);
             let failure = self.failed.remove(&delivered.offset);

@@ -22,6 +22,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
+    ops::RangeInclusive,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -167,6 +168,8 @@ enum Request {
         offset: u64,
         reply: oneshot::Sender<bool>,
     },
+    /// Acknowledgements of these offsets are in the leader's queue.
+    ExpectAcks(Vec<RangeInclusive<u64>>),
     Report {
         reply: oneshot::Sender<Option<GroupReport>>,
     },
@@ -208,6 +211,15 @@ impl Coordinators {
         running
             .get(&key)
             .map_or(0, |running| running.members.load(Relaxed))
+    }
+
+    /// Tells a group's coordinator that acknowledgements of `offsets` are in the queue of this node, the leader of
+    /// `term`. If the coordinator is too busy for this hint, it sees them when they are committed.
+    pub fn expect_acks(&self, term: u64, (topic, group): (&str, &str), offsets: Vec<RangeInclusive<u64>>) {
+        let key = (topic.into(), group.into());
+        if let Some(running) = self.running.lock().get(&key).filter(|running| running.term == term) {
+            drop(running.requests.try_send(Request::ExpectAcks(offsets)));
+        }
     }
 
     /// Returns how long this node has run coordinators in `term`. All deliveries by earlier leaders are older than

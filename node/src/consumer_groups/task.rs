@@ -288,6 +288,13 @@ impl Task {
                 }
                 let _ = reply.send(was_held);
             }
+            Request::ExpectAcks(offsets) => {
+                if let Some(view) = self.proposer.view(&self.proposer.replica.state.read()) {
+                    for offsets in offsets {
+                        self.core.expect_ack(offsets, view);
+                    }
+                }
+            }
             Request::Report { reply } => drop(reply.send(self.report())),
         }
     }

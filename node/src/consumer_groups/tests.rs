@@ -93,6 +93,12 @@ impl Case {
         assert_eq!(outcome, PublishOutcome::GroupChanged, "ack of {offset}");
     }
 
+    /// Tells the coordinator of an acknowledgement that is not applied yet.
+    fn expect_ack(&mut self, offsets: std::ops::RangeInclusive<u64>) {
+        let view = Self::view(&self.state, self.log_start_offset);
+        self.core.expect_ack(offsets, view);
+    }
+
     fn group(&self) -> &GroupState {
         self.state.groups.get("t", "g").expect("the group")
     }

@@ -16,6 +16,39 @@ fn members_take_turns_and_hold_at_most_their_limit() {
 }
 
 #[test]
+fn the_next_record_is_planned_before_the_acknowledgement_is_committed() {
+    let mut case = Case::of(9);
+    let a = case.core.join(1);
+    assert_eq!(case.round()[&a], [(1, 1)]);
+    case.expect_ack(1..=2);
+    assert!(case.plan().is_empty(), "the state will refuse this acknowledgement");
+    case.expect_ack(1..=1);
+    let plan = case.plan();
+    assert_eq!(plan.ranges(), [2..=2]);
+    case.ack(1);
+    case.commit(&plan);
+    assert_eq!(case.deliver(&plan)[&a].len(), 1);
+    assert!(case.round().is_empty(), "the member is at its limit again");
+    assert_eq!(case.core.held(a), 1);
+}
+
+#[test]
+fn a_last_attempt_waits_for_the_commit_of_the_acknowledgement() {
+    let mut case = Case::of(2);
+    let settings = GroupSettings {
+        ack_timeout_ms: 1_000,
+        max_deliveries: 1,
+    };
+    case.change(GroupAction::Configure { settings });
+    let a = case.core.join(1);
+    assert_eq!(case.round()[&a], [(1, 1)]);
+    case.expect_ack(1..=1);
+    assert!(case.plan().is_empty());
+    case.ack(1);
+    assert_eq!(case.round()[&a], [(2, 1)]);
+}
+
+#[test]
 fn a_record_that_times_out_is_redelivered_to_another_member() {
     let mut case = Case::of(1);
     let a = case.core.join(9);

@@ -1,9 +1,9 @@
 //! Collects the messages that a client publishes, and submits them to the leader in batches.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use tokio::time::{Instant, timeout_at};
-use wiber_protocol::{event::EventKind, record::Record};
+use wiber_protocol::{event::EventKind, group_op::{GroupAction, GroupOp}, record::Record};
 
 use super::{
     super::{
@@ -95,7 +95,13 @@ impl Reader {
         // `timeout_waiting_commit`.
         let queued = async {
             match leader {
-                Leader::Own { .. } => replica.publisher.lead(submission).await,
+                Leader::Own { .. } => {
+                    let acks = acks_by_group(&submission.records);
+                    replica.publisher.lead(submission).await;
+                    for ((topic, group), offsets) in acks {
+                        self.clients.coordinators.expect_acks(term, (&topic, &group), offsets);
+                    }
+                }
                 Leader::Other { id, member, .. } => {
                     let forward = Forward {
                         leader: id,
@@ -110,4 +116,16 @@ impl Reader {
         drop(timeout_at(deadline, queued).await);
         Some(())
     }
+}
+
+/// Returns the offsets that `records` acknowledge, by topic and group.
+fn acks_by_group(records: &[Record]) -> BTreeMap<(Arc<str>, String), Vec<RangeInclusive<u64>>> {
+    let mut acks: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for record in records {
+        if let Some(GroupOp { group, action: GroupAction::Ack { offsets } }) = &record.group_op {
+            let key = (record.topic.clone(), group.clone());
+            acks.entry(key).or_default().extend(offsets.iter().cloned());
+        }
+    }
+    acks
 }
