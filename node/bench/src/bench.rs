@@ -26,8 +26,8 @@ use wiber_protocol::{line::check_topic, quantity, record::MAX_BODY_BYTES};
 pub(crate) use self::{
     answers::{Ack, Observer, number},
     latencies::Latencies,
-    lines::number_of,
-    load::{Load, Outcome, publish},
+    lines::{NATS_INBOX, number_of},
+    load::{Load, Outcome, publish, publish_to_nats},
 };
 use crate::{
     exit, interrupt,

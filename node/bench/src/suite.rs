@@ -10,9 +10,11 @@ mod conn;
 mod failover;
 mod figures;
 mod floor;
+mod groups;
 mod guard;
 mod history;
 mod home;
+mod jetstream;
 mod ledger;
 mod machine;
 mod plan;
@@ -93,6 +95,8 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
         (_, true) => Scale::Smoke,
         _ => Scale::Full,
     };
+    // Each subscriber is a connection.
+    wiber_net::open_files::raise_limit();
     let plan = Plan::new(&options.rows, scale);
     let guard = Arc::new(Guard::start(home.folder(), plan.time_limit)?);
     say(format_args!(
@@ -125,6 +129,18 @@ fn measure_session(
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
+    if rows == [Row::Jetstream] {
+        say(format_args!(
+            "{}: {}",
+            Row::Jetstream.name(),
+            Row::Jetstream.about()
+        ));
+        if let Err(error) = jetstream::measure(plan, home, guard, results) {
+            say(format_args!("  FAILED: {error:#}"));
+            results.failed(Row::Jetstream, format!("{error:#}"));
+        }
+        return Ok(());
+    }
     let has_false_clocks = rows.contains(&Row::Clocks);
     let options: NodeOptions = if has_false_clocks {
         clocks::NODE_OPTIONS
@@ -146,7 +162,11 @@ fn measure_session(
             results,
         };
         let measured = match row {
-            Row::Latency | Row::Pipelined | Row::Parallel | Row::Large => speed::measure(*row, &mut bench),
+            Row::Latency | Row::Pipelined | Row::Parallel | Row::Kilobyte | Row::Large => {
+                speed::measure(*row, &mut bench)
+            }
+            Row::Groups => groups::measure(&mut bench),
+            Row::Jetstream => unreachable!("this row has a session of its own"),
             Row::History => history::measure(&mut bench),
             Row::Subscribers => subscribers::measure(&mut bench),
             Row::Failover => failover::killed_and_stopped(&mut bench),
@@ -180,8 +200,7 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     fn note(&mut self, figure: Figure) {
-        say(format_args!("  {}", figure.line()));
-        self.results.figures.push(figure);
+        self.results.note(figure);
     }
 
     /// Records a figure. The whole run fails if the figure misses its target.

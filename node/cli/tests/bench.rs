@@ -93,6 +93,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "bench-suite",
             "--smoke",
             "pipelined",
+            "groups",
             "silence",
             "clocks",
             "topics",
@@ -116,7 +117,10 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
         .filter_map(|figure| figure["row"].as_str())
         .collect();
     rows.dedup();
-    assert_eq!(rows, ["pipelined", "silence", "clocks", "topics", "keys"]);
+    assert_eq!(
+        rows,
+        ["pipelined", "groups", "silence", "clocks", "topics", "keys"]
+    );
     let met = |name: &str| {
         let mut named = figures.iter().filter(|figure| figure["name"] == name);
         named.next().map(|figure| figure["met"].clone())

@@ -130,7 +130,9 @@ impl Member {
     /// Returns how many more records the member can take once it holds `released` fewer.
     fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
-        (self.max_in_flight + released).saturating_sub(self.held).min(remaining)
+        (self.max_in_flight + released)
+            .saturating_sub(self.held)
+            .min(remaining)
     }
 }
 
@@ -278,7 +280,11 @@ impl Coordinator {
     /// Returns the next plan. `is_ready` returns whether a member can receive records now.
     pub(crate) fn plan(&self, now: Duration, view: View<'_>, is_ready: impl Fn(MemberId) -> bool) -> Plan {
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
-        for pending_ack in self.pending_acks.values().filter(|pending_ack| pending_ack.is_acking) {
+        for pending_ack in self
+            .pending_acks
+            .values()
+            .filter(|pending_ack| pending_ack.is_acking)
+        {
             *acking.entry(pending_ack.member).or_default() += 1;
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
@@ -350,7 +356,11 @@ impl Coordinator {
 
     /// Returns the ready members with their free capacity. The list begins with the member whose turn is next.
     /// `released` says for each member how many of its records no longer count as held.
-    fn capacities(&self, is_ready: impl Fn(MemberId) -> bool, released: &BTreeMap<MemberId, usize>) -> VecDeque<(MemberId, usize)> {
+    fn capacities(
+        &self,
+        is_ready: impl Fn(MemberId) -> bool,
+        released: &BTreeMap<MemberId, usize>,
+    ) -> VecDeque<(MemberId, usize)> {
         let later = self.members.range(self.last_served + 1..);
         let earlier = self.members.range(..=self.last_served);
         later

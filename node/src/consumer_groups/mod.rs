@@ -217,7 +217,12 @@ impl Coordinators {
     /// `term`. If the coordinator is too busy for this hint, it sees them when they are committed.
     pub fn expect_acks(&self, term: u64, (topic, group): (&str, &str), offsets: Vec<RangeInclusive<u64>>) {
         let key = (topic.into(), group.into());
-        if let Some(running) = self.running.lock().get(&key).filter(|running| running.term == term) {
+        if let Some(running) = self
+            .running
+            .lock()
+            .get(&key)
+            .filter(|running| running.term == term)
+        {
             drop(running.requests.try_send(Request::ExpectAcks(offsets)));
         }
     }

@@ -49,7 +49,8 @@ use wiber_protocol::status::{ClockFault, Fault, InjectedFault, NodeStatus, Role}
 
 use self::events::Events;
 use crate::{
-    clock::FaultError, consumer_groups::Coordinators, membership::operator::Operator, metrics::Counters, security::Gate, trace::Trace,
+    clock::FaultError, consumer_groups::Coordinators, membership::operator::Operator, metrics::Counters,
+    security::Gate, trace::Trace,
 };
 
 /// The functions of a node that the admin port uses.

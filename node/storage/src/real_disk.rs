@@ -162,7 +162,10 @@ impl DiskFile for RealFile {
         let written = self.0.write_all_at(buf, position);
         // A disk with larger blocks refuses direct writes. The file then uses the page cache.
         #[cfg(target_os = "linux")]
-        if written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+        if written
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+        {
             rustix::fs::fcntl_setfl(&self.0, rustix::fs::OFlags::empty())?;
             return self.0.write_all_at(buf, position);
         }

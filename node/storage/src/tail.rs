@@ -13,7 +13,9 @@ use crate::{
     appender::Appender,
     disk::{Disk, DiskFile},
     failure::{Failure, with_context},
-    format::{FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes},
+    format::{
+        FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes,
+    },
     segment::{SPARSE_INDEX_SPACING_BYTES, Segment, SegmentId, segment_path},
 };
 

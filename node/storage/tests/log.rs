@@ -253,7 +253,10 @@ fn an_entry_is_readable_from_its_file_while_later_ones_are_written_to_the_same_b
     log.close();
     let (log, recovered) = open().unwrap();
     assert_eq!((recovered.last, recovered.cut_bytes), (Some((1, ENTRIES - 1)), 0));
-    assert_eq!(log.read(0, ENTRIES, usize::MAX).unwrap(), entries(0..ENTRIES, 1, 333));
+    assert_eq!(
+        log.read(0, ENTRIES, usize::MAX).unwrap(),
+        entries(0..ENTRIES, 1, 333)
+    );
 }
 
 #[test]

@@ -19,9 +19,37 @@ pub(crate) trait Observer {
     }
 }
 
-/// Parses an answer without its line end. Returns `None` if the publish failed. `OK duplicate` counts as a failure,
+/// The protocol of a load's connections.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Protocol {
+    Wiber,
+    Nats,
+}
+
+impl Protocol {
+    /// Returns whether a line is the answer to a publish. NATS also sends other lines.
+    pub(super) fn is_answer(self, line: &[u8]) -> bool {
+        match self {
+            Self::Wiber => true,
+            Self::Nats => line.starts_with(b"{") || line.starts_with(b"-ERR"),
+        }
+    }
+
+    /// Parses an answer. Returns `None` if the publish failed.
+    pub(super) fn parse(self, line: &[u8]) -> Option<Ack<'_>> {
+        match self {
+            Self::Wiber => parse(line),
+            Self::Nats => line.starts_with(b"{\"stream\"").then_some(Ack {
+                id: b"",
+                offset: None,
+            }),
+        }
+    }
+}
+
+/// Parses an answer of a node without its line end. Returns `None` if the publish failed. `OK duplicate` counts as a failure,
 /// because all ids are new.
-pub(super) fn parse(line: &[u8]) -> Option<Ack<'_>> {
+fn parse(line: &[u8]) -> Option<Ack<'_>> {
     if let Some(rest) = line.strip_prefix(b"OK published ") {
         let mut fields = rest.split(|byte| *byte == b' ');
         let id = fields.next().filter(|id| !id.is_empty())?;

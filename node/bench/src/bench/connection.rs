@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use wiber_protocol::{config::NodeSpec, denial, line::MAX_ANSWER_LINE_BYTES};
 
 use super::{
-    answers::{self, Observer},
+    answers::{Observer, Protocol},
     latencies::Latencies,
     lines::Lines,
     socket::Socket,
@@ -38,6 +38,7 @@ pub(super) struct Tally {
 
 pub(super) struct Connection {
     stream: Socket,
+    protocol: Protocol,
     /// Maximum number of messages in flight on this connection.
     window: usize,
     in_flight: usize,
@@ -53,8 +54,14 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn open(node: &NodeSpec, window: usize) -> anyhow::Result<Self> {
         let at = format!("{}:{}", node.host, node.port);
-        Ok(Self {
-            stream: Socket::open(node).with_context(|| format!("cannot connect to {at}"))?,
+        let stream = Socket::open(node).with_context(|| format!("cannot connect to {at}"))?;
+        Ok(Self::new(stream, Protocol::Wiber, window))
+    }
+
+    pub(super) fn new(stream: Socket, protocol: Protocol, window: usize) -> Self {
+        Self {
+            stream,
+            protocol,
             window,
             in_flight: 0,
             sent: VecDeque::new(),
@@ -62,7 +69,7 @@ impl Connection {
             written_bytes: 0,
             received: vec![0; READ_BYTES],
             received_bytes: 0,
-        })
+        }
     }
 
     pub(super) fn stream(&self) -> &TcpStream {
@@ -135,10 +142,13 @@ impl Connection {
             let line = &self.received[start..from + line_end];
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             start = from + line_end + 1;
+            if !self.protocol.is_answer(line) {
+                continue;
+            }
             let Some(oldest) = self.sent.front_mut() else {
                 bail!("an answer without a publish: {}", String::from_utf8_lossy(line));
             };
-            if let Some(ack) = answers::parse(line) {
+            if let Some(ack) = self.protocol.parse(line) {
                 tally.latencies.add(now - oldest.at, 1);
                 observer.acknowledged(oldest.first, &ack);
             } else {

@@ -5,6 +5,9 @@ const DIGITS: usize = 12;
 /// The characters of the generated message text. The text is hard to compress, and is the same in every run.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-";
 
+/// The subject on which a NATS server answers.
+pub(crate) const NATS_INBOX: &str = "answers";
+
 /// Generates `PUB` lines that all have the same length.
 pub(super) struct Lines {
     line: Vec<u8>,
@@ -31,6 +34,16 @@ impl Lines {
         line.extend(text(size_bytes));
         line.push(b'\n');
         Self { line, numbers }
+    }
+
+    /// Prepares messages of `size_bytes` in the protocol of NATS. They are not numbered.
+    pub(super) fn of_nats(subject: &str, size_bytes: usize) -> Self {
+        let mut line = format!("PUB {subject} {NATS_INBOX} {size_bytes}\r\n").into_bytes();
+        line.extend(text(size_bytes).chain(*b"\r\n"));
+        Self {
+            line,
+            numbers: Vec::new(),
+        }
     }
 
     /// Appends the lines of `count` messages, numbered from `first`.

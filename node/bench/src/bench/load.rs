@@ -2,6 +2,7 @@
 //! is reached.
 
 use std::{
+    net::TcpStream,
     os::fd::AsFd as _,
     time::{Duration, Instant},
 };
@@ -14,10 +15,11 @@ use rustix::{
 use wiber_protocol::config::NodeSpec;
 
 use super::{
-    answers::Observer,
+    answers::{Observer, Protocol},
     connection::{Connection, Tally},
     latencies::Latencies,
     lines::Lines,
+    socket::Socket,
 };
 
 /// The load fails after this time without any answer. A node sends at least an error within five seconds.
@@ -79,10 +81,25 @@ pub(crate) fn publish(
     observer: &mut impl Observer,
 ) -> anyhow::Result<Outcome> {
     let lines = Lines::new(&load.topic, load.size_bytes, load.own_ids.as_deref());
-    let mut connections = (0..load.conns)
+    let connections = (0..load.conns)
         .zip(nodes.iter().cycle())
         .map(|(at, node)| Connection::open(node, share(load.inflight, load.conns, at)))
         .collect::<anyhow::Result<Vec<_>>>()?;
+    Ok(run(load, lines, connections, observer))
+}
+
+/// Runs a load over one connection to a NATS server, which must be subscribed to [`super::NATS_INBOX`].
+pub(crate) fn publish_to_nats(
+    load: &Load,
+    stream: TcpStream,
+    observer: &mut impl Observer,
+) -> anyhow::Result<Outcome> {
+    let connection = Connection::new(Socket::plain(stream)?, Protocol::Nats, load.inflight);
+    let lines = Lines::of_nats(&load.topic, load.size_bytes);
+    Ok(run(load, lines, vec![connection], observer))
+}
+
+fn run(load: &Load, lines: Lines, mut connections: Vec<Connection>, observer: &mut impl Observer) -> Outcome {
     let mut run = Run {
         load,
         lines,
@@ -101,13 +118,13 @@ pub(crate) fn publish(
         run.tally.errors += (unanswered as u64).max(1);
         run.tally.first_error.get_or_insert(format!("{error:#}"));
     }
-    Ok(Outcome {
+    Outcome {
         acknowledged: run.tally.latencies.count(),
         errors: run.tally.errors,
         first_error: run.tally.first_error,
         elapsed: run.answered_at - run.began,
         latencies: run.tally.latencies,
-    })
+    }
 }
 
 /// Divides `whole` into `parts` almost equal numbers, and returns the one at index `at`.

@@ -43,6 +43,12 @@ impl Socket {
         })
     }
 
+    /// Takes over a connection without TLS.
+    pub(super) fn plain(tcp: TcpStream) -> io::Result<Self> {
+        tcp.set_nonblocking(true)?;
+        Ok(Self { tcp, tls: None })
+    }
+
     /// Returns whether encrypted bytes wait for a flush.
     pub(super) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())

@@ -92,6 +92,17 @@ fn idle(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     );
     bench.note(bounds.of_measurements("worst bound of a measured offset, idle")?);
     processor_time(bench);
+    if let Some(memory) = bench
+        .cluster
+        .memory()
+        .into_iter()
+        .max_by_key(|memory| memory.resident)
+    {
+        #[expect(clippy::cast_precision_loss, reason = "no memory comes near 53 bits")]
+        let [resident, anonymous] = [memory.resident, memory.anonymous].map(|bytes| bytes as f64 / 1e6);
+        let figure = Figure::new(Row::Clocks, "resident memory of an idle node", resident, "MB");
+        bench.note(figure.noting(format!("largest of three; anonymous {anonymous:.1}")));
+    }
     Ok(())
 }
 

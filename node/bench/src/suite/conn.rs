@@ -77,6 +77,11 @@ impl Conn {
         }
     }
 
+    /// Returns whether received bytes wait to be read.
+    pub(super) fn has_input(&self) -> bool {
+        !self.lines.buffer().is_empty()
+    }
+
     pub(super) fn into_stream(self) -> TcpStream {
         self.lines.into_inner()
     }

@@ -165,6 +165,12 @@ impl Results {
         }
     }
 
+    /// Prints and records a figure.
+    pub(super) fn note(&mut self, figure: Figure) {
+        super::say(format_args!("  {}", figure.line()));
+        self.figures.push(figure);
+    }
+
     pub(super) fn finish(&mut self) {
         self.load_after = machine::load_average();
     }

@@ -13,10 +13,16 @@ pub(super) enum Row {
     Pipelined,
     /// Several connections with very many messages in flight.
     Parallel,
+    /// Messages of 1 KiB.
+    Kilobyte,
     /// Large messages.
     Large,
+    /// One member of a consumer group.
+    Groups,
     /// Many subscribers on one topic, measured with and without an additional subscriber that never reads.
     Subscribers,
+    /// The same loads on NATS, if nats-server is installed.
+    Jetstream,
     /// Reads, restarts and publishes with millions of stored messages.
     History,
     /// The leader is killed, or stopped with SIGTERM.
@@ -37,7 +43,10 @@ impl Row {
             Self::Latency => "latency",
             Self::Pipelined => "pipelined",
             Self::Parallel => "parallel",
+            Self::Kilobyte => "kilobyte",
             Self::Large => "large",
+            Self::Groups => "groups",
+            Self::Jetstream => "jetstream",
             Self::Subscribers => "subscribers",
             Self::History => "history",
             Self::Failover => "failover",
@@ -53,8 +62,11 @@ impl Row {
             Self::Latency => "256 B, 1 in flight",
             Self::Pipelined => "256 B, 256 in flight on one connection",
             Self::Parallel => "256 B, 4,096 in flight over 8 connections",
+            Self::Kilobyte => "1 KiB, 1,024 in flight",
             Self::Large => "16 KiB, 64 in flight",
-            Self::Subscribers => "100 subscribers on one topic",
+            Self::Groups => "one member of a consumer group",
+            Self::Jetstream => "NATS JetStream with three replicas, without and with fsync",
+            Self::Subscribers => "100 and 1,000 subscribers on one topic",
             Self::History => "many messages: reads, restarts, memory, publish speed afterwards",
             Self::Topics => "many topics: memory, restart, publish speed afterwards",
             Self::Keys => "many keyed records: memory, restart, publish speed afterwards, cleaning",
@@ -71,13 +83,20 @@ impl Row {
     /// Returns the row's session. Rows of the same session are measured on the same cluster.
     fn session(self) -> usize {
         match self {
-            Self::Latency | Self::Pipelined | Self::Parallel | Self::Large | Self::Subscribers => 0,
-            Self::Failover | Self::Silence => 1,
-            Self::Clocks => 2,
-            Self::Topics => 3,
+            Self::Latency
+            | Self::Pipelined
+            | Self::Parallel
+            | Self::Kilobyte
+            | Self::Large
+            | Self::Groups
+            | Self::Subscribers => 0,
+            Self::Jetstream => 1,
+            Self::Failover | Self::Silence => 2,
+            Self::Clocks => 3,
+            Self::Topics => 4,
             // These rows are measured last, because they write the most data.
-            Self::Keys => 4,
-            Self::History => 5,
+            Self::Keys => 5,
+            Self::History => 6,
         }
     }
 }
@@ -148,8 +167,8 @@ impl Plan {
             floor_write_bytes: 1 << 30,
             latency_messages: 5_000,
             messages: 2_000_000,
-            large_messages: 20_000,
-            load_limit: Duration::from_secs(30),
+            large_messages: 40_000,
+            load_limit: Duration::from_secs(15),
             history_messages: 10_000_000,
             topics: 1_000_000,
             cleans: scale == Scale::Full,
@@ -216,7 +235,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=5).map(|session| {
+        let sessions = (0..=6).map(|session| {
             wanted
                 .iter()
                 .copied()

@@ -62,6 +62,16 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             ms(held_up.latencies.p99_us())
         ));
     bench.note(figure);
+    // Ten times the subscribers at a tenth of the rate receive the same number of lines.
+    let (all, rate) = (10 * all, RATES[0] / 10);
+    let latencies = run(bench, all, rate, false)?.latencies;
+    let name = format!("{all} subscribers, {rate} msg/s: p99 to delivery");
+    let times = format!(
+        "p50 {:.1} max {:.1} ms",
+        ms(latencies.p50_us()),
+        ms(latencies.max_us())
+    );
+    bench.note(Figure::new(Row::Subscribers, name, ms(latencies.p99_us()), "ms").noting(times));
     Ok(())
 }
 

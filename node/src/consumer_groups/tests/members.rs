@@ -21,7 +21,10 @@ fn the_next_record_is_planned_before_the_acknowledgement_is_committed() {
     let a = case.core.join(1);
     assert_eq!(case.round()[&a], [(1, 1)]);
     case.expect_ack(1..=2);
-    assert!(case.plan().is_empty(), "the state will refuse this acknowledgement");
+    assert!(
+        case.plan().is_empty(),
+        "the state will refuse this acknowledgement"
+    );
     case.expect_ack(1..=1);
     let plan = case.plan();
     assert_eq!(plan.ranges(), [2..=2]);

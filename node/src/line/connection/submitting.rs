@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use tokio::time::{Instant, timeout_at};
-use wiber_protocol::{event::EventKind, group_op::{GroupAction, GroupOp}, record::Record};
+use wiber_protocol::{
+    event::EventKind,
+    group_op::{GroupAction, GroupOp},
+    record::Record,
+};
 
 use super::{
     super::{
@@ -99,7 +103,9 @@ impl Reader {
                     let acks = acks_by_group(&submission.records);
                     replica.publisher.lead(submission).await;
                     for ((topic, group), offsets) in acks {
-                        self.clients.coordinators.expect_acks(term, (&topic, &group), offsets);
+                        self.clients
+                            .coordinators
+                            .expect_acks(term, (&topic, &group), offsets);
                     }
                 }
                 Leader::Other { id, member, .. } => {
@@ -122,7 +128,11 @@ impl Reader {
 fn acks_by_group(records: &[Record]) -> BTreeMap<(Arc<str>, String), Vec<RangeInclusive<u64>>> {
     let mut acks: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for record in records {
-        if let Some(GroupOp { group, action: GroupAction::Ack { offsets } }) = &record.group_op {
+        if let Some(GroupOp {
+            group,
+            action: GroupAction::Ack { offsets },
+        }) = &record.group_op
+        {
             let key = (record.topic.clone(), group.clone());
             acks.entry(key).or_default().extend(offsets.iter().cloned());
         }
