@@ -1,7 +1,9 @@
 //! The Raft engine (`openraft`) and its connection to the log, the state and the network. No other module uses the
 //! engine's types.
 
+mod append_stream;
 mod candidacy;
+mod commit_notices;
 mod convert;
 mod entry;
 mod founding;

@@ -1,7 +1,5 @@
 //! Connects the Raft engine to the other nodes.
 //!
-//! The leader sends further appends before a peer has written the earlier ones to disk. The answers arrive in order.
-//!
 //! Heartbeats and votes may take the engine's whole time limit (`hard_ttl`). The engine itself ends them after that.
 //!
 //! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
@@ -9,14 +7,14 @@
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream, StreamExt, stream::FuturesOrdered};
+use futures_util::{FutureExt, Stream};
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
         TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -27,17 +25,13 @@ use wiber_protocol::{
 };
 
 use super::{
-    Candidacy, convert,
+    Candidacy, append_stream, convert,
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
-use crate::{
-    platform::mutant::{self, Mutant},
-    rpc::{
-        APPEND_WINDOW,
-        link::{Link, LinkError},
-        links::Links,
-    },
+use crate::rpc::{
+    link::{Link, LinkError},
+    links::Links,
 };
 
 /// The size of the chunks in which a snapshot is sent, in bytes.
@@ -121,10 +115,10 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
 
 /// The engine's connection to one member.
 pub struct Peer<C> {
-    link: Link,
-    check: Arc<C>,
+    pub(super) link: Link,
+    pub(super) check: Arc<C>,
     candidacy: Arc<Candidacy>,
-    target: RaftId,
+    pub(super) target: RaftId,
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
     is_heartbeat: bool,
@@ -132,9 +126,9 @@ pub struct Peer<C> {
     snapshot: Option<(Option<LogId>, Bytes)>,
 }
 
-type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-fn failed(error: &LinkError) -> RPCError<TypeConfig> {
+pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
     match error {
         // The engine tries again soon after this kind of error, because the peer may still be running.
         LinkError::Timeout { .. } | LinkError::Broken(_) => RPCError::Network(NetworkError::new(error)),
@@ -151,7 +145,7 @@ impl<C: PeerCheck> Peer<C> {
         answer.map_err(|error| failed(&error))
     }
 
-    fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Request {
+    pub(super) fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Request {
         let append = convert::from_append(request);
         if self.is_heartbeat {
             Request::Heartbeat(append)
@@ -210,15 +204,6 @@ impl<C: PeerCheck> Peer<C> {
     }
 }
 
-/// Converts a peer's answer to an append into the result that the engine expects.
-fn stream_result(reply: &AppendReply) -> StreamAppendResult<TypeConfig> {
-    match reply {
-        AppendReply::Stored(log_id) => Ok(log_id.map(convert::log_id)),
-        AppendReply::Conflict(log_id) => Err(StreamAppendError::Conflict(convert::log_id(*log_id))),
-        AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(convert::vote(*vote))),
-    }
-}
-
 impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
     type SnapshotData = SnapshotData;
 
@@ -251,81 +236,18 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let peer = &*self;
-        let link = &self.link;
-        let max_wait = if self.is_heartbeat {
-            option.hard_ttl()
+        let answers: BoxStream<'s, _> = if self.is_heartbeat {
+            Box::pin(append_stream::answers(self, input, option.hard_ttl()))
         } else {
-            self.append_timeout
+            let appends = append_stream::without_replaced_notices(input);
+            Box::pin(append_stream::answers(self, appends, self.append_timeout))
         };
-        let answers = async_stream::stream! {
-            let mut in_flight = FuturesOrdered::new();
-            let mut open = true;
-            loop {
-                let (last, answer) = tokio::select! {
-                    biased;
-                    Some(answer) = in_flight.next(), if !in_flight.is_empty() => answer,
-                    request = input.next(), if open && in_flight.len() < APPEND_WINDOW => {
-                        let Some(request) = request else {
-                            open = false;
-                            continue;
-                        };
-                        let last = request.entries.last().map(|entry| entry.log_id);
-                        let admitted = tokio::time::timeout(max_wait, peer.check.admit(link, peer.target));
-                        if let Err(error) = admitted.await.unwrap_or_else(|_| Err(link.timed_out(max_wait))) {
-                            yield Err(failed(&error));
-                            return;
-                        }
-                        let reply = link.send(peer.append(request), Some(peer.target)).await;
-                        if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
-                            crate::platform::runtime::spawn(reply);
-                            yield Ok(Ok(last));
-                            continue;
-                        }
-                        in_flight.push_back(async move {
-                            let answer = match tokio::time::timeout(max_wait, link.answer(reply)).await {
-                                Ok(answer) => answer,
-                                Err(_) => Err(link.timed_out(max_wait)),
-                            };
-                            (last, answer)
-                        });
-                        continue;
-                    }
-                    else => return,
-                };
-                match answer {
-                    Ok(Response::Append(reply)) => {
-                        let result = stream_result(&reply);
-                        let ends = result.is_err();
-                        let is_partial = matches!(&result, Ok(stored) if *stored < last);
-                        yield Ok(result);
-                        if is_partial {
-                            // The peer has stored only some of the entries. After this error, the engine waits and then
-                            // sends the others again.
-                            yield Err(failed(&link.stored_partially()));
-                        }
-                        if ends || is_partial {
-                            return;
-                        }
-                    }
-                    Ok(_) => {
-                        yield Err(failed(&link.mismatch()));
-                        return;
-                    }
-                    Err(error) => {
-                        yield Err(failed(&error));
-                        return;
-                    }
-                }
-            }
-        };
-        let answers: BoxStream<'s, _> = Box::pin(answers);
         async move { Ok(answers) }.boxed()
     }
 

@@ -1,0 +1,142 @@
+//! Sends the engine's appends to one follower, without waiting for the answers to earlier ones.
+
+use std::{pin::pin, time::Duration};
+
+use futures_util::{Stream, StreamExt, stream::FuturesOrdered};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use tokio::time::{Instant, sleep, timeout};
+use wiber_protocol::rpc::{AppendReply, Response};
+
+use super::{
+    commit_notices::CommitNotices,
+    convert,
+    network::{Peer, PeerCheck, Rpc, failed},
+    types::TypeConfig,
+};
+use crate::{
+    platform::{
+        mutant::{self, Mutant},
+        runtime,
+    },
+    rpc::APPEND_WINDOW,
+};
+
+type Append = AppendEntriesRequest<TypeConfig>;
+
+/// Returns the engine's appends without the commit notices that the next append replaces (see [`CommitNotices`]). The
+/// engine matches answers by log id, so it does not miss the answers to those.
+pub(super) fn without_replaced_notices(
+    mut appends: impl Stream<Item = Append> + Unpin,
+) -> impl Stream<Item = Append> {
+    async_stream::stream! {
+        let mut notices = CommitNotices::new();
+        let mut waiting = None;
+        let mut wait = pin!(sleep(Duration::ZERO));
+        loop {
+            let next = tokio::select! {
+                biased;
+                next = appends.next() => next,
+                () = &mut wait, if waiting.is_some() => {
+                    notices.end_streak();
+                    if let Some(notice) = waiting.take() {
+                        yield notice;
+                    }
+                    continue;
+                }
+            };
+            let Some(append) = next else { break };
+            waiting = None;
+            if !append.entries.is_empty() {
+                notices.append(Instant::now());
+            } else if let Some(until) = notices.notice(Instant::now()) {
+                wait.as_mut().reset(until);
+                waiting = Some(append);
+                continue;
+            }
+            yield append;
+        }
+        if let Some(notice) = waiting {
+            yield notice;
+        }
+    }
+}
+
+/// Sends `appends` and returns the answers in order. Ends after the first error or refusal.
+pub(super) fn answers<C: PeerCheck>(
+    peer: &Peer<C>,
+    appends: impl Stream<Item = Append>,
+    max_wait: Duration,
+) -> impl Stream<Item = Rpc<StreamAppendResult<TypeConfig>>> {
+    let link = &peer.link;
+    async_stream::stream! {
+        let mut input = pin!(appends);
+        let mut in_flight = FuturesOrdered::new();
+        let mut open = true;
+        loop {
+            let (last, answer) = tokio::select! {
+                biased;
+                Some(answer) = in_flight.next(), if !in_flight.is_empty() => answer,
+                request = input.next(), if open && in_flight.len() < APPEND_WINDOW => {
+                    let Some(request) = request else {
+                        open = false;
+                        continue;
+                    };
+                    let last = request.entries.last().map(|entry| entry.log_id);
+                    let admitted = timeout(max_wait, peer.check.admit(link, peer.target));
+                    if let Err(error) = admitted.await.unwrap_or_else(|_| Err(link.timed_out(max_wait))) {
+                        yield Err(failed(&error));
+                        return;
+                    }
+                    let reply = link.send(peer.append(request), Some(peer.target)).await;
+                    if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
+                        runtime::spawn(reply);
+                        yield Ok(Ok(last));
+                        continue;
+                    }
+                    in_flight.push_back(async move {
+                        let answer = match timeout(max_wait, link.answer(reply)).await {
+                            Ok(answer) => answer,
+                            Err(_) => Err(link.timed_out(max_wait)),
+                        };
+                        (last, answer)
+                    });
+                    continue;
+                }
+                else => return,
+            };
+            match answer {
+                Ok(Response::Append(reply)) => {
+                    let result = stream_result(&reply);
+                    let ends = result.is_err();
+                    let is_partial = matches!(&result, Ok(stored) if *stored < last);
+                    yield Ok(result);
+                    if is_partial {
+                        // The peer has stored only some of the entries. After this error, the engine waits and then
+                        // sends the others again.
+                        yield Err(failed(&link.stored_partially()));
+                    }
+                    if ends || is_partial {
+                        return;
+                    }
+                }
+                Ok(_) => {
+                    yield Err(failed(&link.mismatch()));
+                    return;
+                }
+                Err(error) => {
+                    yield Err(failed(&error));
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Converts a peer's answer to an append into the result that the engine expects.
+fn stream_result(reply: &AppendReply) -> StreamAppendResult<TypeConfig> {
+    match reply {
+        AppendReply::Stored(log_id) => Ok(log_id.map(convert::log_id)),
+        AppendReply::Conflict(log_id) => Err(StreamAppendError::Conflict(convert::log_id(*log_id))),
+        AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(convert::vote(*vote))),
+    }
+}

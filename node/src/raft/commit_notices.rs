@@ -1,0 +1,97 @@
+//! Decides whether a commit notice waits for the next append. Does no I/O and reads no clock.
+//!
+//! After each commit, the engine sends every follower a *notice*: an append without entries, with the new commit index.
+//! Every other append carries that index, too. While appends follow each other closely, the notices double the number
+//! of RPCs and tell the followers little. So they wait, and the next append replaces them.
+//!
+//! Sometimes the next append depends on the notice, for example if a follower's subscriber answers each message. Then
+//! waiting only costs time, and so it is tried less and less often.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Maximum time that a notice waits. The timer may add another millisecond.
+const MAX_WAIT: Duration = Duration::from_millis(1);
+/// Notices begin to wait when this many in a row were closely followed by an append. The number doubles up to
+/// [`LONGEST_STREAK`] whenever waiting has replaced fewer notices than this.
+const SHORTEST_STREAK: u32 = 4;
+const LONGEST_STREAK: u32 = 1_024;
+
+/// The recent history of one follower's commit notices.
+pub(super) struct CommitNotices {
+    /// The time of the first notice after the last append.
+    first_at: Option<Instant>,
+    /// How many notices in a row were followed by an append within [`MAX_WAIT`].
+    streak: u32,
+    needed_streak: u32,
+}
+
+impl CommitNotices {
+    pub(super) fn new() -> Self {
+        Self {
+            first_at: None,
+            streak: 0,
+            needed_streak: SHORTEST_STREAK,
+        }
+    }
+
+    /// Notes a new notice. Returns until when it may wait, or `None` if it must be sent now.
+    pub(super) fn notice(&mut self, now: Instant) -> Option<Instant> {
+        let until = *self.first_at.get_or_insert(now) + MAX_WAIT;
+        (self.streak >= self.needed_streak).then_some(until)
+    }
+
+    /// Notes an append with entries.
+    pub(super) fn append(&mut self, now: Instant) {
+        match self.first_at.take() {
+            Some(at) if now - at < MAX_WAIT => self.streak = self.streak.saturating_add(1),
+            Some(_) => self.end_streak(),
+            None => {}
+        }
+    }
+
+    /// Notes that no append came in time.
+    pub(super) fn end_streak(&mut self) {
+        if let Some(replaced) = std::mem::take(&mut self.streak).checked_sub(self.needed_streak) {
+            self.needed_streak = if replaced < SHORTEST_STREAK {
+                LONGEST_STREAK.min(2 * self.needed_streak)
+            } else {
+                SHORTEST_STREAK
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how many of 10,000 notices waited. The next append comes `gap` after each notice was made, or after it
+    /// was sent if `needs_notice`.
+    fn waited(gap: Duration, needs_notice: bool) -> usize {
+        let (mut notices, mut now) = (CommitNotices::new(), Instant::now());
+        let round = |_: &u32| {
+            let until = notices.notice(now);
+            if let Some(until) = until.filter(|_| needs_notice) {
+                now = until;
+                notices.end_streak();
+            }
+            now += gap;
+            notices.append(now);
+            until.is_some()
+        };
+        (0..10_000).filter(round).count()
+    }
+
+    #[test]
+    fn notices_wait_only_between_appends_that_follow_each_other_closely() {
+        assert_eq!(waited(Duration::from_micros(200), false), 9_996);
+        assert_eq!(waited(Duration::from_millis(3), false), 0);
+    }
+
+    #[test]
+    fn notices_rarely_wait_if_the_next_append_depends_on_them() {
+        assert!((1..20).contains(&waited(Duration::from_micros(200), true)));
+    }
+}
