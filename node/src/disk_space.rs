@@ -107,7 +107,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let space = &replica.disk_space;
     let (mut earlier_last, mut was_full) = (None, false);
     loop {
-        tokio::time::sleep(PERIOD).await;
+        replica.await_period(PERIOD).await;
         let (leads, committed, last) = replica
             .raft
             .state(|state| (state.is_leader(), state.commit_index(), state.last_log_index()));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use wiber_protocol::ids::RaftId;
 
 use crate::{
@@ -51,6 +51,7 @@ pub struct Replica {
     /// Why this node takes part in nothing although it is in a cluster.
     pub out_of_service: watch::Sender<OutOfService>,
     pub timings: &'static Timings,
+    pub started: Instant,
     /// The time in which this node has run. A node that gets no processor time must not blame others for the silence.
     pub running: RunningTime,
     pub candidacy: Arc<Candidacy>,
@@ -147,6 +148,14 @@ impl Replica {
     pub async fn await_caught_up(&self) {
         // The wait cannot fail, because the sender lives as long as the replica.
         drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
+    }
+
+    /// Waits until the time since the start is the next multiple of `period`. Regular tasks that wait like this wake an
+    /// idle node together instead of one by one.
+    pub async fn await_period(&self, period: Duration) {
+        let now = Instant::now();
+        let passed = Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos());
+        tokio::time::sleep_until(now - passed + period).await;
     }
 
     pub fn applied_index(&self) -> u64 {

@@ -62,7 +62,7 @@ pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
         return;
     }
     loop {
-        tokio::time::sleep(PERIOD).await;
+        replica.await_period(PERIOD).await;
         let Leader::Own { term } = replica.leader() else {
             continue;
         };

@@ -72,7 +72,7 @@ impl Situation {
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut clean_in, mut is_reported) = (None, false);
     loop {
-        sleep(PERIOD).await;
+        replica.await_period(PERIOD).await;
         let Leader::Own { term } = replica.leader() else {
             continue;
         };

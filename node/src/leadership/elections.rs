@@ -9,15 +9,19 @@
 
 use std::sync::Arc;
 
-use crate::{clock::BEAT, leadership::Leader, replica::Replica};
+use crate::{clock::BEAT, replica::Replica};
 
 /// Marks that this process runs, and decides whether the engine may start elections. Never returns.
 pub(crate) async fn run(replica: Arc<Replica>) {
+    let mut were_allowed = true;
     loop {
-        tokio::time::sleep(BEAT).await;
+        replica.await_period(BEAT).await;
         let now_us = replica.clock.monotonic_us();
         replica.running.beat(now_us);
-        replica.raft.allow_elections(may_elect(&replica, now_us));
+        let are_allowed = may_elect(&replica, now_us);
+        if std::mem::replace(&mut were_allowed, are_allowed) != are_allowed {
+            replica.raft.allow_elections(are_allowed);
+        }
     }
 }
 
@@ -25,8 +29,10 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
     if replica.out_of_service.borrow().not_a_member.is_some() || !replica.histories.may_lead() {
         return false;
     }
-    if !matches!(replica.followed(), Leader::Other { .. }) {
-        return true;
+    match replica.raft.state(|state| state.leader()) {
+        None => return true,
+        Some(leader) if leader == replica.own => return false,
+        Some(_) => {}
     }
     let silent = match replica.leader_silence() {
         Some(silence) => silence.ran,

@@ -43,7 +43,7 @@ struct Followed {
 
 /// Watches the leader and campaigns when the leader is lost. Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<Counters>) {
-    let mut state = replica.raft.watch();
+    let mut leadership = replica.raft.watch_leadership();
     let mut last: Option<Followed> = None;
     let mut reported = None;
     let mut pause = FIRST_PAUSE;
@@ -55,14 +55,14 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
             Leader::Unknown => {}
         }
         let Some(leader) = &last else {
-            if state.changed().await.is_err() {
+            if leadership.changed().await.is_err() {
                 return;
             }
             continue;
         };
         let loss = tokio::select! {
             biased;
-            changed = state.changed() => {
+            changed = leadership.changed() => {
                 if changed.is_err() {
                     return;
                 }

@@ -1,4 +1,4 @@
-//! Watches whether a majority answers this leader.
+//! Sends the leader's heartbeats, and watches whether a majority answers.
 //!
 //! A leader without a majority accepts no records, but it stays the leader until it hears of another one. If it still
 //! reaches a minority, it is in the way: the voters that hear its heartbeats elect nobody else, even if they are needed
@@ -33,25 +33,27 @@ struct Answers {
 
 /// Reports when this leader loses its majority, and makes way for another leader. Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>) {
-    let mut state = replica.raft.watch();
-    while state
-        .wait_for(|state| state.is_leader().then_some(()))
-        .await
-        .is_ok()
-    {
+    let mut leadership = replica.raft.watch_leadership();
+    loop {
         lead(&replica, &names).await;
         replica.majority_lost.store(false, Ordering::Relaxed);
+        if leadership.changed().await.is_err() {
+            return;
+        }
     }
 }
 
-/// Watches the majority until this node no longer leads.
+/// Sends heartbeats and watches the majority until this node no longer leads.
 async fn lead(replica: &Replica, names: &Names) {
     let timings = replica.timings;
     let ran = || Duration::from_micros(replica.running.at(replica.clock.monotonic_us()));
     let mut confirmed = ran();
     let mut lost_since = None;
     while replica.raft.state(|state| state.is_leader()) {
-        tokio::time::sleep(timings.heartbeat).await;
+        if replica.raft.send_heartbeats().await.is_err() {
+            return;
+        }
+        replica.await_period(timings.heartbeat).await;
         let answers = answers(replica);
         if answers.is_majority {
             confirmed = ran();
@@ -98,11 +100,9 @@ fn answers(replica: &Replica) -> Answers {
 /// when this node no longer leads.
 async fn pause_heartbeats(replica: &Replica) {
     replica.heartbeats_paused.store(true, Ordering::Relaxed);
-    replica.raft.send_heartbeats(false);
     let mut state = replica.raft.watch();
     let lost = state.wait_for(|state| (!state.is_leader()).then_some(()));
     // An error only means that the engine has stopped.
     drop(tokio::time::timeout(replica.timings.election_timeout_max * PAUSE_TIMEOUTS, lost).await);
-    replica.raft.send_heartbeats(true);
     replica.heartbeats_paused.store(false, Ordering::Relaxed);
 }

@@ -137,7 +137,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();
     loop {
-        tokio::time::sleep(PERIOD).await;
+        replica.await_period(PERIOD).await;
         let warnings = format.warnings();
         for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
             tracing::warn!(target: "node", "{warning}");

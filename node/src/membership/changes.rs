@@ -12,10 +12,10 @@ use crate::{raft::MembershipId, replica::Replica};
 
 /// Completes unfinished membership changes whenever this node leads. Runs until the engine stops.
 pub(crate) async fn end(replica: Arc<Replica>) {
-    let mut state = replica.raft.watch();
+    let mut leadership = replica.raft.watch_leadership();
     loop {
         let Some(change) = unfinished(&replica) else {
-            if state.changed().await.is_err() {
+            if leadership.changed().await.is_err() {
                 return;
             }
             continue;

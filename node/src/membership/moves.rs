@@ -42,7 +42,7 @@ pub(crate) async fn run(replica: Arc<Replica>, own: Member) {
                 store(&replica, &changed, &known).await;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        replica.await_period(PAUSE).await;
     }
 }
 

@@ -214,6 +214,7 @@ impl Node {
             leader_clock,
             out_of_service: watch::Sender::default(),
             timings,
+            started: tokio::time::Instant::now(),
             running: RunningTime::new(self.local.clock.monotonic_us()),
             candidacy,
             leader_heard: Mutex::default(),

@@ -22,7 +22,7 @@ use wiber_protocol::{
 use super::{
     LogStore, Network, PeerCheck, StateMachine, config,
     convert::{self, from_log_id},
-    state::{LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
+    state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
     types::{Engine, Metrics, Proposal, TypeConfig},
 };
 use crate::timings::Timings;
@@ -92,7 +92,7 @@ impl Raft {
     }
 
     pub fn watch_leadership(&self) -> LeadershipWatch {
-        LeadershipWatch(self.0.server_metrics())
+        LeadershipWatch::new(self.0.server_metrics(), self.0.metrics())
     }
 
     /// Returns whether the log has an entry or this node has already voted. Then [`Self::initialize`] does nothing.
@@ -188,11 +188,14 @@ impl Raft {
     /// Allows or forbids the engine to start elections after its own timeouts. [`Self::campaign`] is always allowed.
     pub fn allow_elections(&self, are_allowed: bool) {
         self.0.runtime_config().elect(are_allowed);
+        // The engine's timer is only needed for elections. It would wake an idle node 50 times a second.
+        self.0.runtime_config().tick(are_allowed);
     }
 
-    /// Starts or stops the regular heartbeats of this leader. [`Self::read_index`] still sends some.
-    pub fn send_heartbeats(&self, are_sent: bool) {
-        self.0.runtime_config().heartbeat(are_sent);
+    /// Sends a heartbeat to every follower if this node leads. The engine sends none by itself, except for
+    /// [`Self::read_index`].
+    pub async fn send_heartbeats(&self) -> Result<(), EngineStopped> {
+        self.0.trigger().heartbeat().await.map_err(|_| EngineStopped)
     }
 
     /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is

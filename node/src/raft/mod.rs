@@ -48,6 +48,7 @@ pub(crate) fn config(timings: &Timings) -> Result<Arc<Config>, ConfigError> {
         heartbeat_interval: ms(timings.heartbeat),
         election_timeout_min: ms(timings.election_timeout_min),
         election_timeout_max: ms(timings.election_timeout_max),
+        enable_heartbeat: false,
         enable_pre_vote: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use openraft::{Instant, ServerState, alias::WatchReceiverOf, async_runtime::WatchReceiver};
+use openraft::{
+    Instant, ServerState, alias::WatchReceiverOf, async_runtime::WatchReceiver, metrics::RaftServerMetrics,
+};
 use wiber_protocol::{
     ids::{RaftId, Vote},
     membership::{Member, Membership},
@@ -199,19 +201,51 @@ impl RaftStateWatch {
     }
 }
 
-/// Waits for a new vote, leader, role or membership, and ignores all other changes of the engine's state.
-pub struct LeadershipWatch(
-    pub(super) WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
-);
+/// Waits for a new vote, leader, role or membership. A [`RaftStateWatch`] would also wake its task several times for every
+/// log entry.
+pub struct LeadershipWatch {
+    leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    state: WatchReceiverOf<TypeConfig, Metrics>,
+    /// Whether a change was seen and not reported yet. This makes [`Self::changed`] safe to cancel.
+    is_changed: bool,
+}
 
 impl LeadershipWatch {
-    /// Waits until the engine's vote, leader, role or membership changes.
+    pub(super) fn new(
+        leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+        state: WatchReceiverOf<TypeConfig, Metrics>,
+    ) -> Self {
+        Self {
+            leadership,
+            state,
+            is_changed: false,
+        }
+    }
+
+    /// Waits until the engine's vote, leader, role or membership changes. [`RaftState`] then shows the change.
     pub async fn changed(&mut self) -> Result<(), EngineStopped> {
-        self.0.changed().await.map_err(|_| EngineStopped)
+        if !self.is_changed {
+            self.leadership.changed().await.map_err(|_| EngineStopped)?;
+            self.is_changed = true;
+        }
+        // The engine reports the leadership first. Another thread can see it before the rest of the state.
+        while !self.is_in_state() {
+            self.state.changed().await.map_err(|_| EngineStopped)?;
+        }
+        self.is_changed = false;
+        Ok(())
+    }
+
+    fn is_in_state(&self) -> bool {
+        let leadership = self.leadership.borrow_watched().clone();
+        let state = self.state.borrow_watched();
+        (state.vote, state.state, state.current_leader)
+            == (leadership.vote, leadership.state, leadership.current_leader)
+            && state.membership_config == leadership.membership_config
     }
 
     /// Returns the term of this node's latest vote.
     pub(super) fn voted_term(&self) -> u64 {
-        self.0.borrow_watched().vote.leader_id.term
+        self.leadership.borrow_watched().vote.leader_id.term
     }
 }

@@ -3,12 +3,16 @@
 
 mod reasons;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
 
-use crate::{metrics::count, raft::RaftState, replica::Replica, telemetry::status::StatusBoard};
+use crate::{clock::BEAT, metrics::count, raft::RaftState, replica::Replica, telemetry::status::StatusBoard};
+
+/// For this time after a change of leadership, every step of the engine is looked at, so that the events of an election
+/// get exact times. Otherwise one look in each [`BEAT`] is enough.
+const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +27,9 @@ struct Seen {
 /// Reports changes until the engine stops. If the engine fails, sends the reason to `fatal`, which stops the node.
 pub async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Sender<String>) {
     let mut watch = replica.raft.watch();
+    let mut leadership = replica.raft.watch_leadership();
+    let mut attentive_until = Instant::now() + ATTENTIVE;
+    let mut is_running = true;
     let mut service = replica.out_of_service.subscribe();
     let mut seen = Seen::default();
     let mut logged: Vec<String> = Vec::new();
@@ -31,6 +38,9 @@ pub async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Se
         let now = copy.get();
         if let Some(reason) = now.failure() {
             drop(fatal.send(reason).await);
+            return;
+        }
+        if !is_running {
             return;
         }
         board.names.learn_all(&now.membership());
@@ -45,14 +55,16 @@ pub async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Se
         }
         logged = differences;
         board.touch();
-        let changed = tokio::select! {
+        is_running = tokio::select! {
             biased;
-            changed = watch.changed() => changed.is_ok(),
+            changed = leadership.changed() => {
+                attentive_until = Instant::now() + ATTENTIVE;
+                changed.is_ok()
+            }
+            changed = watch.changed(), if Instant::now() < attentive_until => changed.is_ok(),
             changed = service.changed() => changed.is_ok(),
+            () = replica.await_period(BEAT) => true,
         };
-        if !changed {
-            return;
-        }
     }
 }
 

@@ -104,7 +104,7 @@ pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut logged = BTreeSet::new();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        replica.await_period(CHECK_INTERVAL).await;
         for Misfit { warning, measured } in misfits(&replica, &replica.log.log().stats()) {
             if logged.insert(warning.clone()) {
                 tracing::warn!(target: "node", "{warning} ({measured})");

@@ -19,7 +19,7 @@ use axum::{
 };
 use futures_util::Stream;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,7 @@ pub(super) struct Events {
     /// The newest status document, as JSON.
     status: watch::Sender<Arc<str>>,
     listeners: Arc<Semaphore>,
+    new_listener: Notify,
     shutdown: CancellationToken,
 }
 
@@ -52,6 +53,7 @@ impl Events {
             source,
             status,
             listeners: Arc::new(Semaphore::new(MAX_LISTENERS)),
+            new_listener: Notify::new(),
             shutdown,
         }
     }
@@ -81,6 +83,9 @@ impl Events {
         sent_at: Instant,
         sent_state: (Role, u64),
     ) {
+        while self.status.receiver_count() == 0 {
+            self.new_listener.notified().await;
+        }
         if timeout_at(sent_at + STATUS_REFRESH, changed.changed())
             .await
             .is_err()
@@ -130,6 +135,7 @@ fn listen(
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     // The listener subscribes before its first document is created, so that it misses no change.
     let mut status = events.status.subscribe();
+    events.new_listener.notify_one();
     let earlier_roles = events.source.trace().earlier_roles();
     let mut trace = events.source.trace().subscribe();
     stream! {
