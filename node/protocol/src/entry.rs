@@ -141,6 +141,22 @@ impl Entry {
 
     /// Decodes `bytes`, which must contain exactly one entry, and verifies the checksum.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let entry = Self::decode_stored(bytes)?;
+        let (header, payload) = entry.bytes.split_at(HEADER_BYTES);
+        let found = crc32c::crc32c_append(crc32c::crc32c(&header[..HEADER_BYTES - 4]), payload);
+        if found != entry.checksum() {
+            return Err(DecodeError::Checksum {
+                what: "entry",
+                expected: entry.checksum(),
+                found,
+            });
+        }
+        Ok(entry)
+    }
+
+    /// Decodes an entry from this node's log, without verifying the checksum. That was done before the entry was
+    /// appended, and the log verifies what it reads from its files.
+    pub fn decode_stored(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let version = reader.u8("entry version")?;
         if version != VERSION {
@@ -177,17 +193,9 @@ impl Entry {
         };
         let trace_id = reader.u64("entry trace id")?;
         let payload_len = reader.u32("entry payload length")? as usize;
-        let expected = reader.u32("entry checksum")?;
-        let payload = reader.take("entry payload", payload_len)?;
+        reader.u32("entry checksum")?;
+        reader.take("entry payload", payload_len)?;
         reader.finish("entry")?;
-        let found = crc32c::crc32c_append(crc32c::crc32c(&bytes[..HEADER_BYTES - 4]), &payload);
-        if found != expected {
-            return Err(DecodeError::Checksum {
-                what: "entry",
-                expected,
-                found,
-            });
-        }
         Ok(Self {
             log_id,
             kind,

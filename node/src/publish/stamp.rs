@@ -1,9 +1,12 @@
 //! Stamping records: a node adds its name, its clocks' times and its Lamport time to each record that it receives from
 //! a client. It also adds an id if the client sent none.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    fmt::Write as _,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -89,6 +92,10 @@ impl Stamper {
 
     fn generate_id(&self) -> String {
         let count = self.generated.fetch_add(1, Ordering::Relaxed) + 1;
-        format!("{}{count}", self.id_prefix)
+        // `format!` would allocate twice.
+        let mut id = String::with_capacity(self.id_prefix.len() + 12);
+        id.push_str(&self.id_prefix);
+        write!(id, "{count}").expect("a string takes any text");
+        id
     }
 }

@@ -379,7 +379,7 @@ pub(super) fn stored(entry: &Entry) -> StoredEntry {
 }
 
 fn decode(stored: StoredEntry) -> io::Result<LogEntry> {
-    LogEntry::from_encoded(Entry::decode(stored.bytes).map_err(invalid)?)
+    LogEntry::from_encoded(Entry::decode_stored(stored.bytes).map_err(invalid)?)
 }
 
 fn invalid(error: DecodeError) -> io::Error {

@@ -238,7 +238,7 @@ impl Replica {
         let Some(bytes) = hot(self.log.log(), position.note.log_index) else {
             return Ok(None);
         };
-        let entry = Entry::decode(bytes).map_err(damaged)?;
+        let entry = Entry::decode_stored(bytes).map_err(damaged)?;
         Ok(Some(expand(&entry, position, topic).map_err(damaged)?))
     }
 }

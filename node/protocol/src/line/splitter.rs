@@ -131,6 +131,15 @@ impl LineSplitter {
         }
     }
 
+    /// Returns `part` of a received `line` as a message body. Only a large body shares the memory of the line.
+    pub fn body_in(line: &Bytes, part: &[u8]) -> Bytes {
+        if part.len() < SHARED_BODY_BYTES {
+            Bytes::copy_from_slice(part)
+        } else {
+            line.slice_ref(part)
+        }
+    }
+
     fn body(&mut self, bytes: usize) -> Option<Bytes> {
         if self.buf.len() < bytes {
             return None;

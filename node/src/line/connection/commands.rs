@@ -57,11 +57,15 @@ impl Reader {
             return more(self.step(Step::line(Reply::Refused { text: &text })).await);
         }
         match command {
-            Command::Pub { topic, id, text } => {
-                if text.len() > self.clients.max_message_bytes {
+            Command::Pub {
+                topic,
+                id,
+                text: message,
+            } => {
+                if message.len() > self.clients.max_message_bytes {
                     return more(self.refuse_large().await);
                 }
-                let body = Bytes::copy_from_slice(text.as_bytes());
+                let body = LineSplitter::body_in(&text, message.as_bytes());
                 self.publish(topic, |stamper, moment, topic| {
                     stamper.record(moment, topic, id, body)
                 });

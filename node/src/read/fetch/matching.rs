@@ -142,7 +142,7 @@ impl Replica {
     pub fn hot_matched(&self, matched: &Matched) -> Result<Option<Vec<Committed>>, FetchError> {
         match hot(self.log.log(), matched.note.log_index) {
             Some(bytes) => Ok(Some(expand_matched(
-                &Entry::decode(bytes).map_err(damaged)?,
+                &Entry::decode_stored(bytes).map_err(damaged)?,
                 matched,
             )?)),
             None => Ok(None),

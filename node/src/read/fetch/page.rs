@@ -70,7 +70,7 @@ impl Page {
                     positions.split_off(taken),
                 ))));
             };
-            self.add_entry(&Entry::decode(bytes).map_err(damaged)?, position)?;
+            self.add_entry(&Entry::decode_stored(bytes).map_err(damaged)?, position)?;
         }
         Ok(None)
     }
