@@ -17,7 +17,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
@@ -42,6 +42,8 @@ use crate::{
 const QUEUED_REQUESTS: usize = 256;
 /// The number of latest round trips that a link keeps.
 const RTT_SAMPLES: usize = 16;
+/// After this time without a new round trip, the earlier ones say nothing about the peer any more.
+const RTT_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// The parts of this node that its outgoing connections use.
 pub struct Local {
@@ -134,6 +136,21 @@ struct Shared {
     /// The unanswered requests by RPC id. If the connection is lost, they fail in this order.
     pending: Mutex<BTreeMap<u64, Pending>>,
     rtts_us: Mutex<VecDeque<u64>>,
+    /// When the newest round trip ended.
+    measured_at: Mutex<Instant>,
+}
+
+impl Shared {
+    fn note_rtt(&self, rtt_us: u64) {
+        let before = std::mem::replace(&mut *self.measured_at.lock(), Instant::now());
+        let mut samples = self.rtts_us.lock();
+        if before.elapsed() > RTT_MAX_AGE {
+            samples.clear();
+        } else if samples.len() == RTT_SAMPLES {
+            samples.pop_front();
+        }
+        samples.push_back(rtt_us);
+    }
 }
 
 /// A handle to the connection to one peer. Clones share the connection.
@@ -165,6 +182,7 @@ impl Link {
             presence: watch::Sender::new(Presence::Unknown),
             pending: Mutex::new(BTreeMap::new()),
             rtts_us: Mutex::new(VecDeque::new()),
+            measured_at: Mutex::new(Instant::now()),
         });
         let worker = Worker {
             shared: shared.clone(),
@@ -233,10 +251,11 @@ impl Link {
     }
 
     /// Returns the round-trip time that three quarters of the latest answers took or exceeded. A peer that is only busy
-    /// for a moment hardly changes it. `None` before there were enough answers.
+    /// for a moment hardly changes it. `None` without enough recent answers.
     pub fn lower_quartile_rtt(&self) -> Option<Duration> {
         let samples = self.sorted_rtts_us();
-        (samples.len() == RTT_SAMPLES).then(|| Duration::from_micros(samples[RTT_SAMPLES / 4]))
+        let is_recent = self.shared.measured_at.lock().elapsed() <= RTT_MAX_AGE;
+        (is_recent && samples.len() == RTT_SAMPLES).then(|| Duration::from_micros(samples[RTT_SAMPLES / 4]))
     }
 
     fn sorted_rtts_us(&self) -> Vec<u64> {

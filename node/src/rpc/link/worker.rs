@@ -11,7 +11,7 @@ use wiber_protocol::{
     rpc::{Body, Frame},
 };
 
-use super::{Connected, LinkError, Local, Outgoing, Pending, Presence, RTT_SAMPLES, Shared, introduce};
+use super::{Connected, LinkError, Local, Outgoing, Pending, Presence, Shared, introduce};
 use crate::{
     platform::{
         runtime,
@@ -280,12 +280,7 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
             pending.kind,
             RpcKind::Heartbeat | RpcKind::Vote | RpcKind::PreVote | RpcKind::Probe
         ) {
-            let rtt_us = local.clock.monotonic_us().saturating_sub(pending.sent_us);
-            let mut samples = shared.rtts_us.lock();
-            if samples.len() == RTT_SAMPLES {
-                samples.pop_front();
-            }
-            samples.push_back(rtt_us);
+            shared.note_rtt(local.clock.monotonic_us().saturating_sub(pending.sent_us));
         }
         drop(pending.reply.send(Ok(response)));
     }
