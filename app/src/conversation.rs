@@ -12,6 +12,8 @@ pub mod people;
 pub mod state;
 
 #[cfg(feature = "hydrate")]
+mod deletions;
+#[cfg(feature = "hydrate")]
 mod keep;
 #[cfg(feature = "hydrate")]
 mod link;
@@ -176,6 +178,7 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
         ),
         Err(error) => (Transcript::default(), None, Some(error.detail)),
     };
+    let is_valid = wiber_protocol::line::check_topic(&convo).is_ok();
     let context = Context {
         live: use_live(),
         convo: StoredValue::new(convo.clone()),
@@ -190,7 +193,10 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
         is_sending: StoredValue::new(false),
     };
     #[cfg(feature = "hydrate")]
-    link::keep_current(context);
+    if is_valid {
+        link::keep_current(context);
+        deletions::watch(context);
+    }
     OpenConversation::register(context);
     view! {
         <div class="title">
@@ -198,7 +204,7 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
                 <a href=prefixed(&format!("/dm/{}", encoded(&convo)))>{convo.clone()}</a>
             </h2>
             {(!by_itself).then(|| view! { <p>"Select an offset to follow its message."</p> })}
-            <ConnectionState context />
+            {is_valid.then(|| view! { <ConnectionState context /> })}
         </div>
         <div class="set">
             <Messages context read_error />

@@ -38,6 +38,25 @@ test('messages published during a gateway crash appear once and in order', async
   expect(records.map((record) => record.offset)).toEqual([1, 2, 3, 4, 5]);
 });
 
+test.describe(() => {
+  // The browser logs the answer about the deleted topic.
+  test.use({ expectedConsole: [/status of 404/] });
+
+  test('purged and deleted messages leave an open conversation', async ({ cluster, dashboard }) => {
+    const topic = `${cluster.url}/api/topics/${CONVO}`;
+    const texts = dashboard.messages.locator('.text');
+    await cluster.startNodes();
+    await dashboard.openConversation(CONVO, 'ada');
+    for (const text of ['one', 'two', 'three']) await dashboard.send(text);
+    expect((await fetch(`${topic}/purge`, { method: 'POST', body: '{"before":3}' })).status).toBe(200);
+    await expect(texts).toHaveText(['three'], { timeout: 10_000 });
+    expect((await fetch(topic, { method: 'DELETE' })).status).toBe(200);
+    await expect(texts).toHaveCount(0, { timeout: 10_000 });
+    await dashboard.send('four');
+    await expect(texts).toHaveText(['four']);
+  });
+});
+
 test('a message sent while the gateway is down is stored once after its restart', async ({ cluster, dashboard }) => {
   await cluster.startNodes();
   await dashboard.openConversation(CONVO, 'ada');

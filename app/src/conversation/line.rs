@@ -114,7 +114,7 @@ fn excerpt(text: &str) -> Option<String> {
     Some(format!("{}… ", &text[..end]))
 }
 
-/// Shows the text of a record. A binary or long record gets a link to the topic's page.
+/// Shows the text of a record. An empty, binary or long record gets a link to the topic's page.
 fn body(record: &MessageView, text: &str) -> AnyView {
     let (shown, link) = match (record.binary_bytes, excerpt(text)) {
         (Some(bytes), _) => (None, format!("binary, {}", counted(bytes, "byte", "bytes"))),
@@ -122,6 +122,7 @@ fn body(record: &MessageView, text: &str) -> AnyView {
             Some(start),
             format!("show all {} characters", grouped(text.chars().count() as u64)),
         ),
+        (None, None) if text.is_empty() => (None, "no text".to_owned()),
         (None, None) => return text.to_owned().into_any(),
     };
     view! { {shown}<a href=pages::record(&record.topic, record.offset)>{link}</a> }.into_any()

@@ -154,6 +154,17 @@ impl Transcript {
         Arrival::Next
     }
 
+    /// Returns the offset of the oldest stored message.
+    pub fn first_offset(&self) -> Option<u64> {
+        Some(self.stored.front()?.view.offset)
+    }
+
+    /// Removes the stored messages below `offset`, because the cluster has deleted them.
+    pub fn drop_before(&mut self, offset: u64) {
+        self.stored.retain(|stored| stored.view.offset >= offset);
+        self.by_id.retain(|_, stored| *stored >= offset);
+    }
+
     /// Removes the stored messages, because the cluster's data was replaced. The outbox keeps its messages.
     pub fn clear_stored(&mut self) {
         self.stored.clear();

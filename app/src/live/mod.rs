@@ -159,6 +159,15 @@ impl Live {
             .with(|cells| cells.iter().map(|cell| cell.view.get()).collect())
     }
 
+    /// Returns the highest commit index that a node has reported.
+    pub fn commit_index(self) -> Option<u64> {
+        let nodes = self.nodes();
+        nodes
+            .iter()
+            .filter_map(|node| Some(node.status.as_ref()?.commit_index))
+            .max()
+    }
+
     /// Returns the number of records that the cluster committed in the last second.
     pub fn records_per_s(self) -> f64 {
         self.records_per_s.get()

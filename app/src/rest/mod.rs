@@ -58,6 +58,17 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
     send("GET", path, None).await
 }
 
+/// Returns the path of the shortest list of topics that contains `topic`. Unlike the route for one topic, a list needs no
+/// majority and causes no messages between the nodes.
+pub fn listing_of(topic: &str) -> String {
+    // A name may have the part `>` anywhere, but a pattern may not.
+    let parts: Vec<_> = topic
+        .split('.')
+        .map(|part| if part == ">" { "*" } else { part })
+        .collect();
+    format!("/api/topics?pattern={}", encoded(&parts.join(".")))
+}
+
 /// Percent-encodes `text` for a path segment or a query value.
 pub fn encoded(text: &str) -> String {
     let mut encoded = String::new();

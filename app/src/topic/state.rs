@@ -15,7 +15,7 @@ use crate::{
     live::{Live, use_live},
     pages,
     reactive::memo,
-    rest::{Loaded, Refresh, encoded, load},
+    rest::{Loaded, Refresh, encoded, listing_of, load},
 };
 
 #[derive(Deserialize)]
@@ -51,20 +51,11 @@ pub(super) fn name_in(path: &str) -> Option<String> {
     parent.ends_with("/topics").then(|| Url::unescape(name))
 }
 
-/// Returns the narrowest pattern that matches a name. A name may have the part `>` anywhere, but a pattern may not.
-fn pattern_for(name: &str) -> String {
-    let parts = name.split('.').map(|part| if part == ">" { "*" } else { part });
-    parts.collect::<Vec<_>>().join(".")
-}
-
 impl Topic {
     pub(super) fn new(name: String) -> Self {
         let (live, location, navigate) = (use_live(), use_location(), use_navigate());
         let (path, name) = (StoredValue::new(pages::topic(&name)), StoredValue::new(name));
-        // Unlike the route for one topic, the list needs no majority and causes no messages between the nodes.
-        let listing = load::<Listing>(Refresh::Seconds(1), move || {
-            format!("/api/topics?pattern={}", encoded(&pattern_for(&name.get_value())))
-        });
+        let listing = load::<Listing>(Refresh::Seconds(1), move || listing_of(&name.get_value()));
         let is_here = move || name_in(&location.pathname.get()) == Some(name.get_value());
         let place = Memo::new(move |old: Option<&Place>| match (is_here(), old) {
             (false, Some(old)) => old.clone(),

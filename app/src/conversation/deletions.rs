@@ -1,0 +1,61 @@
+//! Removes purged and deleted messages from an open conversation. Its socket only tells of new messages.
+
+use gloo_timers::future::TimeoutFuture;
+use leptos::{prelude::*, task::spawn_local};
+use serde::{Deserialize, de::IgnoredAny};
+
+use super::{Context, state::Transcript};
+use crate::{
+    reactive::memo,
+    rest::{self, encoded},
+};
+
+/// The wait between a change of the cluster's log and the look at the topic, in milliseconds.
+const LOOK_AFTER_MS: u32 = 2_000;
+
+#[derive(Deserialize)]
+struct Listing {
+    topics: Vec<Listed>,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    name: String,
+    log_start_offset: u64,
+}
+
+/// Looks at the start of the topic after the cluster's log has grown.
+pub(super) fn watch(context: Context) {
+    let live = context.live;
+    let committed = memo(move || live.commit_index());
+    let is_waiting = StoredValue::new(false);
+    Effect::new(move |before: Option<()>| {
+        committed.track();
+        if before.is_none() || is_waiting.get_value() {
+            return;
+        }
+        is_waiting.set_value(true);
+        spawn_local(async move {
+            TimeoutFuture::new(LOOK_AFTER_MS).await;
+            is_waiting.try_set_value(false);
+            look(context).await;
+        });
+    });
+}
+
+/// Drops the messages before the topic's start. After a failed request, the next change of the log causes another look.
+async fn look(context: Context) -> Option<()> {
+    let (first, end) = (context.transcript)
+        .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;
+    let convo = context.convo.try_get_value()?;
+    let listing: Listing = rest::get(&rest::listing_of(&convo)).await.ok()?;
+    let start = if let Some(topic) = listing.topics.iter().find(|topic| topic.name == convo) {
+        topic.log_start_offset
+    } else {
+        // The list may come from a node that lags. This route asks a majority.
+        let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", encoded(&convo))).await;
+        (answer.err()?.status == Some(404)).then_some(end)?
+    };
+    let drop_deleted = |shown: &mut Transcript| shown.drop_before(start);
+    (start > first).then(|| context.transcript.try_update(drop_deleted))?
+}
