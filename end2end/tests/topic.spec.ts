@@ -45,6 +45,18 @@ function parts(page: Page) {
   };
 }
 
+test('the list shows every message of a pause if they fit', async ({ cluster, dashboard, page }) => {
+  const { expectOffsets, tail, press } = parts(page);
+  await cluster.startNodes();
+  await publish(cluster, orders(1, 30));
+  await dashboard.open('/topics/orders.eu');
+  await press('pause');
+  await publish(cluster, orders(31, 300));
+  await expect(tail).toHaveText('paused, 270 newer');
+  await press('resume');
+  await expectOffsets(range(1, 300));
+});
+
 test('the list follows, pauses and scrolls without a gap', async ({ cluster, dashboard, page }) => {
   const { list, row, offsets, expectOffsets, caption, tail, press } = parts(page);
   await cluster.startNodes();

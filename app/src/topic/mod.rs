@@ -41,7 +41,7 @@ pub fn TopicPage() -> impl IntoView {
         let name = name.get();
         untrack(|| match wiber_protocol::line::check_topic(&name) {
             Ok(()) => page(Topic::new(name)),
-            Err(error) => lede::invalid_name(&error.to_string()),
+            Err(error) => lede::invalid_name(&crate::words::broken_rule(error)),
         })
     }
 }

@@ -18,6 +18,8 @@ pub(super) enum Request {
     /// Loads the newest messages after the window. The previous such request has `skipped` this many offsets.
     Tail {
         skipped: u64,
+        /// After a pause, the request asks for as many messages as the window can take.
+        is_resumed: bool,
     },
     /// Loads the window again from this offset on, to find the messages that were deleted.
     Recheck(u64),
@@ -36,8 +38,10 @@ impl Request {
             (Self::Open, None, start) => (start, opens_at_top(place)),
             (Self::Older, ..) => (Start::Before(loaded.start), false),
             (Self::Newer, ..) => (Start::From(loaded.end), true),
-            (Self::Tail { skipped }, ..) => {
-                if skipped > MAX_ROWS as u64 {
+            (Self::Tail { skipped, is_resumed }, ..) => {
+                if is_resumed {
+                    limit = MAX_ROWS as u64;
+                } else if skipped > MAX_ROWS as u64 {
                     limit = SCREEN_ROWS;
                 }
                 (Start::From(loaded.end), false)

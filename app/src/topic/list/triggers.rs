@@ -85,28 +85,24 @@ fn follow_ends(feed: Feed) {
 
 fn follow_news(feed: Feed) {
     let live = feed.topic.live;
-    let committed = memo(move || {
-        live.nodes()
-            .iter()
-            .filter_map(|node| Some(node.status.as_ref()?.commit_index))
-            .max()
-    });
+    let committed = memo(move || live.commit_index());
     Effect::new(move |_| {
         committed.get();
         feed.has_news.set(true);
     });
-    Effect::new(move |_| {
-        if feed.has_news.get()
-            && feed.is_following()
-            && !live.hidden()
-            && !feed.is_resting.get()
-            && is_idle(feed)
-        {
-            feed.has_news.set(false);
-            feed.send(Request::Tail {
-                skipped: feed.skipped.get_untracked(),
-            });
+    // The effect returns whether the list was paused or hidden since its last request.
+    Effect::new(move |was_paused: Option<bool>| {
+        if !feed.is_following() || live.hidden() {
+            return true;
         }
+        let is_resumed = was_paused == Some(true);
+        if !feed.has_news.get() || feed.is_resting.get() || !is_idle(feed) {
+            return is_resumed;
+        }
+        feed.has_news.set(false);
+        let skipped = feed.skipped.get_untracked();
+        feed.send(Request::Tail { skipped, is_resumed });
+        false
     });
 }
 

@@ -49,9 +49,11 @@ pub(crate) fn dialog(topic: Topic) -> AnyView {
 
 fn form(topic: Topic, change: Change) -> AnyView {
     let details = topic.details.get();
-    let has_format_2 = details
-        .as_ref()
-        .is_some_and(|topic| topic.settings.is_some() || topic.keys.is_some());
+    let has_format_2 = (topic.live.nodes().iter()).any(|node| {
+        node.status
+            .as_ref()
+            .is_some_and(|status| status.log_format >= Some(2))
+    });
     let upgrade = only_if(
         !has_format_2,
         "This uses log format 2. Wiber’s first release cannot open the data afterwards.",

@@ -56,7 +56,7 @@ fn parse(
     read: fn(&str) -> Option<u64>,
 ) -> Result<Option<u64>, String> {
     match (text.trim(), read(text.trim())) {
-        ("", _) => Ok(None),
+        ("" | "ever" | "none" | "all", _) => Ok(None),
         (_, Some(number @ 1..)) => Ok(Some(number)),
         _ => Err(format!("“{label}” must be {expected}, or empty.")),
     }

@@ -49,7 +49,7 @@ pub(super) struct Outgoing {
 impl Draft {
     /// Returns the requests for the text and then for each file. Without an id in the draft, ids begin with `producer`.
     pub(super) fn requests(self, producer: &str) -> Result<Vec<Outgoing>, String> {
-        let refused = |error: LineError| format!("{error}.");
+        let refused = |error: LineError| format!("{}.", crate::words::broken_rule(error));
         let texts = if self.per_line {
             self.text.lines().collect()
         } else {
