@@ -153,7 +153,7 @@ test('an election stays reachable under load, and a restart explains its jump', 
   await expectGoodLooks(page, 'timeline-election');
 
   await page.getByRole('slider').press('Home');
-  await expect(page.locator('.shown')).toContainText('This moment is too old');
+  await expect(page.locator('.shown')).toContainText('The trace begins later');
   await page.getByRole('slider').press('End');
   await expect(page).toHaveURL(/\/timeline$/);
   await expect(page.locator('canvas')).toBeVisible();

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use wiber_protocol::event::TraceEvent;
 
 use super::{address::Address, filter::Filter};
-use crate::view::ClusterEvent;
+use crate::{election::story::ElectionResult, sort::sort_by_key, view::ClusterEvent};
 
 /// How far the gateway's trace reaches back, in milliseconds.
 pub const HISTORY_MS: i64 = 600_000;
@@ -55,19 +55,57 @@ pub fn around<'a>(
     super::window::by_time([nearest(events), nearest(&filter.apply(events))].concat())
 }
 
-/// Returns the term and the time of each election that a node has won since `from_ms`, oldest first.
-pub fn elections(events: &VecDeque<ClusterEvent>, from_ms: i64) -> Vec<(u64, i64)> {
-    let won = events
-        .iter()
-        .filter(|event| event.at_ms >= from_ms && event.text.contains(" leads term "));
-    let mut elections: Vec<_> = won.map(|event| (event.term, event.at_ms)).collect();
-    elections.dedup_by_key(|election| election.0);
+/// The part of the answer of `GET /api/trace/election` that the timeline uses.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Recorded {
+    elections: Vec<ElectionResult>,
+}
+
+/// Returns the term and the time of each election that a node has won since `from_ms`, oldest first. `events` may reach
+/// back only a minute. So the elections that the page has `known` before and the `recorded` ones count, too.
+pub fn elections(
+    known: &[(u64, i64)],
+    recorded: Option<&Recorded>,
+    events: &VecDeque<ClusterEvent>,
+    from_ms: i64,
+) -> Vec<(u64, i64)> {
+    let told = events.iter().filter(|event| event.text.contains(" leads term "));
+    let told = told.map(|event| (event.term, event.at_ms));
+    let recorded = recorded.into_iter().flat_map(|recorded| &recorded.elections);
+    let recorded = recorded
+        .filter(|one| one.winner.is_some())
+        .map(|one| (one.term, one.at_us / 1_000));
+    let mut elections: Vec<(u64, i64)> = Vec::new();
+    for (term, at_ms) in told.chain(known.iter().copied()).chain(recorded) {
+        if at_ms >= from_ms && elections.iter().all(|(other, _)| *other != term) {
+            elections.push((term, at_ms));
+        }
+    }
+    sort_by_key(&mut elections, |(_, at_ms)| *at_ms);
     elections
 }
 
 #[cfg(test)]
 mod tests {
     use super::{super::sample::*, *};
+
+    #[test]
+    fn an_election_keeps_its_mark_after_its_event_has_left_the_list() {
+        let result = |term, winner: Option<&str>, at_us| ElectionResult {
+            term,
+            winner: winner.map(str::to_owned),
+            at_us,
+        };
+        let recorded = Recorded {
+            elections: vec![
+                result(4, None, 9_000),
+                result(3, Some("n2"), 6_000),
+                result(2, Some("n1"), 5_000),
+            ],
+        };
+        let marks = elections(&[(1, 1), (3, 7)], Some(&recorded), &VecDeque::new(), 2);
+        assert_eq!(marks, [(2, 5), (3, 7)]);
+    }
 
     #[test]
     fn hidden_events_do_not_crowd_out_the_visible_ones() {

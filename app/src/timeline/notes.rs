@@ -53,7 +53,7 @@ pub fn notice(state: State) -> String {
     {
         let oldest = state.live().time_of_day(oldest_us / 1_000);
         return format!(
-            "This moment is too old: the gateway keeps at most ten minutes. Shown are its oldest events, from {oldest}."
+            "The trace begins later, at {oldest}: it covers at most ten minutes of running nodes. These are its oldest events."
         );
     }
     let text = if !figure.spots.is_empty() {
@@ -182,7 +182,7 @@ pub fn legend() -> AnyView {
         ),
         (
             explained(Word::Heartbeat, "heartbeats"),
-            " and other events that are not drawn.",
+            " and other events that are not drawn. With “read?”, a follower asks how far the log is committed, and the “read index” is the answer.",
         ),
     ];
     view! { <p class="read">{Vec::from(marks)}</p> }.into_any()

@@ -8,11 +8,12 @@ use super::{
     address::Moment,
     controls::choice,
     figure::to_px,
-    history::{HISTORY_MS, elections},
+    history::{HISTORY_MS, Recorded, elections},
     state::State,
 };
 use crate::{
     reactive::{derived, each_name, memo},
+    rest::{Refresh, load},
     ui::{
         glossary::{Word, explained},
         percent,
@@ -26,7 +27,16 @@ const LINKED_ELECTIONS: usize = 6;
 
 pub fn scrubber(state: State) -> AnyView {
     let start_ms = memo(move || (state.live().heard_at_ms() / ADVANCE_MS + 1) * ADVANCE_MS - HISTORY_MS);
-    let won = memo(move || elections(&state.live().cluster_events(), start_ms.get()));
+    let recorded = load::<Recorded>(Refresh::Never, || "/api/trace/election".to_owned());
+    let won = Memo::new(move |known: Option<&Vec<(u64, i64)>>| {
+        let (recorded, events) = (recorded.value.read(), state.live().cluster_events());
+        elections(
+            known.map_or(&[], Vec::as_slice),
+            recorded.as_ref(),
+            &events,
+            start_ms.get(),
+        )
+    });
     let marks = derived(move || {
         // Leptos misses a change of `start_ms` if it first checks `won`, which depends on it and stays equal.
         let start_ms = start_ms.get();
