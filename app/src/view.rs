@@ -111,6 +111,13 @@ impl NodeView {
     }
 }
 
+/// Returns a node's recent round trip to a peer. Followers exchange nothing but clock probes, so the round trips of their
+/// own requests are old.
+pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
+    let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
+    (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
+}
+
 /// Returns the newest membership that any of the nodes knows. `None` if no cluster has formed yet.
 pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<MemberList> {
     let (mut live, mut earlier) = (Vec::new(), Vec::new());

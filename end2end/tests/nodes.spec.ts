@@ -1,5 +1,6 @@
 // Starting, stopping, killing and restarting nodes from the page.
 import { leaderOf } from '../fixtures/admin.ts';
+import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 test('"Start the cluster" leads to three running nodes and one leader within 3 s', async ({ cluster, dashboard }) => {
@@ -60,7 +61,7 @@ test('a node that ends by itself is shown at once as failed', async ({ cluster, 
   await dashboard.expectStanding(id, 'failed', 2_000);
 });
 
-test('the page reports a lost quorum, and the quorum returns with the second node', async ({ cluster, dashboard }) => {
+test('the page reports a lost quorum, and the quorum returns with the second node', async ({ cluster, dashboard, page }) => {
   const leader = await cluster.startNodes();
   const [one, other] = cluster.ids.filter((id) => id !== leader) as [string, string];
   await dashboard.open();
@@ -68,6 +69,7 @@ test('the page reports a lost quorum, and the quorum returns with the second nod
   await dashboard.expectStanding(one, 'stopped');
   await dashboard.act(other, 'kill');
   await expect(dashboard.headline).toContainText('No quorum.');
+  await expectGoodLooks(page, 'no-quorum');
   await dashboard.act(one, 'start');
   await expect(dashboard.headline).toContainText('2 of 3 alive');
   await expect(dashboard.headline).toContainText(/n\d leads term \d+/);

@@ -148,12 +148,13 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
         Formation::Joining if node.live => details.push(("waits", "to join the cluster".into())),
         _ => {
             details.push(("term", status.term.to_string()));
-            let voted_for = match &status.voted_for {
-                Some(id) if *id == node.id => "for itself".to_owned(),
-                Some(id) => format!("for {id}"),
-                None => "for nobody".to_owned(),
-            };
-            details.push(("voted", voted_for));
+            details.push(match &status.voted_for {
+                Some(id) if *id == node.id => ("voted", "for itself".to_owned()),
+                // A node also stores a leader as its vote if it missed the election or voted for another candidate.
+                Some(id) if status.leader.as_ref() == Some(id) => ("follows", id.clone()),
+                Some(id) => ("voted", format!("for {id}")),
+                None => ("voted", "for nobody".to_owned()),
+            });
         }
     }
     if let (Some(axis), Some(log), true) = (axis, formed(node), node.takes_part())

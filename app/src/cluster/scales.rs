@@ -192,7 +192,7 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
     };
     let peers = status.peers.iter().map(|peer| Latency {
         name: format!("to {}", peer.id),
-        from_ms: peer.rtt_ms.filter(|_| peer.connected),
+        from_ms: crate::view::round_trip_ms(status, peer).filter(|_| peer.connected),
         to_ms: None,
         phi: peer.suspicion,
         instead: if peer.connected {
@@ -311,6 +311,7 @@ mod tests {
         if let Some(status) = &mut node.status {
             status.peers[0].rtt_ms = Some(0.3);
             status.peers[1].rtt_ms = Some(0.4);
+            status.peers[1].last_ack_ms = Some(10);
             status.peers[1].connected = true;
         }
         let lines = latencies(&node);
@@ -321,7 +322,9 @@ mod tests {
         assert_eq!(lines[2].from_ms, Some(0.4));
         if let Some(status) = &mut node.status {
             status.role = Role::Follower;
+            status.peers[1].last_ack_ms = None;
         }
+        assert_eq!(latencies(&node)[2].from_ms, None, "a follower's requests are old");
         assert!(!latencies(&node)[1].alarm);
         assert!(latencies(&gone("n1", true)).is_empty());
     }

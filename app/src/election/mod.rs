@@ -139,7 +139,7 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
                     <p class="small q">{text(|step| format!("at {}", lasting(step.at_us)))}</p>
                     <h2>{text(|step| step.sentence.clone())}</h2>
                     <p class="replay-why">{text(|step| step.explanation.clone())}</p>
-                    <p class="small q">"In the field’s words: "<i>{text(|step| step.jargon.clone())}</i></p>
+                    <p class="small q">"The technical name of this step: "<i>{text(|step| step.jargon.clone())}</i></p>
                 </div>
             </div>
             <div class="replay-stage" aria-hidden="true" inner_html=text(stage::draw)></div>
@@ -189,12 +189,13 @@ fn others(elections: Memo<Vec<ElectionResult>>) -> AnyView {
                 .get()
                 .into_iter()
                 .find(|one| one.term.to_string() == term)?;
-            let result = one
-                .winner
-                .map_or("no winner".to_owned(), |winner| format!("{winner} won"));
+            let result = match one.winner {
+                Some(winner) => format!("Term {term}: {winner} won"),
+                None => format!("An attempt at term {term} failed"),
+            };
             Some((
                 pages::election(one.term),
-                format!("Term {term}: {result} at {}", live.time_of_day(one.at_us / 1_000)),
+                format!("{result} at {}", live.time_of_day(one.at_us / 1_000)),
             ))
         });
         view! { <li>{link("", target)}</li> }.into_any()

@@ -55,6 +55,9 @@ pub(super) fn scenarios(studio: Studio) -> AnyView {
             .collect()
     });
     let body = view! {
+        <p class="nothing" hidden=move || !built_in.read().is_empty()>
+            "No node runs. "<a href=crate::prefix::prefixed("/")>"Start the cluster"</a>" first."
+        </p>
         <ul class="fault-scenarios">{rows(studio, built_in, None)}{rows(studio, saved, Some(own))}</ul>
         {save_form(studio, own)}
     };

@@ -9,7 +9,7 @@ use crate::{
     reactive::memo,
     ui::escaped,
     ui::glossary::Word,
-    view::NodeView,
+    view::{NodeView, round_trip_ms},
     words::{NBSP, address, age, count_word, grouped, list, millis},
 };
 
@@ -56,18 +56,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
         (None, None) => ("qq", "unknown".to_owned()),
         _ => ("q", "answers".to_owned()),
     };
-    let probe_ms = status
-        .clock
-        .peers
-        .iter()
-        .find(|probed| probed.id == peer.id)
-        .and_then(|probed| probed.delay_ms);
-    // Only a leader's own requests are recent. Followers exchange nothing but clock probes.
-    let round_trip_ms = peer
-        .last_ack_ms
-        .and(peer.rtt_ms)
-        .or(probe_ms)
-        .filter(|_| class != "alarm");
+    let round_trip_ms = round_trip_ms(status, peer).filter(|_| class != "alarm");
     let cells = [
         peer.match_index.map(position),
         peer.match_index

@@ -125,7 +125,7 @@ fn note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> String 
 /// Returns the line that shows how many bars overlap at each offset, as an SVG path, and the text beside the line.
 ///
 /// If no majority of the bars overlaps, the bars are widened by the nodes' tolerance. Returns `None` if that does not
-/// help.
+/// help, or if there is only one clock.
 pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String)> {
     let all = clocks.clocks.len();
     let line = |widen_ms: f64| {
@@ -151,7 +151,7 @@ pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String
         };
         Some((steps::path(&steps, scale, all), words))
     };
-    line(0.0).or_else(|| line(clocks.tolerance_ms))
+    (all > 1).then(|| line(0.0).or_else(|| line(clocks.tolerance_ms)))?
 }
 
 #[component]

@@ -136,6 +136,8 @@ fn mark_button(step: Memo<Step>) {
         let Some(button) = button_of(&step) else { return };
         // Changing an attribute fails only for an invalid name.
         let _ = button.set_attribute(MARK, "");
+        // From the top, so that the headline stays in view if the window is high enough for both.
+        window().scroll_to_with_x_and_y(0.0, 0.0);
         let options = web_sys::ScrollIntoViewOptions::new();
         options.set_block(web_sys::ScrollLogicalPosition::Nearest);
         button.scroll_into_view_with_scroll_into_view_options(&options);

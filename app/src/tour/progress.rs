@@ -54,14 +54,9 @@ impl Progress {
 }
 
 fn seen(live: Live, conversation: OpenConversation) -> Seen {
-    let nodes = live.nodes();
-    let cluster = ClusterSummary::of_nodes(&nodes);
-    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    let votes = statuses.filter(|status| status.term == cluster.term && status.voted_for == cluster.leader);
     let (stored, has_unconfirmed) = conversation.own_messages().unwrap_or_default();
     Seen {
-        votes: votes.map(|status| status.id.clone()).collect(),
-        cluster,
+        cluster: ClusterSummary::of_nodes(&live.nodes()),
         stored,
         has_unconfirmed,
     }

@@ -4,7 +4,7 @@
 
 use crate::{
     ui::{glossary::Word, node_state::ClusterSummary},
-    words::{grouped, list},
+    words::grouped,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,8 +21,6 @@ pub(super) enum Scene {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Seen {
     pub cluster: ClusterSummary,
-    /// The nodes that report a vote for the leader in its term.
-    pub votes: Vec<String>,
     /// The offset of the newest stored message of this page.
     pub stored: Option<u64>,
     pub has_unconfirmed: bool,
@@ -70,9 +68,9 @@ impl Scene {
                 &[Word::Leader, Word::Vote, Word::Term],
             ),
             Self::Publish => (
-                "The leader adds your message to its log and copies it to the others. Once a [majority] has it on \
-                 disk, it is [committed]: its bar is green, and you get an acknowledgement.",
-                &[Word::Majority, Word::Commit],
+                "The leader adds your message to its log as a new [entry], the last bar, and copies it to the others. \
+                 Once a [majority] has it on disk, it is [committed]: the bar is green, and you get an acknowledgement.",
+                &[Word::Entry, Word::Majority, Word::Commit],
             ),
             Self::KillLeader => (
                 "An acknowledged message survives its leader. A majority has it, and none of these nodes [votes] for a \
@@ -145,7 +143,7 @@ impl Scene {
                     .stored
                     .map(|offset| format!(" Your message is stored once, at offset {}.", grouped(offset)));
                 Step::Done(format!(
-                    "All nodes are back, and {leader} won term {term}.{}",
+                    "All nodes run, and {leader} won term {term}.{}",
                     message.unwrap_or_default()
                 ))
             }
@@ -157,15 +155,8 @@ impl Scene {
 }
 
 fn elected(leader: &str, seen: &Seen) -> String {
-    let voters = if seen.votes.len() >= seen.cluster.majority() {
-        list(&seen.votes)
-    } else {
-        "a majority".to_owned()
-    };
-    format!(
-        "{leader} became the leader of term {}, because {voters} voted for it.",
-        seen.cluster.term
-    )
+    let term = seen.cluster.term;
+    format!("{leader} became the leader of term {term}, because a majority voted for it.")
 }
 
 impl Step {

@@ -37,6 +37,26 @@ pub(super) fn of_clock(
     };
     let id = &after.id;
     let same_run = before.filter(|before| before.pid == after.pid);
+    // A fault is the cause of the other events, so it comes first.
+    let (was, is) = (
+        same_run.and_then(|before| injected(&before.clock)),
+        injected(&after.clock),
+    );
+    let requested = |fault: InjectedFault| (fault.skew_ms, fault.drift_ppm);
+    match (was, is) {
+        (Some(_), None) => say(id, format!("{id}’s clock is no longer made false."), false),
+        (was, Some(fault)) if was.map(requested) != Some(requested(fault)) => {
+            say(
+                id,
+                format!(
+                    "{id}’s clock was made false on purpose: {}.",
+                    describe_fault(fault)
+                ),
+                false,
+            );
+        }
+        _ => {}
+    }
     match (same_run.map(|before| before.clock.state), after.clock.state) {
         (Some(ClockState::Unsynchronised), ClockState::Synchronised) if after.uptime_ms >= USUAL_START_MS => {
             let bound = after
@@ -84,25 +104,6 @@ pub(super) fn of_clock(
         if is_cleared {
             say(&one.id, format!("{}’s clock agrees again.", one.id), false);
         }
-    }
-    let (was, is) = (
-        same_run.and_then(|before| injected(&before.clock)),
-        injected(&after.clock),
-    );
-    let requested = |fault: InjectedFault| (fault.skew_ms, fault.drift_ppm);
-    match (was, is) {
-        (Some(_), None) => say(id, format!("{id}’s clock is no longer made false."), false),
-        (was, Some(fault)) if was.map(requested) != Some(requested(fault)) => {
-            say(
-                id,
-                format!(
-                    "{id}’s clock was made false on purpose: {}.",
-                    describe_fault(fault)
-                ),
-                false,
-            );
-        }
-        _ => {}
     }
     events
 }

@@ -57,7 +57,7 @@ fn longest_wait(way: &MessageWay) -> Option<String> {
         Step::Flushed => format!("{node}’s disk"),
         Step::Appended => format!("{node}’s queue"),
         Step::Committed => format!("{node} learning of the majority"),
-        _ => format!("the way to {node}"),
+        _ => format!("handing it to {node}, inside the sender and on the network"),
     };
     let late = way
         .spans
