@@ -3,7 +3,7 @@
 //! Subscribers of a busy topic need the same lines at about the same time. Without the cache, the node would read and
 //! format each entry separately for every subscriber. A hundred subscribers would then use most of a CPU core.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,8 +12,9 @@ use wiber_protocol::ids::LogId;
 use super::subscription::Form;
 use crate::read::fetch::Committed;
 
-/// Maximum number of cached [`Lines`], and their maximum total size in bytes. The oldest are dropped first.
-const MAX_CACHED: usize = 64;
+/// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
+/// first. A thousand subscribers are several hundred entries apart on a busy node.
+const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
 
 /// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
@@ -67,44 +68,44 @@ impl Lines {
     }
 }
 
-/// The key of cached lines: the log index, the format, and the topic or pattern. The format also distinguishes a topic
-/// from a pattern with the same text.
-type Key = (u64, Form, String);
-
 /// A cache of the newest output lines.
 #[derive(Debug, Default)]
 pub struct LineCache(Mutex<CachedLines>);
 
 #[derive(Debug, Default)]
 struct CachedLines {
-    /// The cached lines, oldest first.
-    lines: VecDeque<(Key, Arc<Lines>)>,
+    /// The lines by log index and format, and then by topic or pattern. The format also distinguishes a topic from a
+    /// pattern with the same text.
+    lines: BTreeMap<(u64, Form), BTreeMap<String, Arc<Lines>>>,
+    count: usize,
     bytes: usize,
 }
 
 impl LineCache {
     pub(super) fn get(&self, log_index: u64, form: Form, topic: &str) -> Option<Arc<Lines>> {
-        let kept = self.0.lock();
-        let wanted = |(key, _): &&(Key, Arc<Lines>)| key.0 == log_index && key.1 == form && key.2 == topic;
-        // Searches the newest lines first, because most subscribers need those.
-        kept.lines
-            .iter()
-            .rev()
-            .find(wanted)
-            .map(|(_, lines)| lines.clone())
+        self.0.lock().lines.get(&(log_index, form))?.get(topic).cloned()
     }
 
     pub(super) fn put(&self, form: Form, topic: &str, lines: Arc<Lines>) {
-        let mut kept = self.0.lock();
+        let kept = &mut *self.0.lock();
+        kept.count += 1;
         kept.bytes += lines.bytes.len();
-        kept.lines
-            .push_back(((lines.log_id.index, form, topic.to_owned()), lines));
-        while kept.lines.len() > MAX_CACHED || kept.bytes > MAX_CACHED_BYTES {
-            let Some((_, oldest)) = kept.lines.pop_front() else {
-                return;
-            };
-            kept.bytes -= oldest.bytes.len();
+        let of_entry = kept.lines.entry((lines.log_id.index, form)).or_default();
+        if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
+            kept.forget(&replaced);
         }
+        while (kept.count > MAX_CACHED || kept.bytes > MAX_CACHED_BYTES)
+            && let Some((_, oldest)) = kept.lines.pop_first()
+        {
+            oldest.values().for_each(|lines| kept.forget(lines));
+        }
+    }
+}
+
+impl CachedLines {
+    fn forget(&mut self, lines: &Lines) {
+        self.count -= 1;
+        self.bytes -= lines.bytes.len();
     }
 }
 
@@ -175,16 +176,17 @@ mod tests {
         cache.put(Form::Msg, "t", cached(1, 10));
         assert!(cache.get(1, Form::Msg, "t").is_some());
         assert!(cache.get(1, Form::Record, "t").is_none() && cache.get(1, Form::Msg, "u").is_none());
-        for index in 2..=65 {
+        let after = MAX_CACHED as u64 + 2;
+        for index in 2..after {
             cache.put(Form::Msg, "t", cached(index, 10));
         }
         assert!(
             cache.get(1, Form::Msg, "t").is_none(),
             "the cache is one over its limit"
         );
-        for index in 66..=67 {
+        for index in after..after + 2 {
             cache.put(Form::Msg, "t", cached(index, 10 << 20));
         }
-        assert!(cache.get(66, Form::Msg, "t").is_none() && cache.get(67, Form::Msg, "t").is_some());
+        assert!(cache.get(after, Form::Msg, "t").is_none() && cache.get(after + 1, Form::Msg, "t").is_some());
     }
 }
