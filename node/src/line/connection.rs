@@ -43,6 +43,9 @@ const PENDING_STEPS: usize = 256;
 /// Maximum size of the read buffer, in bytes. A line, body or batch of this size or more needs a permit from
 /// [`super::MemoryBudget`].
 const READ_BYTES: usize = 64 << 10;
+/// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
+/// while it reads the next ones. Smaller turns are slower, because every batch has a fixed cost.
+const TURN_BYTES: usize = 512 << 10;
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
 const IDLE_READ_BYTES: usize = 512;
 /// The read buffer grows by this factor when a read fills it. It shrinks by this factor when a read fills less than a
@@ -108,6 +111,7 @@ async fn serve(
         topic: Arc::from(""),
         waiting: Vec::new(),
         waiting_bytes: 0,
+        turn_bytes: 0,
         moment: None,
         pending_publish: None,
         batch: None,
@@ -137,6 +141,8 @@ struct Reader {
     /// Publishes that were read and not submitted yet.
     waiting: Vec<Record>,
     waiting_bytes: usize,
+    /// The bytes received since this connection last let other tasks run.
+    turn_bytes: usize,
     /// The publish time of all waiting publishes: the time when the first of them was read.
     moment: Option<Moment>,
     /// The `PUBLISH` command whose body has not been read yet.
@@ -188,6 +194,10 @@ impl Reader {
 
     /// Reads the next bytes from the client into `lines`.
     async fn receive(&mut self, input: &mut Input, lines: &mut LineSplitter) -> Next {
+        if self.turn_bytes >= TURN_BYTES {
+            self.turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
         let batch_bytes = self.batch.as_ref().map_or(0, |batch| batch.memory_bytes);
         if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
             let Some(permit) = self.clients.memory_budget.for_large_input().await else {
@@ -210,6 +220,12 @@ impl Reader {
         match received {
             Ok(0) => finish(self.close_batch().await),
             Ok(bytes) => {
+                // A read that does not fill the buffer has emptied the socket, so the next read will wait.
+                self.turn_bytes = if bytes < read_bytes {
+                    0
+                } else {
+                    self.turn_bytes + bytes
+                };
                 self.read_bytes = next_read_bytes(read_bytes, bytes);
                 Next::More
             }
