@@ -278,14 +278,20 @@ impl Coordinator {
     }
 
     /// Returns the next plan. `is_ready` returns whether a member can receive records now.
-    pub(crate) fn plan(&self, now: Duration, view: View<'_>, is_ready: impl Fn(MemberId) -> bool) -> Plan {
+    pub(crate) fn plan(
+        &mut self,
+        now: Duration,
+        view: View<'_>,
+        is_ready: impl Fn(MemberId) -> bool,
+    ) -> Plan {
+        // The members must hear of deleted records before they get later ones.
+        let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
-        for pending_ack in self
-            .pending_acks
-            .values()
-            .filter(|pending_ack| pending_ack.is_acking)
-        {
-            *acking.entry(pending_ack.member).or_default() += 1;
+        for pending_ack in self.pending_acks.values_mut() {
+            // An expected acknowledgement counts for one plan only, because the leader may still refuse it.
+            if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
+                *acking.entry(pending_ack.member).or_default() += 1;
+            }
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
         // A member may leave as soon as its acknowledgement is confirmed. A record must not spend its last attempt on

@@ -28,6 +28,10 @@ fn the_next_record_is_planned_before_the_acknowledgement_is_committed() {
     case.expect_ack(1..=1);
     let plan = case.plan();
     assert_eq!(plan.ranges(), [2..=2]);
+    assert!(
+        case.plan().is_empty(),
+        "a refused acknowledgement must free no place later"
+    );
     case.ack(1);
     case.commit(&plan);
     assert_eq!(case.deliver(&plan)[&a].len(), 1);
@@ -139,6 +143,7 @@ fn deleted_records_are_skipped_unless_a_member_holds_them() {
     let a = case.core.join(2);
     case.round();
     case.log_start_offset = 11;
+    case.expect_ack(1..=2);
     assert!(case.plan().is_empty(), "1 and 2 may still be acknowledged");
     case.ack(1);
     case.ack(2);
