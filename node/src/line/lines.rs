@@ -97,7 +97,9 @@ impl LineCache {
         while (kept.count > MAX_CACHED || kept.bytes > MAX_CACHED_BYTES)
             && let Some((_, oldest)) = kept.lines.pop_first()
         {
-            oldest.values().for_each(|lines| kept.forget(lines));
+            for lines in oldest.values() {
+                kept.forget(lines);
+            }
         }
     }
 }

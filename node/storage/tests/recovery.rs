@@ -335,22 +335,18 @@ fn the_recovered_commit_position_is_never_beyond_the_log() {
     let disk = MemoryDisk::new();
     let mut driven = Driven::open(&disk, options(1 << 20, 0)).unwrap();
     driven.store(entries(0..3, 1, 100));
-    let acks = Acks::default();
-    driven.log.append(entries(3..6, 2, 100), acks.done()).unwrap();
-    // The other nodes have committed these entries, but this node has not synced them yet.
+    // The other nodes have committed entries that this node has not written yet.
     driven.log.save_committed(2, 5);
     driven.turn();
-    let mut files = disk.contents();
-    assert_eq!(
-        Driven::open(&disk, options(1 << 20, 0))
+    let recovered = |files| {
+        Driven::open(&disk_with(&files), options(1 << 20, 0))
             .unwrap()
             .recovered
-            .committed,
-        Some((2, 5))
-    );
-    files.get_mut(&segment(0)).unwrap().truncate(HEADER + 3 * FRAME);
-    let cut = Driven::open(&disk_with(&files), options(1 << 20, 0)).unwrap();
-    assert_eq!(cut.recovered.committed, Some((1, 2)));
+    };
+    assert_eq!(recovered(disk.contents()).committed, Some((1, 2)));
+    driven.store(entries(3..6, 2, 100));
+    let mut files = disk.contents();
+    assert_eq!(recovered(files.clone()).committed, Some((2, 5)));
     let hint = Path::new(DIR).join("committed");
     files.get_mut(&hint).unwrap().fill(9);
     let disk = disk_with(&files);
