@@ -20,6 +20,7 @@ pub mod line;
 mod log_format;
 pub mod membership;
 pub mod metrics;
+pub mod nats;
 pub mod new_cluster;
 pub mod node;
 pub mod origin;

@@ -11,7 +11,7 @@ use wiber_node::{
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
     identity::Identity,
     line::LAG_RECORDS,
-    new_cluster,
+    nats, new_cluster,
     node::{self, Start},
     origin,
     platform::{
@@ -158,6 +158,7 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
         timings: Timings::of(file.network),
         own: node::member(&spec),
         host_names: vec![spec.host, own_entry.host],
+        nats: nats::Info::of(&file, &args.id, identity.raft_id),
         warnings,
         form_without: args.form_without.clone(),
         join_only: args.rebuild,

@@ -4,6 +4,7 @@ mod capacity;
 mod clock;
 mod groups;
 mod members;
+mod nats;
 mod times;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,7 +18,7 @@ pub use self::times::render_older;
 /// than the lease of any network.
 const MAJORITY_LOST_MS: u64 = 5_000;
 
-/// The counters since the process started. All of them only rise, except for [`Counters::connections_open`].
+/// The counters since the process started. All of them only rise, except for those of open connections.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// The number of committed records that clients published on this node.
@@ -45,6 +46,14 @@ pub struct Counters {
     pub leader_changes: AtomicU64,
     /// How often this node suspected a silent leader to have failed, before the election timeout had passed.
     pub leaders_suspected: AtomicU64,
+    pub nats_connections_open: AtomicU64,
+    /// The number of messages that NATS clients published on this node.
+    pub nats_messages: AtomicU64,
+    /// The number of NATS messages that were dropped: the connection to another node was closed or too slow, or a
+    /// queue group had no member left.
+    pub nats_dropped: AtomicU64,
+    /// The number of NATS clients that were disconnected because they read too slowly.
+    pub nats_slow_consumers: AtomicU64,
     /// For each record of this node's clients, the time until it was committed or timed out.
     pub publish_times: Histogram,
     /// For each batch that this node proposed, the time until it was applied.
@@ -90,6 +99,7 @@ pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> P
     capacity::render(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
+    nats::render(&mut page, counters);
     times::render(&mut page, status, counters);
     page
 }

@@ -40,6 +40,7 @@ use crate::{
         other_clusters::OtherClusters,
         rejoin,
     },
+    nats,
     peer::{self, handlers::Handlers, server::Server},
     platform::{
         connection_limits::ConnectionLimits, faults::FaultyProbes, machine::Machine, ports::Ports,
@@ -72,6 +73,8 @@ pub struct Start {
     pub own: Member,
     /// The names of this node's host. Its HTTP port refuses requests to other names.
     pub host_names: Vec<String>,
+    /// `None` if this node has no NATS port.
+    pub nats: Option<nats::Info>,
     /// Warnings from the start of the process, for `/status`.
     pub warnings: Vec<String>,
     pub form_without: Vec<String>,
@@ -122,6 +125,7 @@ pub struct Node {
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
     host_names: Vec<String>,
+    nats: Option<nats::Info>,
     configured: Vec<Member>,
     form_without: Vec<String>,
     join_only: bool,
@@ -192,12 +196,7 @@ impl Node {
             lamport_start: start.lamport.now(),
             flushed_us: Arc::new(AtomicU64::new(0)),
         });
-        let stamper = Stamper::new(
-            start.own.name.clone(),
-            clock,
-            start.lamport.clone(),
-            start.run_seed,
-        );
+        let stamper = Stamper::new(start.own.name, clock, start.lamport, start.run_seed);
         let clients = Arc::new(Clients {
             replica: replica.clone(),
             stamper: Arc::new(stamper),
@@ -226,6 +225,7 @@ impl Node {
             cluster_limits: start.cluster_limits,
             disk_space: watch::Sender::new(true),
             host_names: start.host_names,
+            nats: start.nats,
             configured,
             form_without: start.form_without,
             join_only: start.join_only,
@@ -285,11 +285,11 @@ impl Node {
         outcome
     }
 
-    /// Serves the RPC, client, admin and time ports until `ended` is cancelled.
+    /// Serves all ports until `ended` is cancelled.
     fn serve(
         &mut self,
         ports: Ports,
-        limits: ConnectionLimits,
+        mut limits: ConnectionLimits,
         security: Option<Arc<Security>>,
         ended: &CancellationToken,
     ) -> io::Result<()> {
@@ -302,6 +302,21 @@ impl Node {
             self.machine.faults.clone(),
             ended.clone(),
         ));
+        if let Some((listener, info)) = ports.nats.zip(self.nats.clone()) {
+            // The two ports for clients share the limit.
+            limits.clients = limits.clients.div_ceil(2);
+            let port = nats::Port {
+                hub: self.server.nats.clone(),
+                gate: gate(limits.clients),
+                clients: self.clients.clone(),
+                info,
+            };
+            runtime::spawn(nats::serve(
+                tokio::net::TcpListener::from_std(listener)?,
+                port,
+                ended.clone(),
+            ));
+        }
         let listener = tokio::net::TcpListener::from_std(ports.client)?;
         runtime::spawn(line::serve(
             listener,
@@ -409,6 +424,10 @@ impl Node {
         spawn_until(ended, crate::log_format::run(replica()));
         spawn_until(ended, crate::cleaning::run(replica()));
         spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));
+        if self.nats.is_some() {
+            let (hub, transport) = (self.server.nats.clone(), self.machine.transport.clone());
+            spawn_until(ended, nats::mesh::connect_all(hub, replica(), transport));
+        }
     }
 
     fn other_clusters(&self, replica: &Arc<Replica>) -> OtherClusters {
@@ -482,6 +501,7 @@ fn server(configured: &[Member], local: &Arc<Local>, links: &Arc<Links>, operato
         local: local.clone(),
         names: names.clone(),
         inbound: Inbound::default(),
+        nats: nats::Hub::new(local.counters.clone()),
         replica: replica.clone(),
         handlers: Handlers {
             local: local.clone(),

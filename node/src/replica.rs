@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use tokio::{sync::watch, time::Instant};
-use wiber_protocol::ids::RaftId;
+use wiber_protocol::{ids::RaftId, membership::Member};
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
@@ -130,6 +130,14 @@ impl Replica {
     /// Returns why this node takes part in nothing. `None` while it takes part.
     pub fn out_of_service(&self) -> Option<String> {
         self.out_of_service.borrow().reason().cloned()
+    }
+
+    /// Returns all voters and learners except this node.
+    pub fn other_members(&self) -> Vec<(RaftId, Member)> {
+        self.raft.state(|state| {
+            let others = state.members().filter(|(id, _)| *id != self.own);
+            others.map(|(id, member)| (id, member.clone())).collect()
+        })
     }
 
     /// Waits until this node has applied the log entry at `index`.

@@ -25,6 +25,8 @@ mod members;
 mod membership;
 #[path = "cluster/moves.rs"]
 mod moves;
+#[path = "cluster/nats.rs"]
+mod nats;
 #[path = "cluster/new_cluster.rs"]
 mod new_cluster;
 #[path = "cluster/open_files.rs"]

@@ -101,6 +101,8 @@ pub struct NodeEntry {
     pub listen: Option<String>,
     /// The address at which others connect to the node, for example in front of a NAT gateway.
     pub advertise: Option<String>,
+    /// The port for NATS clients. Without it, the node serves none.
+    pub nats: Option<u16>,
 }
 
 /// The retention limits of the log. When the log exceeds a limit, the cluster deletes the oldest records. `None` means
@@ -169,15 +171,19 @@ impl NodeSpec {
         [self.port, self.admin_port(), self.time_port(), self.rpc_port()]
     }
 
-    /// Returns a port that both nodes would use on the same host, if there is one. `localhost` and `::1` count as
-    /// 127.0.0.1.
+    /// Returns a port that both nodes would use on the same host, if there is one.
     fn shared_port(&self, other: &Self) -> Option<u16> {
+        let shared = |port: &u16| self.has_host_of(other) && other.ports().contains(port);
+        self.ports().into_iter().find(shared)
+    }
+
+    /// Returns whether both nodes run on the same host. `localhost` and `::1` count as 127.0.0.1.
+    fn has_host_of(&self, other: &Self) -> bool {
         let name = |host: &str| match host.to_ascii_lowercase() {
             local if local == "localhost" || local == "::1" => "127.0.0.1".to_owned(),
             other => other,
         };
-        let shared = |port: &u16| name(&self.host) == name(&other.host) && other.ports().contains(port);
-        self.ports().into_iter().find(shared)
+        name(&self.host) == name(&other.host)
     }
 }
 

@@ -31,14 +31,14 @@ const MAX_ROUNDS: usize = 8;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut leadership = replica.raft.watch_leadership();
     loop {
-        let members = others(&replica);
+        let members = replica.other_members();
         replica
             .histories
             .forget_all_but(|id| members.iter().any(|(member, _)| *member == id));
         let watching = join_all(members.iter().map(|(id, member)| watch(&replica, *id, member)));
         let changed = async {
             while leadership.changed().await.is_ok() {
-                if others(&replica) != members {
+                if replica.other_members() != members {
                     return true;
                 }
             }
@@ -51,13 +51,6 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             _ = watching, if !members.is_empty() => {}
         }
     }
-}
-
-fn others(replica: &Replica) -> Vec<(RaftId, Member)> {
-    replica.raft.state(|state| {
-        let others = state.members().filter(|(id, _)| *id != replica.own);
-        others.map(|(id, member)| (id, member.clone())).collect()
-    })
 }
 
 /// Compares the logs whenever a new connection to the member is open, and regularly after that.
@@ -241,7 +234,7 @@ async fn judge(replica: &Replica) {
         let mut now = judged(replica);
         if matches!(now, Standing::Undecided(_)) {
             // The comparisons with the other members may be older than the first difference.
-            let members = others(replica);
+            let members = replica.other_members();
             let looks = members
                 .iter()
                 .map(async |(id, member)| look(replica, &replica.links.to(member), *id).await);

@@ -52,7 +52,7 @@ const IDLE_READ_BYTES: usize = 512;
 /// quarter of it.
 const READ_STEP: usize = 4;
 /// Timeout for a client to send the rest of a large line, body or batch. It starts with the permit.
-const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
 
 /// The byte streams from a client and to a client.

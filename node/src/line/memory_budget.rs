@@ -51,7 +51,7 @@ impl MemoryBudget {
     }
 
     /// Waits for a permit to receive a large line, body or batch. Returns `None` only if the node stops.
-    pub(super) async fn for_large_input(&self) -> Option<MemoryPermit> {
+    pub(crate) async fn for_large_input(&self) -> Option<MemoryPermit> {
         self.large_inputs.clone().acquire_owned().await.ok()
     }
 

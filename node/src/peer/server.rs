@@ -22,6 +22,7 @@ use wiber_protocol::{
 
 use super::appends;
 use crate::{
+    nats::{Hub, mesh},
     peer::handlers,
     platform::{
         faults::Faults,
@@ -55,6 +56,7 @@ pub struct Server {
     pub inbound: Inbound,
     pub replica: ReplicaCell,
     pub handlers: handlers::Handlers,
+    pub nats: Arc<Hub>,
 }
 
 /// An answer that waits to be sent.
@@ -125,6 +127,9 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, fault
     if let Some(faults) = faults {
         let names = server.names.clone();
         connection = faults.accepted(connection, move |bytes| {
+            if let Some(sender) = mesh::sender(bytes) {
+                return Some(names.of(sender));
+            }
             // `read_requests` reports an invalid frame.
             let frame = Frame::decode(bytes.clone()).ok()?;
             Some(match frame.body {
@@ -133,6 +138,14 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, fault
             })
         });
     }
+    let first = connection.frames_in.next().await;
+    if let Some(Ok(first)) = &first
+        && let Some(sender) = mesh::sender(first)
+    {
+        let Err(error) = mesh::accept(&server.nats, &server.local, sender, first, connection).await;
+        return format!("{error:#}");
+    }
+    connection.frames_in = Box::pin(futures_util::stream::iter(first).chain(connection.frames_in));
     serve_connection(connection, server).await
 }
 

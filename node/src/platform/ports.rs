@@ -45,6 +45,7 @@ pub struct Ports {
     pub time_lines: TcpListener,
     /// The socket for time probes as UDP datagrams.
     pub time: UdpSocket,
+    pub nats: Option<TcpListener>,
 }
 
 impl Ports {
@@ -65,6 +66,7 @@ impl Ports {
                 "time port, client port + 200, UDP",
                 receive_on,
             )?,
+            nats: node.nats.map(|port| bind(spec, port, "NATS port")).transpose()?,
         })
     }
 }
@@ -164,6 +166,7 @@ mod tests {
             port: port.min(wiber_protocol::config::MAX_PORT),
             listen: listen.map(str::to_owned),
             advertise: None,
+            nats: None,
         };
         let other = |host: &str| NodeSpec {
             id: "n2".into(),

@@ -24,7 +24,7 @@ use crate::{
 type Append = AppendEntriesRequest<TypeConfig>;
 
 /// Returns the engine's appends without the commit notices that the next append replaces (see [`CommitNotices`]). The
-/// engine matches answers by log id, so it does not miss the answers to those.
+/// engine matches answers by log id, so a dropped notice needs no answer.
 pub(super) fn without_replaced_notices(
     mut appends: impl Stream<Item = Append> + Unpin,
 ) -> impl Stream<Item = Append> {

@@ -68,6 +68,14 @@ pub(crate) struct Caller {
     authenticated: CancellationToken,
 }
 
+/// What a port offers to a client and requires of it, for a protocol that announces this first.
+#[derive(Default)]
+pub(crate) struct Demands {
+    pub offers_tls: bool,
+    pub needs_tls: bool,
+    pub needs_login: bool,
+}
+
 impl Caller {
     /// Returns the caller's rights, or the text of the refusal. `sent` is what the caller has sent to log in.
     pub(crate) fn rights(
@@ -107,6 +115,16 @@ impl Gate {
 
     pub(crate) fn limit(&self) -> usize {
         self.limit
+    }
+
+    pub(crate) fn demands(&self, address: IpAddr) -> Demands {
+        self.security
+            .as_ref()
+            .map_or_else(Demands::default, |security| Demands {
+                offers_tls: true,
+                needs_tls: !security.trusts(address),
+                needs_login: !security.trusts(address) && security.users.is_some(),
+            })
     }
 
     /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, or if

@@ -154,6 +154,21 @@ impl Rights {
         }
     }
 
+    pub(crate) fn may_publish(&self, subject: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => user.publish.contain(subject),
+        }
+    }
+
+    /// Returns whether everything that `pattern` matches may be read.
+    pub(crate) fn may_subscribe(&self, pattern: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => user.subscribe.cover(pattern),
+        }
+    }
+
     /// Returns the text of the refusal if `right` is missing.
     pub(crate) fn check_cluster(&self, right: ClusterRight) -> Result<(), String> {
         let Self::Of(user) = self else {

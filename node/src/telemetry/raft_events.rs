@@ -10,8 +10,8 @@ use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
 
 use crate::{clock::BEAT, metrics::count, raft::RaftState, replica::Replica, telemetry::status::StatusBoard};
 
-/// For this time after a change of leadership, every step of the engine is looked at, so that the events of an election
-/// get exact times. Otherwise one look in each [`BEAT`] is enough.
+/// For this time after a change of leadership, the task checks every change of the engine's state, so that the events
+/// of an election get exact times. Otherwise it checks once per [`BEAT`].
 const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.

@@ -1,8 +1,8 @@
 //! Collects bytes for the end of a file, and writes them with one call.
 //!
 //! If the disk offers direct writes ([`Disk::open_direct`]), every write consists of whole blocks. It repeats the bytes
-//! that the file's last block already has, and fills the new last block with zeros. The page cache writes the same
-//! blocks, so a power failure can tear no more than it does there.
+//! that the file's last block already has, and fills the new last block with zeros. The page cache also rewrites whole
+//! blocks, so direct writes add no risk in a power failure.
 
 use std::{io, path::Path, sync::Arc};
 

@@ -144,6 +144,22 @@ impl Cluster {
         fs::write(self.config(), moved).expect("a configuration");
     }
 
+    /// Gives each node a NATS port in `cluster.yaml`.
+    pub fn open_nats_ports(&self) {
+        let mut config = fs::read_to_string(self.config()).expect("a configuration");
+        for at in 0..self.addresses.len() {
+            let port = format!("port: {}", self.port(at));
+            config = config.replace(&port, &format!("{port}, nats: {}", self.nats_address(at).port()));
+        }
+        fs::write(self.config(), config).expect("a configuration");
+    }
+
+    /// Returns the address for the NATS clients of a node. These ports come from the end of the cluster's block.
+    pub fn nats_address(&self, at: usize) -> SocketAddr {
+        let port = self.ports.ports().nth_back(at).expect("a port in the block");
+        SocketAddr::new(self.address(at).ip(), port)
+    }
+
     /// Appends text to `cluster.yaml`.
     pub fn configure(&self, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");

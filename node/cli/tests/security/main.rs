@@ -4,6 +4,7 @@ mod certificates;
 mod clients;
 #[path = "../cluster/mod.rs"]
 mod cluster;
+mod nats;
 mod table;
 
 use std::fs;

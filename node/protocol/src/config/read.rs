@@ -172,6 +172,17 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
                 return fault(&format!("nodes[{at}]"), &reason);
             }
         }
+        let Some(port) = node.nats else { continue };
+        let mut neighbours = nodes
+            .iter()
+            .filter(|other| other.spec().has_host_of(&node.spec()));
+        let uses_port = |other: &&NodeEntry| {
+            other.spec().ports().contains(&port) || (other.id != node.id && other.nats == Some(port))
+        };
+        if let Some(NodeEntry { id, .. }) = neighbours.find(uses_port) {
+            let reason = format!("node `{id}` uses port {port} on the same host; choose another port");
+            return fault(&format!("nodes[{at}].nats"), &reason);
+        }
     }
     Ok(())
 }

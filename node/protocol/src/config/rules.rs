@@ -12,14 +12,15 @@ const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orde
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 29] = [
+pub(super) const EXPECTED: [(&str, &str); 30] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
-    ("nodes[]", "a node `{ id, host, port }`, if needed with `listen` and `advertise`"),
+    ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise` and `nats`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
     ("nodes[].host", "a host name or address without a port and without white space"),
     ("nodes[].listen", "an address of this machine without a port, or 0.0.0.0 for all"),
     ("nodes[].advertise", "a host name or address without a port and without white space"),
     ("nodes[].port", "a port from 1 to 64535 without quotes (port + 1000 must fit, too)"),
+    ("nodes[].nats", "a port from 1 to 65535 without quotes, such as 4222"),
     ("retention", "a mapping with `max_age` or `max_bytes`"),
     ("retention.max_age", "an age with its unit, such as 30m, 12h or 7d (ms, s, m, h, d)"),
     ("retention.max_bytes", "a size with its unit, such as 500MB or 10GiB (B, KB, MB, GB, TB, KiB, MiB, GiB, TiB)"),
@@ -53,6 +54,7 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "nodes[].id" | "users[].name" => is_node_id(text),
         "nodes[].host" | "nodes[].listen" | "nodes[].advertise" => address::host(text).is_some(),
         "nodes[].port" => (1..=MAX_PORT.into()).contains(&value.as_u64().unwrap_or_default()),
+        "nodes[].nats" => (1..=u16::MAX.into()).contains(&value.as_u64().unwrap_or_default()),
         "retention.max_age" => age_ms(text).is_some(),
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),

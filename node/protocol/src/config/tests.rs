@@ -232,7 +232,7 @@ fn an_unknown_key_is_reported_at_its_line() {
     refused(
         &flow("{ id: n2, host: h, port: 9102,\n\n weight: 1 }"),
         6,
-        "unknown key `weight`, expected a node `{ id, host, port }`, if needed with `listen` and `advertise`",
+        "unknown key `weight`, expected a node `{ id, host, port }`, if needed with `listen`, `advertise` and `nats`",
     );
     refused(&flow("{ \"a\\nb\": n2 }"), 4, "unknown key `a\\nb`");
     refused(
@@ -510,4 +510,22 @@ fn a_node_may_listen_on_another_address_than_others_connect_to() {
         4,
         "nodes[1].listen: invalid value",
     );
+}
+
+#[test]
+fn a_nats_port_must_be_free_on_its_host() {
+    let nodes = |first: &str, second: &str| {
+        format!(
+            "nodes:\n  - {{ id: n1, host: a, port: 9101, nats: {first} }}\n  - {{ id: n2, port: 9102, {second} }}\n"
+        )
+    };
+    assert!(parse(&nodes("4222", "host: b, nats: 4222")).is_ok());
+    refused(
+        &nodes("4222", "host: a, nats: 4222"),
+        2,
+        "node `n2` uses port 4222",
+    );
+    refused(&nodes("9202", "host: a"), 2, "node `n2` uses port 9202");
+    refused(&nodes("9101", "host: a"), 2, "node `n1` uses port 9101");
+    refused(&nodes("0", "host: a"), 2, "expected a port from 1 to 65535");
 }

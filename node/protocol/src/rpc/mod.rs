@@ -41,9 +41,12 @@ const VERSION: u8 = 1;
 /// | 1 | those of the first release, without [`Hello`] |
 /// | 2 | and [`Hello`], [`HistoryRequest`] |
 /// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
-pub const FRAMES: u32 = 3;
+/// | 4 | and connections that carry the messages of NATS clients |
+pub const FRAMES: u32 = 4;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
+/// The first value of [`FRAMES`] that includes the connections for NATS messages.
+pub const NATS_FRAMES: u32 = 4;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;
 /// Maximum size of a frame, in bytes. An append with a single entry always fits, because nodes write

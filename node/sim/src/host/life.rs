@@ -90,6 +90,7 @@ impl Host {
             machine,
             own: node::member(&config.nodes[self.index]),
             host_names: Vec::new(),
+            nats: None,
             warnings: Vec::new(),
             config,
             timings: self.timings,

@@ -1,0 +1,107 @@
+//! The NATS port has the TLS, the users and the rights of the other ports.
+
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader},
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
+
+use crate::{Cluster, STRICT, TIMEOUT};
+
+/// Connects and reads `INFO`.
+async fn greeted(cluster: &Cluster) -> (TcpStream, Value) {
+    let mut stream = BufReader::new(
+        TcpStream::connect(cluster.nats_address(0))
+            .await
+            .expect("an open port"),
+    );
+    let mut line = String::new();
+    stream.read_line(&mut line).await.expect("a line");
+    let info = serde_json::from_str(line.strip_prefix("INFO ").expect("INFO")).expect("JSON");
+    (stream.into_inner(), info)
+}
+
+/// Begins TLS after `INFO`. The library begins it at once, so a relay takes `INFO` away.
+async fn with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
+    let (mut node, _) = greeted(cluster).await;
+    let relay = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+    let port = relay.local_addr().expect("an address").port();
+    tokio::spawn(async move {
+        let (mut client, _) = relay.accept().await?;
+        tokio::io::copy_bidirectional(&mut client, &mut node).await
+    });
+    cluster
+        .stranger()
+        .open("127.0.0.1", port)
+        .await
+        .expect("a handshake")
+}
+
+/// Sends `lines`, and returns the answers until the node has handled them or has closed the connection.
+async fn answers(mut stream: impl AsyncRead + AsyncWrite + Unpin, lines: &str) -> Vec<String> {
+    stream
+        .write_all(format!("{lines}\nPING\n").as_bytes())
+        .await
+        .expect("an open connection");
+    stream.flush().await.expect("an open connection");
+    let (mut lines, mut answers) = (BufReader::new(stream).lines(), Vec::new());
+    while let Some(line) = timeout(TIMEOUT, lines.next_line())
+        .await
+        .expect("an answer in time")
+        .expect("a line")
+        .filter(|line| line != "PONG")
+    {
+        answers.push(line);
+    }
+    answers
+}
+
+#[tokio::test]
+async fn a_nats_client_needs_tls_a_password_and_rights() {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.secure(STRICT);
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    let connect = |user: &str, owner: &str| {
+        let password = cluster.text_of(&format!("certs/user-{owner}.password"));
+        format!(
+            "CONNECT {}",
+            json!({"verbose": false, "user": user, "pass": password.trim()})
+        )
+    };
+
+    let (plain, info) = greeted(&cluster).await;
+    assert_eq!([&info["tls_required"], &info["auth_required"]], [true, true]);
+    let refused = ["-ERR 'Authorization Violation'"];
+    assert_eq!(answers(plain, &connect("admin", "admin")).await, refused);
+    let unfinished = format!("PUB orders.eu 1000000\n{}", "x".repeat(100_000));
+    for first in ["SUB > 1", &unfinished, "CONNECT {}", &connect("admin", "shop")] {
+        assert_eq!(
+            answers(with_tls(&cluster).await, first).await,
+            refused,
+            "{first:.80}"
+        );
+    }
+
+    let violation = |what: &str| format!("-ERR 'Permissions Violation for {what}'");
+    let shop = connect("shop", "shop") + "\nPUB orders.eu 0\n\nPUB wages 0\n\nPUB orders.eu _INBOX.other 0\n";
+    assert_eq!(
+        answers(with_tls(&cluster).await, &shop).await,
+        [
+            violation("Publish to \"wages\""),
+            violation("Publish with Reply of \"_INBOX.other\"")
+        ]
+    );
+    // A second `CONNECT` does not change the user.
+    let billing = format!(
+        "{}\n{}\nSUB orders.* 1\nSUB orders.> 2",
+        connect("billing", "billing"),
+        connect("admin", "admin")
+    );
+    assert_eq!(
+        answers(with_tls(&cluster).await, &billing).await,
+        [violation("Subscription to \"orders.>\"")]
+    );
+}

@@ -1,0 +1,252 @@
+//! Serves one NATS client: reads its operations, and writes its outbox.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    task::yield_now,
+    time::{Instant, sleep_until, timeout},
+};
+use wiber_net::tls::{Credentials, Stream};
+use wiber_protocol::pattern::Pattern;
+
+use super::{
+    Registered,
+    op::{self, Limits, Message, Op, Violation},
+    outbox::Outbox,
+    router::{Options, TooMany},
+    subjects,
+};
+use crate::{
+    line::{Clients, Input, LARGE_INPUT_TIMEOUT, Output},
+    security::{Caller, Rights},
+};
+
+/// Maximum size of one read. An operation of this size or more needs a permit from the clients' memory budget.
+const READ_BYTES: usize = 64 << 10;
+/// The size of a read after a short one. It is small because there may be many idle connections.
+const IDLE_READ_BYTES: usize = 1 << 10;
+/// The node sends `PING` at this interval, and closes the connection after [`MAX_PINGS`] without an answer.
+const PING_INTERVAL: Duration = Duration::from_mins(2);
+const MAX_PINGS: u32 = 2;
+/// The time that a client has to read its last bytes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn serve(
+    stream: Stream,
+    caller: Caller,
+    address: SocketAddr,
+    client: &Registered<'_>,
+    outbox: &Arc<Outbox>,
+    clients: &Clients,
+) {
+    let (mut input, mut output) = stream.into_split();
+    let mut session = Session {
+        client,
+        outbox,
+        caller,
+        rights: None,
+        options: Options::default(),
+        unanswered_pings: 0,
+    };
+    // The rest of the chunk that is being written.
+    let mut chunk = bytes::Bytes::new();
+    tokio::select! {
+        biased;
+        () = outbox.closed() => {
+            tracing::warn!(target: "nats", "disconnected the slow consumer at {address}: too many messages waited for it");
+            return;
+        }
+        _ = write(outbox, &mut chunk, &mut output) => return,
+        ended = session.read(&mut input, clients) => if let Err(violation) = ended {
+            outbox.push(&format!("-ERR '{violation}'\r\n"));
+        },
+    }
+    client.hub.router.lock().remove(client.id);
+    let closing = async {
+        for chunk in [chunk].into_iter().chain(std::iter::from_fn(|| outbox.take())) {
+            output.write_all(&chunk).await?;
+        }
+        output.shutdown().await?;
+        // Closing a socket with unread data resets the connection, and the client could lose the error.
+        tokio::io::copy(&mut input, &mut tokio::io::sink()).await
+    };
+    // The connection ends whether this succeeds or not.
+    drop(timeout(CLOSE_TIMEOUT, closing).await);
+}
+
+/// Writes the outbox until the connection fails. If this is cancelled, `chunk` has the bytes that come next.
+async fn write(outbox: &Outbox, chunk: &mut bytes::Bytes, output: &mut Output) -> io::Result<()> {
+    loop {
+        output.write_all_buf(chunk).await?;
+        // Frees the memory of the written chunk.
+        *chunk = bytes::Bytes::new();
+        output.flush().await?;
+        *chunk = outbox.next().await;
+    }
+}
+
+struct Session<'a> {
+    client: &'a Registered<'a>,
+    outbox: &'a Outbox,
+    caller: Caller,
+    /// `None` before the first operation.
+    rights: Option<Rights>,
+    options: Options,
+    unanswered_pings: u32,
+}
+
+impl Session<'_> {
+    /// Handles operations until the client closes the connection or violates the protocol.
+    async fn read(&mut self, input: &mut Input, clients: &Clients) -> Result<(), Violation> {
+        let limits = Limits::of_clients(clients.max_message_bytes);
+        let (mut received, mut read_bytes) = (BytesMut::new(), IDLE_READ_BYTES);
+        let mut ping_at = Instant::now() + PING_INTERVAL;
+        let mut large_input = None;
+        loop {
+            while let Some((op, len)) = op::parse(&received, limits)? {
+                self.handle(op)?;
+                received.advance(len);
+                if large_input.take().is_some() {
+                    received = BytesMut::from(&received[..]);
+                }
+                if self.client.hub.router.lock().ends_turn() {
+                    yield_now().await;
+                }
+            }
+            if received.is_empty() {
+                received = BytesMut::new();
+            } else if received.len() >= READ_BYTES && large_input.is_none() {
+                // A stranger must not use up the permits.
+                self.rights(None)?;
+                let permit = clients.memory_budget.for_large_input().await;
+                large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
+            }
+            received.reserve(read_bytes);
+            let mut space = (&mut received).limit(read_bytes);
+            let late_at = large_input.as_ref().map(|(_, late_at)| *late_at);
+            tokio::select! {
+                biased;
+                () = sleep_until(late_at.unwrap_or(ping_at)) => {
+                    if late_at.is_some() || self.unanswered_pings == MAX_PINGS {
+                        return Err(Violation::Stale);
+                    }
+                    self.unanswered_pings += 1;
+                    self.outbox.push("PING\r\n");
+                    ping_at = Instant::now() + PING_INTERVAL;
+                }
+                read = input.read_buf(&mut space) => match read {
+                    Ok(0) | Err(_) => return Ok(()),
+                    Ok(bytes) if bytes < read_bytes => read_bytes = IDLE_READ_BYTES,
+                    Ok(_) => {
+                        read_bytes = READ_BYTES;
+                        // Lets the subscribers' connections write between the reads of a fast publisher.
+                        yield_now().await;
+                    }
+                },
+            }
+        }
+    }
+
+    fn handle(&mut self, op: Op<'_>) -> Result<(), Violation> {
+        let rights = self.rights(if let Op::Connect(json) = op {
+            Some(json)
+        } else {
+            None
+        })?;
+        let mut router = self.client.hub.router.lock();
+        let id = self.client.id;
+        let answer = match op {
+            Op::Connect(json) => {
+                self.options = serde_json::from_str(json).map_err(|_| Violation::Unknown)?;
+                router.set_options(id, self.options);
+                Ok(())
+            }
+            Op::Ping | Op::Pong => {
+                self.unanswered_pings = 0;
+                if op == Op::Ping {
+                    self.outbox.push("PONG\r\n");
+                }
+                router.limit_backlog(self.outbox);
+                return Ok(());
+            }
+            Op::Sub { subject, queue, sid } => pattern_for(subject, &rights).and_then(|pattern| {
+                let subscribed = router.subscribe(id, pattern, queue, sid);
+                subscribed.map_err(|TooMany| "maximum subscriptions exceeded".to_owned())
+            }),
+            Op::Unsub { sid, max } => {
+                router.unsubscribe(id, sid, max);
+                Ok(())
+            }
+            Op::Pub(message) if message.header_bytes > 0 && !self.options.headers => {
+                return Err(Violation::Unknown);
+            }
+            Op::Pub(message) => self.check_publish(&message, &rights),
+            Op::Queue(_) => return Err(Violation::Unknown),
+        };
+        match &answer {
+            Ok(()) if self.options.verbose => self.outbox.push("+OK\r\n"),
+            Ok(()) => {}
+            Err(text) => self.outbox.push(&format!("-ERR '{text}'\r\n")),
+        }
+        router.limit_backlog(self.outbox);
+        if let (Op::Pub(message), Ok(())) = (op, answer)
+            && subjects::is_valid(message.subject)
+        {
+            router.publish(id, self.options, &message);
+        }
+        Ok(())
+    }
+
+    /// Returns the client's rights. The first call logs the client in, with the JSON of its `CONNECT` if it sent one.
+    fn rights(&mut self, connect: Option<&str>) -> Result<Rights, Violation> {
+        if let Some(rights) = &self.rights {
+            return Ok(rights.clone());
+        }
+        let sent = connect
+            .map(str::as_bytes)
+            .filter(|json| credentials(json).is_some());
+        let rights = self
+            .caller
+            .rights(sent, credentials)
+            .map_err(|_| Violation::Unauthorized)?;
+        Ok(self.rights.insert(rights).clone())
+    }
+
+    fn check_publish(&self, message: &Message<'_>, rights: &Rights) -> Result<(), String> {
+        let Message { subject, reply, .. } = *message;
+        let is_literal =
+            || subjects::is_valid(subject) && Pattern::new(subject).is_ok_and(|pattern| pattern.is_literal());
+        if self.options.pedantic && !is_literal() {
+            return Err("Invalid Publish Subject".to_owned());
+        }
+        if !rights.may_publish(subject) {
+            return Err(format!("Permissions Violation for Publish to \"{subject}\""));
+        }
+        // Otherwise a request could make its responder publish where the requester must not.
+        let is_own_inbox = || reply.starts_with("_INBOX.") && rights.may_subscribe(reply);
+        if !(reply.is_empty() || rights.may_publish(reply) || is_own_inbox()) {
+            return Err(format!(
+                "Permissions Violation for Publish with Reply of \"{reply}\""
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the user and the password in the JSON of a `CONNECT`.
+fn credentials(json: &[u8]) -> Option<Credentials> {
+    let connect: serde_json::Value = serde_json::from_slice(json).ok()?;
+    Credentials::new(connect["user"].as_str()?, connect["pass"].as_str()?).ok()
+}
+
+/// Returns the pattern of a `SUB`, or the text of the refusal.
+fn pattern_for(subject: &str, rights: &Rights) -> Result<Pattern, String> {
+    let pattern = Pattern::new(subject).ok().filter(|_| subjects::is_valid(subject));
+    let pattern = pattern.ok_or("Invalid Subject")?;
+    if !rights.may_subscribe(subject) {
+        return Err(format!("Permissions Violation for Subscription to \"{subject}\""));
+    }
+    Ok(pattern)
+}

@@ -1,0 +1,148 @@
+//! The NATS port: core publish and subscribe, queue groups, and request and reply, over all nodes (`docs/nats.md`).
+//!
+//! These messages are not written to the log. As in NATS, each reaches the current subscribers at most once.
+
+mod client;
+pub(crate) mod mesh;
+mod op;
+mod outbox;
+mod router;
+mod subjects;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::{TcpListener, TcpStream},
+};
+use tokio_util::sync::CancellationToken;
+use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_protocol::{config::ConfigFile, ids::RaftId};
+
+use self::router::{ConnectionId, Router};
+use crate::{
+    line::Clients,
+    metrics::{Counters, count, uncount},
+    platform::runtime,
+    security::Gate,
+};
+
+/// The version of `nats-server` that clients are told. They decide by it which features to use.
+const VERSION: &str = "2.10.29-wiber";
+
+/// The subscriptions and outboxes of all NATS connections of a node.
+pub struct Hub {
+    router: Mutex<Router>,
+}
+
+impl Hub {
+    pub fn new(counters: Arc<Counters>) -> Arc<Self> {
+        let router = Mutex::new(Router::new(counters));
+        Arc::new(Self { router })
+    }
+}
+
+/// A connection in the router. Dropping it ends the connection's subscriptions.
+struct Registered<'a> {
+    hub: &'a Hub,
+    id: ConnectionId,
+}
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        self.hub.router.lock().remove(self.id);
+    }
+}
+
+/// The fields of `INFO` that are the same for all clients.
+#[derive(Clone)]
+pub struct Info(Value);
+
+impl Info {
+    /// Returns the fields for the node `name`. `None` if that node has no NATS port.
+    pub fn of(file: &ConfigFile, name: &str, id: RaftId) -> Option<Self> {
+        let own = file.nodes.iter().find(|node| node.id == name)?;
+        let others = file.nodes.iter().filter(|node| node.id != name);
+        let addresses = others.filter_map(|node| {
+            let (host, port) = (node.spec().host, node.nats?);
+            Some(if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
+            })
+        });
+        Some(Self(json!({
+            "server_id": id.to_string(),
+            "server_name": name,
+            "version": VERSION,
+            "proto": 1,
+            "host": own.spec().host,
+            "port": own.nats?,
+            "headers": true,
+            "max_payload": file.cluster().limits.max_message_bytes,
+            "cluster": "wiber",
+            "connect_urls": addresses.collect::<Vec<_>>(),
+        })))
+    }
+}
+
+/// What the NATS port needs from the node.
+pub struct Port {
+    pub hub: Arc<Hub>,
+    pub gate: Arc<Gate>,
+    pub clients: Arc<Clients>,
+    pub info: Info,
+}
+
+/// Accepts NATS clients until `stop` is cancelled.
+pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
+    let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
+    let port = Arc::new(port);
+    while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
+        let (port, stop) = (port.clone(), stop.clone());
+        runtime::spawn(async move {
+            let open = &port.clients.counters.nats_connections_open;
+            count(open);
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = port.clients.replica.await_end_of_service() => {}
+                greeted = Box::pin(port.greet(stream)) => if let Err(error) = greeted {
+                    tracing::debug!(target: "nats", "cannot greet {peer}: {error}");
+                },
+            }
+            uncount(open);
+            drop(slot);
+        });
+    }
+}
+
+impl Port {
+    /// Sends `INFO`, and serves the client if the gate admits it. TLS begins after `INFO`.
+    async fn greet(&self, mut socket: TcpStream) -> std::io::Result<()> {
+        // A node that is out of service reaches no other node. The client tries the next address.
+        if let Some(reason) = self
+            .clients
+            .replica
+            .get()
+            .and_then(|replica| replica.out_of_service())
+        {
+            return socket.write_all(format!("-ERR '{reason}'\r\n").as_bytes()).await;
+        }
+        let address = socket.peer_addr()?;
+        let (id, outbox) = self.hub.router.lock().add_client();
+        let client = Registered { hub: &self.hub, id };
+        let (Info(mut info), demands) = (self.info.clone(), self.gate.demands(address.ip()));
+        info["client_id"] = json!(id);
+        info["client_ip"] = json!(address.ip().to_canonical());
+        info["tls_available"] = json!(demands.offers_tls);
+        info["tls_required"] = json!(demands.needs_tls);
+        info["auth_required"] = json!(demands.needs_login);
+        socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
+        let serve = |stream, caller| client::serve(stream, caller, address, &client, &outbox, &self.clients);
+        self.gate.admit(socket, serve).await;
+        Ok(())
+    }
+}

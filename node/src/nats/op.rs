@@ -1,0 +1,255 @@
+//! Parses and writes the operations of the NATS client protocol. Does no I/O.
+
+use std::io::Write as _;
+
+/// Maximum length of a client's control line without its line end, in bytes.
+const MAX_LINE_BYTES: usize = 4_096;
+
+/// An operation that a client or another node has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Op<'a> {
+    /// The client's options as JSON.
+    Connect(&'a str),
+    Ping,
+    Pong,
+    Sub {
+        subject: &'a str,
+        /// The queue group. Empty without one.
+        queue: &'a str,
+        sid: &'a str,
+    },
+    Unsub {
+        sid: &'a str,
+        /// The subscription ends when it has received this many messages since its start.
+        max: u64,
+    },
+    Pub(Message<'a>),
+    /// Between nodes only: the receiver delivers the next message to one member of this queue group.
+    Queue(&'a str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Message<'a> {
+    pub subject: &'a str,
+    /// The subject for replies. Empty without one.
+    pub reply: &'a str,
+    /// The length of the block of headers at the start of `body`.
+    pub header_bytes: usize,
+    pub body: &'a [u8],
+}
+
+/// An error that ends the connection. Clients compare the texts with those of `nats-server`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Violation {
+    #[error("Unknown Protocol Operation")]
+    Unknown,
+    #[error("maximum control line exceeded")]
+    LongLine,
+    #[error("Maximum Payload Violation")]
+    LargeBody,
+    #[error("Authorization Violation")]
+    Unauthorized,
+    #[error("Stale Connection")]
+    Stale,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    line_bytes: usize,
+    body_bytes: usize,
+}
+
+impl Limits {
+    /// The limits for other nodes, whose lines may be a little longer than those of their clients.
+    pub(super) const OF_NODES: Self = Self {
+        line_bytes: 2 * MAX_LINE_BYTES,
+        body_bytes: wiber_protocol::record::MAX_BODY_BYTES,
+    };
+
+    pub(super) fn of_clients(body_bytes: usize) -> Self {
+        Self {
+            line_bytes: MAX_LINE_BYTES,
+            body_bytes,
+        }
+    }
+}
+
+/// Parses the operation at the start of `input`. Returns it with its length, or `None` if it is not complete yet.
+pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usize)>, Violation> {
+    let searched = &input[..input.len().min(limits.line_bytes + 2)];
+    let line = &searched[..searched
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .unwrap_or(searched.len())];
+    let (is_complete, after_line) = (line.len() < searched.len(), line.len() + 1);
+    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    if line.len() > limits.line_bytes {
+        return Err(Violation::LongLine);
+    }
+    if !is_complete {
+        return Ok(None);
+    }
+    let line = std::str::from_utf8(line).map_err(|_| Violation::Unknown)?;
+    let (verb, rest) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+    let is = |name: &str| verb.eq_ignore_ascii_case(name);
+    let mut fields = rest.split_ascii_whitespace();
+    let fields: [&str; 5] = std::array::from_fn(|_| fields.next().unwrap_or_default());
+    let fields = &fields[..fields.partition_point(|field| !field.is_empty())];
+    let (subject, reply, header_bytes, bytes) = match *fields {
+        [subject, bytes] if is("PUB") => (subject, "", "0", bytes),
+        [subject, reply, bytes] if is("PUB") => (subject, reply, "0", bytes),
+        [subject, header_bytes, bytes] if is("HPUB") => (subject, "", header_bytes, bytes),
+        [subject, reply, header_bytes, bytes] if is("HPUB") => (subject, reply, header_bytes, bytes),
+        _ if is("CONNECT") => return Ok(Some((Op::Connect(rest), after_line))),
+        _ => return Ok(Some((without_body(is, fields)?, after_line))),
+    };
+    let (header_bytes, bytes): (usize, usize) = (number(header_bytes)?, number(bytes)?);
+    if bytes > limits.body_bytes {
+        return Err(Violation::LargeBody);
+    }
+    let Some((body, after_body)) = input[after_line..].split_at_checked(bytes) else {
+        return Ok(None);
+    };
+    let line_end = match after_body {
+        _ if header_bytes > bytes => return Err(Violation::Unknown),
+        [] | [b'\r'] => return Ok(None),
+        [b'\n', ..] => 1,
+        [b'\r', b'\n', ..] => 2,
+        _ => return Err(Violation::Unknown),
+    };
+    let message = Message {
+        subject,
+        reply,
+        header_bytes,
+        body,
+    };
+    Ok(Some((Op::Pub(message), after_line + bytes + line_end)))
+}
+
+fn without_body<'a>(is: impl Fn(&str) -> bool, fields: &[&'a str]) -> Result<Op<'a>, Violation> {
+    Ok(match *fields {
+        _ if is("PING") => Op::Ping,
+        _ if is("PONG") => Op::Pong,
+        [subject, sid] if is("SUB") => Op::Sub {
+            subject,
+            queue: "",
+            sid,
+        },
+        [subject, queue, sid] if is("SUB") => Op::Sub { subject, queue, sid },
+        [sid] if is("UNSUB") => Op::Unsub { sid, max: 0 },
+        [sid, max] if is("UNSUB") => Op::Unsub {
+            sid,
+            max: number(max)?,
+        },
+        [queue] if is("QUEUE") => Op::Queue(queue),
+        _ => return Err(Violation::Unknown),
+    })
+}
+
+fn number<T: std::str::FromStr>(field: &str) -> Result<T, Violation> {
+    field.parse().map_err(|_| Violation::Unknown)
+}
+
+impl Message<'_> {
+    /// Returns the message for a client that does not understand headers.
+    pub(super) fn without_headers(self) -> Self {
+        Self {
+            header_bytes: 0,
+            body: &self.body[self.header_bytes..],
+            ..self
+        }
+    }
+
+    /// Writes the control line. With a `sid` it delivers the message to a client, without one to another node.
+    pub(super) fn write_line(&self, sid: Option<&str>, out: &mut Vec<u8>) {
+        if self.header_bytes > 0 {
+            out.push(b'H');
+        }
+        let verb = if sid.is_some() { "MSG" } else { "PUB" };
+        for field in [verb, self.subject, sid.unwrap_or_default(), self.reply] {
+            if !field.is_empty() {
+                out.extend_from_slice(field.as_bytes());
+                out.push(b' ');
+            }
+        }
+        let written = match self.header_bytes {
+            0 => write!(out, "{}\r\n", self.body.len()),
+            header_bytes => write!(out, "{header_bytes} {}\r\n", self.body.len()),
+        };
+        written.expect("a vector takes any bytes");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn whole(input: &str) -> Result<Op<'_>, Violation> {
+        let (op, len) = parse(input.as_bytes(), Limits::of_clients(20))?.expect("a whole operation");
+        assert_eq!(len, input.len(), "{input:?}");
+        Ok(op)
+    }
+
+    #[test]
+    fn verbs_have_any_case_and_fields_any_distance() {
+        let sub = |queue| Op::Sub {
+            subject: "a.*",
+            queue,
+            sid: "7",
+        };
+        assert_eq!(whole("sub\ta.*  \t7\n"), Ok(sub("")));
+        assert_eq!(whole("SUB a.* q 7\r\n"), Ok(sub("q")));
+        assert_eq!(whole("UNSUB 7 3\r\n"), Ok(Op::Unsub { sid: "7", max: 3 }));
+        assert_eq!(whole("connect {\"a\": 1}\r\n"), Ok(Op::Connect("{\"a\": 1}")));
+        // nats.js sends `HPUB` without headers.
+        assert_eq!(whole("HPUB a r 0 1\r\nx\r\n"), whole("PUB a r 1\nx\n"));
+    }
+
+    #[test]
+    fn invalid_operations_end_the_connection() {
+        for input in [
+            "GET / HTTP/1.1\r\n",
+            "\r\n",
+            "SUB a b c d\r\n",
+            "PUB a -1\r\n",
+            "PUB a 1\r\nxy\r\n",
+            "HPUB a 2 1\r\nx\r\n",
+        ] {
+            assert_eq!(whole(input), Err(Violation::Unknown), "{input:?}");
+        }
+        assert_eq!(whole("PUB a 21\r\n"), Err(Violation::LargeBody));
+        let line = |bytes: usize| format!("SUB {} 1\r\n", "a".repeat(bytes - 6));
+        assert!(whole(&line(MAX_LINE_BYTES)).is_ok());
+        assert_eq!(whole(&line(MAX_LINE_BYTES + 1)), Err(Violation::LongLine));
+        assert_eq!(whole(&"a".repeat(MAX_LINE_BYTES + 1)), Err(Violation::LongLine));
+    }
+
+    proptest! {
+        #[test]
+        fn a_written_message_is_parsed_once_its_last_byte_is_there(
+            subject in "[a-zä.*]{1,9}",
+            reply in "[a-z.]{0,9}",
+            headers in prop::collection::vec(any::<u8>(), 0..9),
+            payload in "[\r\nP ]{0,9}",
+        ) {
+            let body = [&headers, payload.as_bytes()].concat();
+            let message = Message { subject: &subject, reply: &reply, header_bytes: headers.len(), body: &body };
+            let mut bytes = Vec::new();
+            message.write_line(None, &mut bytes);
+            bytes.extend([&body[..], b"\r\n"].concat());
+            for len in 0..bytes.len() {
+                prop_assert_eq!(parse(&bytes[..len], Limits::OF_NODES), Ok(None));
+            }
+            prop_assert_eq!(parse(&bytes, Limits::OF_NODES), Ok(Some((Op::Pub(message), bytes.len()))));
+        }
+
+        #[test]
+        fn a_parsed_operation_lies_within_the_input(input in "((H?PUB|SUB|UNSUB|[a-c0-3]{1,2})[ \r\n]{1,2}){0,9}") {
+            if let Ok(Some((_, len))) = parse(input.as_bytes(), Limits::OF_NODES) {
+                prop_assert!((1..=input.len()).contains(&len));
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The bytes that wait to be sent on one connection. Adding bytes never waits, so the caller must watch the backlog.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::op::Message;
+
+/// Small writes are collected into chunks of about this size.
+const CHUNK_BYTES: usize = 32 << 10;
+/// A body of at least this size is copied only once, and all outboxes share the copy.
+const SHARED_BODY_BYTES: usize = 16 << 10;
+
+/// The memory of the chunks in all outboxes. Clones share the count.
+#[derive(Clone, Default)]
+pub(super) struct Memory(Arc<AtomicUsize>);
+
+/// Bytes that count towards a [`Memory`] until they are dropped.
+struct Counted(Vec<u8>, Memory);
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.1.0.fetch_sub(self.0.capacity(), Relaxed);
+    }
+}
+
+impl Memory {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    fn count(&self, bytes: Vec<u8>) -> Bytes {
+        self.0.fetch_add(bytes.capacity(), Relaxed);
+        Bytes::from_owner(Counted(bytes, self.clone()))
+    }
+
+    /// Returns a copy of `body` for [`Outbox::push_message`], if the body is large.
+    pub(super) fn share(&self, body: &[u8]) -> Option<Bytes> {
+        (body.len() >= SHARED_BODY_BYTES).then(|| self.count(body.to_vec()))
+    }
+}
+
+pub(super) struct Outbox {
+    queue: Mutex<Queue>,
+    filled: Notify,
+    closed: CancellationToken,
+    memory: Memory,
+}
+
+#[derive(Default)]
+struct Queue {
+    chunks: VecDeque<Bytes>,
+    /// The total size of `chunks`.
+    bytes: usize,
+    /// The bytes after the last chunk.
+    open: Vec<u8>,
+}
+
+impl Queue {
+    fn push(&mut self, chunk: Bytes) {
+        self.bytes += chunk.len();
+        self.chunks.push_back(chunk);
+    }
+
+    fn end_chunk(&mut self, memory: &Memory) {
+        let mut open = std::mem::take(&mut self.open);
+        open.shrink_to_fit();
+        self.push(memory.count(open));
+    }
+}
+
+impl Outbox {
+    pub(super) fn new(memory: Memory) -> Arc<Self> {
+        Arc::new(Self {
+            queue: Mutex::default(),
+            filled: Notify::new(),
+            closed: CancellationToken::new(),
+            memory,
+        })
+    }
+
+    /// Returns the number of waiting bytes.
+    pub(super) fn backlog(&self) -> usize {
+        let queue = self.queue.lock();
+        queue.bytes + queue.open.len()
+    }
+
+    pub(super) fn push(&self, text: &str) {
+        self.change(|queue| queue.open.extend_from_slice(text.as_bytes()));
+    }
+
+    /// Adds a message, see [`Message::write_line`]. `shared` is a copy that ends with the message's body.
+    pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
+        self.change(|queue| {
+            message.write_line(sid, &mut queue.open);
+            if let Some(shared) = shared {
+                queue.end_chunk(&self.memory);
+                queue.push(shared.slice(shared.len() - message.body.len()..));
+            } else {
+                queue.open.extend_from_slice(message.body);
+            }
+            queue.open.extend_from_slice(b"\r\n");
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Queue)) {
+        let mut queue = self.queue.lock();
+        if self.is_closed() {
+            return;
+        }
+        change(&mut queue);
+        if queue.open.len() >= CHUNK_BYTES {
+            queue.end_chunk(&self.memory);
+        }
+        self.filled.notify_one();
+    }
+
+    /// Takes the oldest bytes, if any wait. They are a copy, so that closing the outbox frees its counted memory at once.
+    pub(super) fn take(&self) -> Option<Bytes> {
+        let mut queue = self.queue.lock();
+        let Some(chunk) = queue.chunks.front_mut() else {
+            return (!queue.open.is_empty()).then(|| std::mem::take(&mut queue.open).into());
+        };
+        let taken = Bytes::copy_from_slice(&chunk.split_to(chunk.len().min(2 * CHUNK_BYTES)));
+        queue.chunks.pop_front_if(|chunk| chunk.is_empty());
+        queue.bytes -= taken.len();
+        Some(taken)
+    }
+
+    /// Waits for bytes and takes the oldest.
+    pub(super) async fn next(&self) -> Bytes {
+        loop {
+            if let Some(chunk) = self.take() {
+                return chunk;
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    /// Drops the waiting bytes and all later ones. The connection's task must then end.
+    pub(super) fn close(&self) {
+        self.closed.cancel();
+        *self.queue.lock() = Queue::default();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.is_cancelled()
+    }
+
+    pub(super) async fn closed(&self) {
+        self.closed.cancelled().await;
+    }
+}

@@ -1,0 +1,184 @@
+//! Tests the NATS port over several nodes.
+
+use serde_json::{Value, json};
+
+use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
+
+/// A NATS client whose messages have no line breaks.
+struct Client {
+    conn: Conn,
+    info: Value,
+}
+
+impl Client {
+    fn of(cluster: &Cluster, at: usize) -> Self {
+        let mut conn = wait_for("an open port", TIMEOUT, || {
+            Conn::connect(cluster.nats_address(at)).ok()
+        });
+        let info = serde_json::from_str(conn.line().strip_prefix("INFO ").expect("INFO")).expect("JSON");
+        let mut client = Self { conn, info };
+        client.sync(r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#);
+        client
+    }
+
+    /// Sends `lines`, and returns all lines that arrive until the node has handled them.
+    fn sync(&mut self, lines: &str) -> Vec<String> {
+        self.conn.send(format!("{lines}\nPING\n").replace('\n', "\r\n"));
+        let lines = std::iter::repeat_with(|| self.line());
+        lines.take_while(|line| line != "PONG").collect()
+    }
+
+    fn line(&mut self) -> String {
+        self.conn
+            .line()
+            .strip_suffix('\r')
+            .expect("a carriage return")
+            .to_owned()
+    }
+
+    /// Returns the control line and the body of the next message.
+    fn message(&mut self) -> [String; 2] {
+        [self.line(), self.line()]
+    }
+
+    /// Returns whether this client's node knows a subscriber of `subject`. If it does, an empty request is sent there.
+    fn has_responder(&mut self, subject: &str) -> bool {
+        let answer = self.sync(&format!("SUB probe 99\nPUB {subject} probe 0\n\nUNSUB 99"));
+        assert!(answer.is_empty() || answer[1] == "NATS/1.0 503", "{answer:?}");
+        answer.is_empty()
+    }
+
+    /// Waits until this client's node knows all earlier subscriptions of `other`.
+    fn await_subscriptions_of(&mut self, other: &mut Self) {
+        let subject = format!("known.{}.{}", other.info["port"], other.info["client_id"]);
+        other.sync(&format!("SUB {subject} 98\nUNSUB 98 1"));
+        wait_for("the subscription", TIMEOUT, || {
+            self.has_responder(&subject).then_some(())
+        });
+        assert!(other.message()[0].starts_with("MSG known."));
+    }
+}
+
+/// Starts three nodes. Their timeouts are long, so that a busy machine closes no connection between them.
+fn start() -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.open_nats_ports();
+    cluster.configure("network: wan\n");
+    (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
+    cluster.wait_for_leader();
+    cluster
+}
+
+fn metric(cluster: &Cluster, at: usize, name: &str) -> u64 {
+    let (_, page) = cluster.get(at, "/metrics").expect("metrics");
+    let mut values = page
+        .lines()
+        .filter_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    values.next().expect("the metric")
+}
+
+#[test]
+fn messages_requests_and_queue_groups_cross_the_nodes() {
+    let cluster = start();
+    let [mut first, mut second, mut third] = [0, 1, 2].map(|at| Client::of(&cluster, at));
+    assert_eq!(
+        first.info["connect_urls"],
+        json!([1, 2].map(|at| cluster.nats_address(at)))
+    );
+
+    second.sync("SUB orders.> 1\nSUB jobs workers 2");
+    third.sync("SUB jobs workers 2");
+    first.await_subscriptions_of(&mut second);
+    first.await_subscriptions_of(&mut third);
+    second.await_subscriptions_of(&mut first);
+
+    // The responder's node learns of the reply's subject before it gets the request.
+    first.sync("SUB _INBOX.a 1\nPUB orders.eu _INBOX.a 4\nping");
+    assert_eq!(second.message(), ["MSG orders.eu 1 _INBOX.a 4", "ping"]);
+    second.sync("PUB _INBOX.a 4\npong");
+    assert_eq!(first.message(), ["MSG _INBOX.a 1 4", "pong"]);
+
+    for worker in [&mut second, &mut third] {
+        worker.sync("SUB end 3");
+        first.await_subscriptions_of(worker);
+    }
+    let jobs: Vec<String> = (100..300).map(|job| format!("PUB jobs 3\n{job}")).collect();
+    first.sync(&format!("{}\nPUB end 0\n", jobs.join("\n")));
+    let shares = [second, third].map(|mut worker| {
+        let bodies = std::iter::repeat_with(|| worker.message()[1].parse::<u32>().ok());
+        bodies.map_while(|job| job).collect::<Vec<_>>()
+    });
+    assert!(
+        shares.iter().all(|share| !share.is_empty() && share.is_sorted()),
+        "{shares:?}"
+    );
+    let mut all = shares.concat();
+    all.sort_unstable();
+    assert_eq!(all, (100..300).collect::<Vec<_>>());
+    assert!(!first.has_responder("$JS.API.INFO"));
+}
+
+#[test]
+fn subscriptions_end_with_their_node_and_reach_a_restarted_node() {
+    let mut cluster = start();
+    let [mut staying, mut leaving] = [0, 1].map(|at| Client::of(&cluster, at));
+    staying.sync("SUB stays 1");
+    leaving.sync("SUB leaves 1");
+    staying.await_subscriptions_of(&mut leaving);
+    assert!(staying.has_responder("leaves"));
+
+    cluster.kill(1);
+    wait_for("no responder", TIMEOUT, || {
+        (!staying.has_responder("leaves")).then_some(())
+    });
+    cluster.start_node(1);
+    let mut returned = Client::of(&cluster, 1);
+    wait_for("a responder", TIMEOUT, || {
+        returned.has_responder("stays").then_some(())
+    });
+    assert_eq!(staying.message(), ["MSG stays 1 probe 0", ""]);
+}
+
+#[test]
+fn a_slow_subscriber_is_disconnected_and_a_cut_link_drops_counted_messages() {
+    let cluster = start();
+    let [mut publisher, mut slow, mut distant] = [0, 0, 1].map(|at| Client::of(&cluster, at));
+    slow.sync("SUB large 1");
+    distant.sync("SUB large 1");
+    publisher.await_subscriptions_of(&mut distant);
+
+    // The other direction stays open, so that n1 keeps its connection.
+    let cut = json!({"kind": "cut", "node": "n1", "to": "n2", "amount": 1});
+    assert_eq!(cluster.post(0, "/faults/set", &cut.to_string()).unwrap().0, 200);
+    let message = format!("PUB large 1000000\r\n{}\r\n", "x".repeat(1_000_000));
+    (0..400).for_each(|_| publisher.conn.send(&message));
+    assert!(publisher.sync("PONG").is_empty());
+    assert_eq!(metric(&cluster, 0, "wiber_nats_slow_consumers_total"), 1);
+    assert!(metric(&cluster, 0, "wiber_nats_dropped_total") > 0);
+    #[cfg(target_os = "linux")]
+    assert!(cluster.resident_bytes(0) < 250 << 20);
+
+    cluster.post(0, "/faults/heal", "{}").unwrap();
+    let mut later = Client::of(&cluster, 1);
+    publisher.await_subscriptions_of(&mut later);
+}
+
+#[test]
+fn a_violation_of_the_protocol_gets_its_error_and_ends_the_connection() {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.start_node(0);
+    for (line, error) in [
+        ("SUBSCRIBE orders".to_owned(), "Unknown Protocol Operation"),
+        ("PUB orders 1048577".to_owned(), "Maximum Payload Violation"),
+        ("x".repeat(5_000), "maximum control line exceeded"),
+    ] {
+        let mut client = Client::of(&cluster, 0);
+        client.conn.check(&line, &format!("-ERR '{error}'\r"));
+        client.conn.expect_end();
+    }
+    assert_eq!(
+        Client::of(&cluster, 0).sync("SUB a..b 1"),
+        ["-ERR 'Invalid Subject'"]
+    );
+}
