@@ -171,7 +171,6 @@ pub struct NodeStatus {
     pub audit: Option<Audit>,
     /// The format of the log, 1 or 2. Like the next two fields, it is `null` until the node has opened its log, and for
     /// nodes of older versions.
-    #[cfg(not(target_arch = "wasm32"))]
     pub log_format: Option<u32>,
     #[cfg(not(target_arch = "wasm32"))]
     pub cleaning: Option<CleaningStatus>,
