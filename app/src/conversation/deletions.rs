@@ -30,7 +30,8 @@ pub(super) fn watch(context: Context) {
     let committed = memo(move || live.commit_index());
     let is_waiting = StoredValue::new(false);
     Effect::new(move |before: Option<()>| {
-        committed.track();
+        // `track` alone would not compute the memo, which would then never change.
+        committed.with(|_| ());
         if before.is_none() || is_waiting.get_value() {
             return;
         }
