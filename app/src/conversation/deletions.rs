@@ -1,7 +1,7 @@
 //! Removes purged and deleted messages from an open conversation. Its socket only tells of new messages.
 
 use gloo_timers::future::TimeoutFuture;
-use leptos::{prelude::*, task::spawn_local};
+use leptos::{logging::warn, prelude::*, task::spawn_local};
 use serde::{Deserialize, de::IgnoredAny};
 
 use super::{Context, state::Transcript};
@@ -20,7 +20,7 @@ struct Listing {
 
 #[derive(Deserialize)]
 struct Listed {
-    name: String,
+    topic: String,
     log_start_offset: u64,
 }
 
@@ -49,9 +49,12 @@ async fn look(context: Context) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;
     let convo = context.convo.try_get_value()?;
-    let listing: Listing = rest::get(&rest::listing_of(&convo)).await.ok()?;
-    let start = if let Some(topic) = listing.topics.iter().find(|topic| topic.name == convo) {
-        topic.log_start_offset
+    let listing = rest::get::<Listing>(&rest::listing_of(&convo)).await;
+    let listing = listing
+        .inspect_err(|error| warn!("cannot check for deleted messages: {}", error.detail))
+        .ok()?;
+    let start = if let Some(listed) = listing.topics.iter().find(|listed| listed.topic == convo) {
+        listed.log_start_offset
     } else {
         // The list may come from a node that lags. This route asks a majority.
         let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", encoded(&convo))).await;
