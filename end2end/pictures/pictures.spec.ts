@@ -26,6 +26,7 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await dashboard.send('Then I shall kill the next one too.');
   // Enough messages to fill the axis of the log figure.
   await expect(async () => expect(publisher.acknowledged.length).toBeGreaterThan(120)).toPass();
+  await expect(page.getByText('not synchronised')).toHaveCount(0);
 
   const picture = async (name: string, colorScheme: 'light' | 'dark') => {
     await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
