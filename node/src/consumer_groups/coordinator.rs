@@ -13,7 +13,7 @@
 mod holdings;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
     time::Duration,
 };
@@ -75,6 +75,8 @@ pub(crate) struct Plan {
     pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
+    /// The offsets in `deliver` whose attempt is already counted, because it was never sent.
+    pub counted: BTreeSet<u64>,
     /// The records to move to the dead-letter topic, each with the reason why its last delivery failed, if known.
     pub dead_letters: Vec<(DeliveredRecord, Option<DeliveryFailure>)>,
 }
@@ -87,10 +89,11 @@ impl Plan {
             && self.dead_letters.is_empty()
     }
 
-    /// Returns the offsets of the records to deliver, as ranges.
+    /// Returns the offsets whose delivery must be counted, as ranges.
     pub(crate) fn ranges(&self) -> Vec<RangeInclusive<u64>> {
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
-        for (_, DeliveredRecord { offset, .. }) in &self.deliver {
+        let offsets = self.deliver.iter().map(|(_, record)| &record.offset);
+        for offset in offsets.filter(|offset| !self.counted.contains(offset)) {
             match ranges.last_mut() {
                 Some(range) if *range.end() + 1 == *offset => *range = *range.start()..=*offset,
                 _ => ranges.push(*offset..=*offset),
@@ -258,6 +261,9 @@ impl Coordinator {
                 self.history
                     .note(now, GroupEventKind::TimedOut, member, None, offset);
             }
+            // The record may still wait for a slow connection, so its attempt is spent.
+            let delivery = pending_ack.delivery;
+            self.history.unsent.remove(DeliveredRecord { offset, delivery });
             self.pending_acks.remove(&offset);
             self.release(pending_ack.member);
             self.failed
@@ -266,6 +272,7 @@ impl Coordinator {
         // Forget the failed deliveries of records that were acknowledged meanwhile, or whose group was moved to another
         // offset. The delivery count of these records is 0.
         self.failed.retain(|offset, _| view.group.deliveries(*offset) > 0);
+        self.history.unsent.keep_current(view.group);
     }
 
     /// Returns when the next timeout ends. The caller must then call [`Self::observe`] and [`Self::plan`] again.
@@ -337,7 +344,12 @@ impl Coordinator {
                 .failed
                 .get(&offset)
                 .map_or((None, None), |(member, failure)| (Some(*member), Some(*failure)));
-            if delivery >= group.settings.max_deliveries {
+            if delivery > 0 && self.history.unsent.contains(DeliveredRecord { offset, delivery }) {
+                if let Some(member) = next_member(&mut capacities, before) {
+                    plan.deliver.push((member, DeliveredRecord { offset, delivery }));
+                    plan.counted.insert(offset);
+                }
+            } else if delivery >= group.settings.max_deliveries {
                 let has_failed = failure.is_some() || earlier_leaders_expired;
                 if has_failed && may_dead_letter && plan.dead_letters.len() < MAX_DEAD_LETTERS {
                     plan.dead_letters
@@ -391,6 +403,7 @@ impl Coordinator {
             if !is_as_planned && !mutant::is_broken(Mutant::HandOutUnchecked) {
                 continue;
             }
+            self.history.unsent.add(*delivered);
             let Some(member) = self.members.get_mut(id) else {
                 self.failed
                     .insert(delivered.offset, (*id, DeliveryFailure::MemberLeft));

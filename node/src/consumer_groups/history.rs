@@ -1,12 +1,15 @@
 //! The newest events of a consumer group, so that people can see where the records of a lost member went.
 //!
-//! No decision depends on the history. A first delivery and its acknowledgement add nothing to it.
+//! No decision depends on the events. A first delivery and its acknowledgement add nothing to it.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, OffsetRange};
 
-use super::coordinator::{DeliveryFailure, MemberId};
+use super::{
+    coordinator::{DeliveryFailure, MemberId},
+    unsent::Unsent,
+};
 use crate::state::GROUP_WINDOW;
 
 /// Maximum number of events about members, and of other events. The oldest event of the same sort is dropped, so a flood
@@ -29,6 +32,7 @@ pub(super) struct History {
     pub last_member: MemberId,
     /// Oldest first. The times count from the start of the history.
     pub events: Vec<GroupEvent>,
+    pub unsent: Unsent,
     /// The failed deliveries of earlier coordinators, by offset. At most [`GROUP_WINDOW`].
     inherited: BTreeMap<u64, Failure>,
 }

@@ -18,6 +18,7 @@ mod report;
 mod task;
 #[cfg(test)]
 mod tests;
+mod unsent;
 
 use std::{
     collections::BTreeMap,
@@ -41,8 +42,9 @@ pub(crate) use self::{
     coordinator::{DeliveredRecord, MemberId, MemberLimits},
     dead_letter::dead_letter_topic,
     opening::{NewGroup, OpenError, open},
+    unsent::Receipt,
 };
-use self::{report::IdleHistories, task::Task};
+use self::{report::IdleHistories, task::Task, unsent::Unsent};
 use crate::{publish::Stamper, replica::Replica};
 
 /// Maximum number of members of a group. Further members are rejected.
@@ -93,6 +95,7 @@ struct Shared {
 pub struct MemberHandle {
     id: MemberId,
     assignments: mpsc::Receiver<Assignment>,
+    unsent: Unsent,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
 }
@@ -107,6 +110,14 @@ impl MemberHandle {
                 Ok(assignment)
             }
             None => Err(self.shared.end.get().copied().unwrap_or(MembershipEnd::NotLeader)),
+        }
+    }
+
+    /// Returns the receipt that must be confirmed when these assigned records are sent to the client.
+    pub fn receipt(&self, records: &[DeliveredRecord]) -> Receipt {
+        Receipt {
+            unsent: self.unsent.clone(),
+            records: records.to_vec(),
         }
     }
 
@@ -157,7 +168,7 @@ enum Request {
     Join {
         capacity: MemberLimits,
         member: MemberChannel,
-        reply: oneshot::Sender<Result<MemberId, JoinError>>,
+        reply: oneshot::Sender<Result<(MemberId, Unsent), JoinError>>,
     },
     Deleted {
         member: MemberId,
@@ -279,7 +290,7 @@ impl Coordinators {
             }
             // If the coordinator ended before it handled the request, try again.
             let Ok(answer) = answer.await else { continue };
-            let id = answer?;
+            let (id, unsent) = answer?;
             let membership = Membership {
                 id,
                 requests: running.requests.clone(),
@@ -288,6 +299,7 @@ impl Coordinators {
             let handle = MemberHandle {
                 id,
                 assignments: received,
+                unsent,
                 requests: running.requests,
                 shared,
             };

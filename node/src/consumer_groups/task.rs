@@ -147,7 +147,8 @@ impl Task {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
-            if self.is_unused() && requests.is_empty() {
+            // The next coordinator must learn that the records of the last plan were not sent.
+            if self.is_unused() && requests.is_empty() && in_flight.is_none() {
                 return None;
             }
             match self.check(in_flight.is_none()) {
@@ -271,7 +272,7 @@ impl Task {
                 self.had_members = true;
                 self.running.members.store(self.members.len(), Relaxed);
                 // If this answer cannot be sent, the member has already left. The next check then removes the member.
-                let _ = reply.send(Ok(id));
+                let _ = reply.send(Ok((id, self.core.history.unsent.clone())));
             }
             Request::Nack {
                 member,

@@ -141,7 +141,16 @@ impl Case {
         }
     }
 
+    /// Assigns the records of a committed plan, and sends them.
     fn deliver(&mut self, plan: &Plan) -> BTreeMap<MemberId, Vec<DeliveredRecord>> {
+        let assignments = self.assign(plan);
+        for record in assignments.values().flatten() {
+            self.core.history.unsent.remove(*record);
+        }
+        assignments
+    }
+
+    fn assign(&mut self, plan: &Plan) -> BTreeMap<MemberId, Vec<DeliveredRecord>> {
         let view = Self::view(&self.state, self.log_start_offset);
         self.core.deliver(self.now, view, &plan.deliver)
     }

@@ -13,7 +13,7 @@ use wiber_protocol::{
 
 use super::{Clients, responder::Delivery, subscription::Form};
 use crate::{
-    consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd},
+    consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
     metrics::count_many,
     platform::mutant::{self, Mutant},
     read::fetch::{Committed, FetchError},
@@ -50,7 +50,7 @@ impl Member {
                         MembershipEnd::NoSuchGroup => Ended::NoSuchGroup,
                     };
                     let pattern = &self.key.0;
-                    self.deliver(Some(line(Reply::Ended { pattern, reason })), true)
+                    self.deliver(Some(line(Reply::Ended { pattern, reason })), true, None)
                         .await;
                     return;
                 }
@@ -70,7 +70,7 @@ impl Member {
                 first,
                 last,
             };
-            self.deliver(Some(line(skipped)), false).await?;
+            self.deliver(Some(line(skipped)), false, None).await?;
         }
         let mut rest = &assignment.delivered[..];
         while let Some(first) = rest.first() {
@@ -86,12 +86,12 @@ impl Member {
                 Err(error) => {
                     let (topic, offset) = (&self.key.0, first.offset);
                     tracing::error!(target: "storage", "cannot read {topic} at offset {offset}: {error}");
-                    self.deliver(None, true).await;
+                    self.deliver(None, true, None).await;
                     return None;
                 }
             };
             let (passed, later) = rest.split_at(rest.partition_point(|delivered| delivered.offset < next));
-            self.write(&page, passed).await?;
+            self.write(&page, passed, handle.receipt(passed)).await?;
             for DeliveredRecord { offset, .. } in passed {
                 if page
                     .binary_search_by_key(offset, |committed| committed.offset)
@@ -123,7 +123,7 @@ impl Member {
     }
 
     /// Delivers the records of a page that belong to this member.
-    async fn write(&self, page: &[Committed], delivered: &[DeliveredRecord]) -> Option<()> {
+    async fn write(&self, page: &[Committed], delivered: &[DeliveredRecord], receipt: Receipt) -> Option<()> {
         let (mut lines, mut count, mut last) = (Vec::new(), 0, None);
         for (committed, wanted) in page.iter().zip(self.wanted(page, delivered)) {
             let Some(wanted) = wanted else { continue };
@@ -136,7 +136,7 @@ impl Member {
             last = Some(committed);
         }
         let Some(last) = last else { return Some(()) };
-        self.deliver(Some(lines), false).await?;
+        self.deliver(Some(lines), false, Some(receipt)).await?;
         count_many(&self.clients.counters.delivered, count);
         let trace = &self.clients.trace;
         let first = page.first().unwrap_or(last);
@@ -160,12 +160,13 @@ impl Member {
     }
 
     /// Sends lines to the responder of the connection. Returns `None` if the connection is closed.
-    async fn deliver(&self, page: Option<Vec<u8>>, last: bool) -> Option<()> {
+    async fn deliver(&self, page: Option<Vec<u8>>, last: bool, receipt: Option<Receipt>) -> Option<()> {
         let delivery = Delivery {
             key: self.key.clone(),
             number: self.number,
             page,
             last,
+            receipt,
         };
         self.deliveries.send(delivery).await.ok()
     }

@@ -110,6 +110,8 @@ pub(super) struct Delivery {
     pub page: Option<Vec<u8>>,
     /// Whether the subscription ends with this page.
     pub last: bool,
+    /// Present if the page has records of a consumer group.
+    pub receipt: Option<crate::consumer_groups::Receipt>,
 }
 
 impl Responder {
@@ -175,6 +177,9 @@ impl Responder {
         if is_current {
             self.out
                 .extend_from_slice(delivery.page.as_ref().ok_or(Disconnected)?);
+            if let Some(receipt) = &delivery.receipt {
+                receipt.confirm();
+            }
             if delivery.last {
                 self.subscriptions.remove(&delivery.key);
             }

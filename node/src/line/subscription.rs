@@ -302,6 +302,7 @@ impl SubscriptionContext {
             number: self.number,
             page,
             last,
+            receipt: None,
         };
         self.deliveries.send(delivery).await.ok()
     }

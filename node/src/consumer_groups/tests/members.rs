@@ -56,6 +56,28 @@ fn a_last_attempt_waits_for_the_commit_of_the_acknowledgement() {
 }
 
 #[test]
+fn a_record_that_was_never_sent_keeps_its_attempt_unless_it_times_out() {
+    let mut case = Case::of(1);
+    for leaves_before_commit in [true, false, true, false] {
+        let member = case.core.join(1);
+        let plan = case.plan();
+        if leaves_before_commit {
+            case.core.leave(member);
+        }
+        case.commit(&plan);
+        case.assign(&plan);
+        case.core.leave(member);
+    }
+    assert_eq!(case.group().deliveries(1), 1);
+    let slow = case.core.join(1);
+    let plan = case.plan();
+    case.commit(&plan);
+    assert_eq!(case.assign(&plan)[&slow][0].delivery, 1);
+    case.now += TIMEOUT;
+    assert_eq!(case.round()[&slow], [(1, 2)]);
+}
+
+#[test]
 fn a_record_that_times_out_is_redelivered_to_another_member() {
     let mut case = Case::of(1);
     let a = case.core.join(9);

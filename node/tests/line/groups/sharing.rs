@@ -101,3 +101,33 @@ fn a_member_that_does_not_read_does_not_delay_the_others() {
         done.insert(offset);
     }
 }
+
+#[test]
+fn members_that_acknowledge_and_leave_cost_no_record_an_attempt_unseen() {
+    let cluster = one();
+    publish(&mut cluster.conn(0), 1..=400);
+    // This member takes only one record. It keeps the coordinator running.
+    let mut staying = member(&cluster, 0, "--start --max-deliveries 1 --limit 1");
+    assert_eq!(next(&mut staying), (1, 1));
+    let mut seen = vec![1];
+    for round in 0..40 {
+        let mut conn = member(&cluster, 0, "--max-in-flight 1");
+        let (offset, _) = next(&mut conn);
+        seen.push(offset);
+        if round % 2 == 0 {
+            ack(&mut conn, offset);
+            conn.send("UNSUB t\n");
+        } else {
+            conn.send(format!("ACK t g {offset}\nUNSUB t\n"));
+        }
+        let lines = conn.until("OK unsubscribed t");
+        let records = lines.iter().filter(|line| line.starts_with("RECORD "));
+        seen.extend(records.map(|line| delivery(line).offset));
+    }
+    // A record whose member has just left may come after a later one.
+    let highest = *seen.iter().max().unwrap();
+    let mut last = member(&cluster, 0, "--max-in-flight 100");
+    while (1..=highest).any(|offset| !seen.contains(&offset)) {
+        seen.push(next(&mut last).0);
+    }
+}

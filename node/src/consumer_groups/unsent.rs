@@ -1,0 +1,53 @@
+//! The deliveries that are counted in the log and have not reached a client's connection yet.
+//!
+//! A member may leave between the count and the sending. The next member then gets the record under the same count, so
+//! that the record loses no attempt. Only the leader knows this: after a change of leader, every count stands.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+
+use super::DeliveredRecord;
+use crate::state::GroupState;
+
+/// The delivery number by offset. The coordinator and the connections of its members share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unsent(Arc<Mutex<BTreeMap<u64, u32>>>);
+
+impl Unsent {
+    pub(super) fn add(&self, record: DeliveredRecord) {
+        self.0.lock().insert(record.offset, record.delivery);
+    }
+
+    pub(super) fn contains(&self, record: DeliveredRecord) -> bool {
+        self.0.lock().get(&record.offset) == Some(&record.delivery)
+    }
+
+    pub(super) fn remove(&self, record: DeliveredRecord) {
+        let mut unsent = self.0.lock();
+        if unsent.get(&record.offset) == Some(&record.delivery) {
+            unsent.remove(&record.offset);
+        }
+    }
+
+    /// Forgets the records that were acknowledged, or whose group was moved.
+    pub(super) fn keep_current(&self, group: &GroupState) {
+        let mut unsent = self.0.lock();
+        unsent.retain(|offset, delivery| group.deliveries(*offset) == *delivery);
+    }
+}
+
+/// Travels with a page of records to the member's connection.
+pub struct Receipt {
+    pub(super) unsent: Unsent,
+    pub(super) records: Vec<DeliveredRecord>,
+}
+
+impl Receipt {
+    /// Notes that the records are being sent. From now on, their attempts are spent.
+    pub fn confirm(&self) {
+        for record in &self.records {
+            self.unsent.remove(*record);
+        }
+    }
+}
