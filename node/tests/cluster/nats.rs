@@ -48,14 +48,15 @@ impl Client {
         answer.is_empty()
     }
 
-    /// Waits until this client's node knows all earlier subscriptions of `other`.
+    /// Waits until this client's messages reach all earlier subscriptions of `other`.
     fn await_subscriptions_of(&mut self, other: &mut Self) {
-        let subject = format!("known.{}.{}", other.info["port"], other.info["client_id"]);
+        let subject = format!("known.{}", rand::random::<u64>());
         other.sync(&format!("SUB {subject} 98\nUNSUB 98 1"));
-        wait_for("the subscription", TIMEOUT, || {
-            self.has_responder(&subject).then_some(())
+        // Each direction has its own connection, so knowing the subscription is not enough.
+        wait_for("a message for the subscription", TIMEOUT, || {
+            self.sync(&format!("PUB {subject} 0\n"));
+            other.sync("PONG").pop()
         });
-        assert!(other.message()[0].starts_with("MSG known."));
     }
 }
 
@@ -133,9 +134,8 @@ fn subscriptions_end_with_their_node_and_reach_a_restarted_node() {
     });
     cluster.start_node(1);
     let mut returned = Client::of(&cluster, 1);
-    wait_for("a responder", TIMEOUT, || {
-        returned.has_responder("stays").then_some(())
-    });
+    returned.await_subscriptions_of(&mut staying);
+    assert!(returned.has_responder("stays"));
     assert_eq!(staying.message(), ["MSG stays 1 probe 0", ""]);
 }
 
