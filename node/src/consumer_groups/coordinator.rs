@@ -130,7 +130,7 @@ struct Member {
 }
 
 impl Member {
-    /// Returns how many more records the member can take once it holds `released` fewer.
+    /// Returns how many more records the member can take. `released` of its records no longer count as held.
     fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
         (self.max_in_flight + released)
@@ -261,7 +261,7 @@ impl Coordinator {
                 self.history
                     .note(now, GroupEventKind::TimedOut, member, None, offset);
             }
-            // The record may still wait for a slow connection, so its attempt is spent.
+            // A slow connection may still send the record, so this attempt counts.
             let delivery = pending_ack.delivery;
             self.history.unsent.remove(DeliveredRecord { offset, delivery });
             self.pending_acks.remove(&offset);

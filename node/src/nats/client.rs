@@ -72,7 +72,7 @@ pub(super) async fn serve(
         // Closing a socket with unread data resets the connection, and the client could lose the error.
         tokio::io::copy(&mut input, &mut tokio::io::sink()).await
     };
-    // The connection ends whether this succeeds or not.
+    // An error or a timeout needs no handling, because the connection ends here.
     drop(timeout(CLOSE_TIMEOUT, closing).await);
 }
 

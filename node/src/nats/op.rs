@@ -60,7 +60,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits for other nodes, whose lines may be a little longer than those of their clients.
+    /// The limits for other nodes. A forwarded line may be longer than the client's line.
     pub(super) const OF_NODES: Self = Self {
         line_bytes: 2 * MAX_LINE_BYTES,
         body_bytes: wiber_protocol::record::MAX_BODY_BYTES,

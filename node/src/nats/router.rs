@@ -119,7 +119,7 @@ pub(super) struct Router {
     /// The number and the total size of the clients' subscriptions.
     subscribed: (usize, usize),
     last_id: u64,
-    /// The work since the last end of a turn.
+    /// The work since a connection last yielded, see [`TURN_WORK_BYTES`].
     work_bytes: usize,
     memory: Memory,
     counters: Arc<Counters>,
