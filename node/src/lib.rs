@@ -10,6 +10,7 @@ mod cleaning;
 pub mod cli;
 pub mod clock;
 mod consumer_groups;
+mod deliveries;
 mod disk_space;
 mod history;
 pub mod identity;

@@ -54,6 +54,8 @@ pub struct Counters {
     pub nats_dropped: AtomicU64,
     /// The number of NATS clients that were disconnected because they read too slowly.
     pub nats_slow_consumers: AtomicU64,
+    /// The messages of streams that were sent to NATS clients.
+    pub nats_deliveries: AtomicU64,
     /// For each record of this node's clients, the time until it was committed or timed out.
     pub publish_times: Histogram,
     /// For each batch that this node proposed, the time until it was applied.

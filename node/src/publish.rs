@@ -99,10 +99,11 @@ impl Submission {
     /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
         self.records.iter().all(|record| {
+            let extras = record.extras();
             !matches!(
-                record.extras().topic_op,
+                extras.topic_op,
                 None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })
-            )
+            ) || extras.stream_op.as_ref().is_some_and(|op| op.may_free_space())
         })
     }
 

@@ -12,6 +12,7 @@ use wiber_protocol::{ids::RaftId, membership::Member};
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
+    deliveries::Deliveries,
     disk_space::DiskSpace,
     history::Histories,
     index::Index,
@@ -35,6 +36,7 @@ pub struct Replica {
     pub index: Arc<Index>,
     pub state: Arc<RwLock<State>>,
     pub watermarks: Arc<Watermarks>,
+    pub deliveries: Arc<Deliveries>,
     pub rates: Arc<Rates>,
     pub publisher: Publisher,
     pub links: Arc<Links>,
@@ -108,21 +110,26 @@ impl ReplicaCell {
 
     /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
     pub async fn await_end_of_service(&self) {
-        let mut cell = self.0.subscribe();
-        // The waits cannot fail, because the senders live as long as the cell and its replica.
-        drop(cell.wait_for(Option::is_some).await);
-        let Some(replica) = self.get() else { return };
-        let mut service = replica.out_of_service.subscribe();
+        let mut service = self.filled().await.out_of_service.subscribe();
+        // The waits cannot fail, because the sender lives as long as the cell's replica.
         drop(service.wait_for(|out| out.reason().is_none()).await);
         drop(service.wait_for(|out| out.reason().is_some()).await);
     }
 
     /// Waits until the replica exists. Returns `None` after `timeout`.
     pub async fn wait(&self, timeout: Duration) -> Option<Arc<Replica>> {
+        tokio::time::timeout(timeout, self.filled()).await.ok()
+    }
+
+    /// Waits until the replica exists.
+    pub(crate) async fn filled(&self) -> Arc<Replica> {
         let mut cell = self.0.subscribe();
-        let is_set = cell.wait_for(Option::is_some);
-        let replica = tokio::time::timeout(timeout, is_set).await.ok()?.ok()?;
-        replica.clone()
+        let replica = cell
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|replica| replica.clone());
+        replica.expect("the sender lives as long as the cell")
     }
 }
 

@@ -14,6 +14,8 @@ mod damage;
 #[cfg(target_os = "linux")]
 #[path = "cluster/full_disk.rs"]
 mod full_disk;
+#[path = "cluster/jetstream/mod.rs"]
+mod jetstream;
 #[path = "cluster/log_format.rs"]
 mod log_format;
 #[cfg(target_os = "linux")]

@@ -26,6 +26,7 @@ pub mod record;
 pub mod reorder;
 pub mod rpc;
 pub mod status;
+pub mod stream_op;
 pub mod text;
 pub mod topic_op;
 pub mod upkeep;

@@ -53,6 +53,18 @@ impl Pattern {
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }
 
+    /// Returns whether some topic name matches both patterns.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let (mut own, mut others) = (self.0.split('.'), other.0.split('.'));
+        loop {
+            match (own.next(), others.next()) {
+                (None, None) | (Some(REST), Some(_)) | (Some(_), Some(REST)) => return true,
+                (Some(a), Some(b)) if a == b || a == ANY_PART || b == ANY_PART => {}
+                _ => return false,
+            }
+        }
+    }
+
     /// Returns whether the pattern matches the topic name.
     pub fn matches(&self, topic: &str) -> bool {
         let mut parts = topic.split('.');

@@ -95,10 +95,31 @@ impl Record {
         self.body.len() + self.id.len() + headers.sum::<usize>() + group_op + self.extras().size_bytes()
     }
 
+    /// Returns the size that counts for a topic's `max_bytes`: that of the body. For a NATS message it is the size that
+    /// `nats-server` counts, with the subject, the block of headers and a fixed overhead.
+    pub fn stored_bytes(&self) -> usize {
+        const PER_MESSAGE: usize = 30;
+        const PER_BLOCK: usize = 4;
+        let extras = self.extras();
+        let Some(message) = &extras.stream_message else {
+            return self.body.len();
+        };
+        let lines = self
+            .headers
+            .iter()
+            .map(|(key, value)| key.len() + value.len() + ": \r\n".len());
+        let headers = match &message.header_block {
+            Some(block) => PER_BLOCK + block.len(),
+            None if self.headers.is_empty() => 0,
+            None => PER_BLOCK + "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>(),
+        };
+        PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
+    }
+
     /// Returns false if the record only changes a consumer group or a topic. Such a record has no offset, and readers
     /// do not receive it.
     pub fn is_message(&self) -> bool {
-        self.extras().topic_op.is_none()
+        !self.extras().is_change()
             && self
                 .group_op
                 .as_ref()

@@ -6,6 +6,7 @@ mod errors;
 mod full_disk;
 mod lost;
 mod overtaken;
+mod streams;
 mod unsynced;
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};

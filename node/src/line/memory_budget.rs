@@ -44,7 +44,7 @@ impl MemoryBudget {
 
     /// Reserves `bytes` bytes for publishes. Waits until that much memory is free. Returns `None` only if the node
     /// stops.
-    pub(super) async fn for_publishes(&self, bytes: usize) -> Option<MemoryPermit> {
+    pub(crate) async fn for_publishes(&self, bytes: usize) -> Option<MemoryPermit> {
         let units = bytes.div_ceil(UNIT_BYTES).clamp(1, PUBLISH_BYTES / UNIT_BYTES);
         let units = u32::try_from(units).ok()?;
         self.publishes.clone().acquire_many_owned(units).await.ok()

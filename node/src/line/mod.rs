@@ -55,7 +55,7 @@ pub struct Clients {
 
 impl Clients {
     /// Returns the replica, or the reason why this node does not serve clients now.
-    fn serving(&self) -> Result<Arc<Replica>, String> {
+    pub(crate) fn serving(&self) -> Result<Arc<Replica>, String> {
         let replica = self.replica.get().ok_or(NOT_LOADED)?;
         match replica.out_of_service() {
             Some(reason) => Err(reason),

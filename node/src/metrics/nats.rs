@@ -32,6 +32,12 @@ pub(super) fn render(page: &mut Page, counters: &Counters) {
             "NATS clients disconnected because they read too slowly.",
             &counters.nats_slow_consumers,
         ),
+        (
+            Kind::Counter,
+            "wiber_nats_deliveries_total",
+            "Messages of streams that consumers delivered to NATS clients on this node.",
+            &counters.nats_deliveries,
+        ),
     ];
     for (kind, name, help, value) in metrics {
         page.single(kind, name, help, value.load(Relaxed));

@@ -13,6 +13,7 @@ use wiber_protocol::pattern::Pattern;
 
 use super::{
     Registered,
+    jetstream::{Ingress, JetStream},
     op::{self, Limits, Message, Op, Violation},
     outbox::Outbox,
     router::{Options, TooMany},
@@ -40,6 +41,7 @@ pub(super) async fn serve(
     client: &Registered<'_>,
     outbox: &Arc<Outbox>,
     clients: &Clients,
+    jetstream: Arc<JetStream>,
 ) {
     let (mut input, mut output) = stream.into_split();
     let mut session = Session {
@@ -49,21 +51,29 @@ pub(super) async fn serve(
         rights: None,
         options: Options::default(),
         unanswered_pings: 0,
+        ingress: Ingress::new(jetstream),
     };
     // The rest of the chunk that is being written.
     let mut chunk = bytes::Bytes::new();
-    tokio::select! {
+    let is_open = tokio::select! {
         biased;
         () = outbox.closed() => {
             tracing::warn!(target: "nats", "disconnected the slow consumer at {address}: too many messages waited for it");
-            return;
+            false
         }
-        _ = write(outbox, &mut chunk, &mut output) => return,
-        ended = session.read(&mut input, clients) => if let Err(violation) = ended {
-            outbox.push(&format!("-ERR '{violation}'\r\n"));
-        },
-    }
+        _ = write(outbox, &mut chunk, &mut output) => false,
+        ended = session.read(&mut input, clients) => {
+            if let Err(violation) = ended {
+                outbox.push(&format!("-ERR '{violation}'\r\n"));
+            }
+            true
+        }
+    };
     client.hub.router.lock().remove(client.id);
+    session.ingress.submit().await;
+    if !is_open {
+        return;
+    }
     let closing = async {
         for chunk in [chunk].into_iter().chain(std::iter::from_fn(|| outbox.take())) {
             output.write_all(&chunk).await?;
@@ -95,6 +105,7 @@ struct Session<'a> {
     rights: Option<Rights>,
     options: Options,
     unanswered_pings: u32,
+    ingress: Ingress,
 }
 
 impl Session<'_> {
@@ -106,7 +117,9 @@ impl Session<'_> {
         let mut large_input = None;
         loop {
             while let Some((op, len)) = op::parse(&received, limits)? {
-                self.handle(op)?;
+                if let Some((message, rights)) = self.handle(op)? {
+                    self.publish(&message, &rights).await;
+                }
                 received.advance(len);
                 if large_input.take().is_some() {
                     received = BytesMut::from(&received[..]);
@@ -115,6 +128,7 @@ impl Session<'_> {
                     yield_now().await;
                 }
             }
+            self.ingress.end_read().await;
             if received.is_empty() {
                 received = BytesMut::new();
             } else if received.len() >= READ_BYTES && large_input.is_none() {
@@ -149,7 +163,8 @@ impl Session<'_> {
         }
     }
 
-    fn handle(&mut self, op: Op<'_>) -> Result<(), Violation> {
+    /// Handles an operation, but returns an allowed message for the caller to publish.
+    fn handle<'a>(&mut self, op: Op<'a>) -> Result<Option<(Message<'a>, Rights)>, Violation> {
         let rights = self.rights(if let Op::Connect(json) = op {
             Some(json)
         } else {
@@ -169,10 +184,11 @@ impl Session<'_> {
                     self.outbox.push("PONG\r\n");
                 }
                 router.limit_backlog(self.outbox);
-                return Ok(());
+                return Ok(None);
             }
             Op::Sub { subject, queue, sid } => pattern_for(subject, &rights).and_then(|pattern| {
                 let subscribed = router.subscribe(id, pattern, queue, sid);
+                self.client.hub.subscribed.notify_waiters();
                 subscribed.map_err(|TooMany| "maximum subscriptions exceeded".to_owned())
             }),
             Op::Unsub { sid, max } => {
@@ -191,12 +207,29 @@ impl Session<'_> {
             Err(text) => self.outbox.push(&format!("-ERR '{text}'\r\n")),
         }
         router.limit_backlog(self.outbox);
-        if let (Op::Pub(message), Ok(())) = (op, answer)
-            && subjects::is_valid(message.subject)
-        {
-            router.publish(id, self.options, &message);
+        Ok(match (op, answer) {
+            (Op::Pub(message), Ok(())) if subjects::is_valid(message.subject) => Some((message, rights)),
+            _ => None,
+        })
+    }
+
+    /// Passes a message to its subscribers and to `JetStream`.
+    async fn publish(&mut self, message: &Message<'_>, rights: &Rights) {
+        let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
+        // A user needs no right for the subjects of `JetStream` itself, but then must not reach their subscribers.
+        let may_publish = !Ingress::owns(message.subject) || rights.may_publish(message.subject);
+        let has_subscribers = may_publish && router.lock().publish(id, options, message);
+        let is_unanswered =
+            !self.ingress.take(message, rights) && !has_subscribers && !message.reply.is_empty();
+        if is_unanswered {
+            Box::pin(self.ingress.catch_up()).await;
+            if !self.ingress.take(message, rights) && options.no_responders && options.headers {
+                router.lock().tell_no_responders(id, message);
+            }
         }
-        Ok(())
+        if self.ingress.is_full() {
+            self.ingress.submit().await;
+        }
     }
 
     /// Returns the client's rights. The first call logs the client in, with the JSON of its `CONNECT` if it sent one.
@@ -221,12 +254,10 @@ impl Session<'_> {
         if self.options.pedantic && !is_literal() {
             return Err("Invalid Publish Subject".to_owned());
         }
-        if !rights.may_publish(subject) {
+        if !rights.may_publish(subject) && !Ingress::owns(subject) {
             return Err(format!("Permissions Violation for Publish to \"{subject}\""));
         }
-        // Otherwise a request could make its responder publish where the requester must not.
-        let is_own_inbox = || reply.starts_with("_INBOX.") && rights.may_subscribe(reply);
-        if !(reply.is_empty() || rights.may_publish(reply) || is_own_inbox()) {
+        if !reply.is_empty() && !rights.may_direct_to(reply) {
             return Err(format!(
                 "Permissions Violation for Publish with Reply of \"{reply}\""
             ));

@@ -1,8 +1,10 @@
-//! The NATS port: core publish and subscribe, queue groups, and request and reply, over all nodes (`docs/nats.md`).
+//! The NATS port (`docs/nats.md`).
 //!
-//! These messages are not written to the log. As in NATS, each reaches the current subscribers at most once.
+//! Core messages bypass the log: each reaches the current subscribers on all nodes at most once. `jetstream/` also
+//! stores those whose subjects belong to a stream.
 
 mod client;
+mod jetstream;
 pub(crate) mod mesh;
 mod op;
 mod outbox;
@@ -16,12 +18,16 @@ use serde_json::{Value, json};
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpListener, TcpStream},
+    sync::Notify,
 };
 use tokio_util::sync::CancellationToken;
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 use wiber_protocol::{config::ConfigFile, ids::RaftId};
 
-use self::router::{ConnectionId, Router};
+use self::{
+    jetstream::JetStream,
+    router::{ConnectionId, Router},
+};
 use crate::{
     line::Clients,
     metrics::{Counters, count, uncount},
@@ -35,12 +41,15 @@ const VERSION: &str = "2.10.29-wiber";
 /// The subscriptions and outboxes of all NATS connections of a node.
 pub struct Hub {
     router: Mutex<Router>,
+    /// Notifies its current waiters when a client subscribes.
+    subscribed: Notify,
 }
 
 impl Hub {
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
         let router = Mutex::new(Router::new(counters));
-        Arc::new(Self { router })
+        let subscribed = Notify::new();
+        Arc::new(Self { router, subscribed })
     }
 }
 
@@ -81,6 +90,7 @@ impl Info {
             "host": own.spec().host,
             "port": own.nats?,
             "headers": true,
+            "jetstream": true,
             "max_payload": file.cluster().limits.max_message_bytes,
             "cluster": "wiber",
             "connect_urls": addresses.collect::<Vec<_>>(),
@@ -99,9 +109,14 @@ pub struct Port {
 /// Accepts NATS clients until `stop` is cancelled.
 pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
+    let jetstream = JetStream::new(port.hub.clone(), port.clients.clone());
+    runtime::spawn(
+        stop.clone()
+            .run_until_cancelled_owned(jetstream.clone().supervise()),
+    );
     let port = Arc::new(port);
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
-        let (port, stop) = (port.clone(), stop.clone());
+        let (port, jetstream, stop) = (port.clone(), jetstream.clone(), stop.clone());
         runtime::spawn(async move {
             let open = &port.clients.counters.nats_connections_open;
             count(open);
@@ -109,7 +124,7 @@ pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
                 biased;
                 () = stop.cancelled() => {}
                 () = port.clients.replica.await_end_of_service() => {}
-                greeted = Box::pin(port.greet(stream)) => if let Err(error) = greeted {
+                greeted = Box::pin(port.greet(stream, jetstream)) => if let Err(error) = greeted {
                     tracing::debug!(target: "nats", "cannot greet {peer}: {error}");
                 },
             }
@@ -121,7 +136,7 @@ pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
 
 impl Port {
     /// Sends `INFO`, and serves the client if the gate admits it. TLS begins after `INFO`.
-    async fn greet(&self, mut socket: TcpStream) -> std::io::Result<()> {
+    async fn greet(&self, mut socket: TcpStream, jetstream: Arc<JetStream>) -> std::io::Result<()> {
         // A node that is out of service reaches no other node. The client tries the next address.
         if let Some(reason) = self
             .clients
@@ -141,7 +156,17 @@ impl Port {
         info["tls_required"] = json!(demands.needs_tls);
         info["auth_required"] = json!(demands.needs_login);
         socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
-        let serve = |stream, caller| client::serve(stream, caller, address, &client, &outbox, &self.clients);
+        let serve = |stream, caller| {
+            client::serve(
+                stream,
+                caller,
+                address,
+                &client,
+                &outbox,
+                &self.clients,
+                jetstream,
+            )
+        };
         self.gate.admit(socket, serve).await;
         Ok(())
     }

@@ -151,6 +151,11 @@ fn number<T: std::str::FromStr>(field: &str) -> Result<T, Violation> {
 }
 
 impl Message<'_> {
+    /// Returns the size that counts for the `max_bytes` of a pull.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.subject.len() + self.reply.len() + self.body.len()
+    }
+
     /// Returns the message for a client that does not understand headers.
     pub(super) fn without_headers(self) -> Self {
         Self {

@@ -49,6 +49,15 @@ impl<T> Patterns<T> {
             .map(|(_, value)| value)
     }
 
+    /// Returns the value of a pattern without wildcards.
+    pub(super) fn literal(&self, subject: &str) -> Option<&T> {
+        self.by_prefix
+            .get(subject)?
+            .iter()
+            .find(|(pattern, _)| pattern.as_str() == subject)
+            .map(|(_, value)| value)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Pattern, &T)> {
         self.by_prefix.values().flatten()
     }

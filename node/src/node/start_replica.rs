@@ -11,6 +11,7 @@ use wiber_storage::{LogOptions, OpenError, Stamp};
 use super::{Node, flushes::FlushObserver, spawn_until};
 use crate::{
     clock::RunningTime,
+    deliveries::Deliveries,
     disk_space::DiskSpace,
     history::{Histories, deleted::DeletedEntries},
     index::{self, IndexWriter},
@@ -137,14 +138,14 @@ impl Node {
             flushed,
         } = self.open_files(fatal.clone()).await?;
         self.local.lamport.observe(opened.state.lamport);
-        let state = Arc::new(RwLock::new(opened.state));
-        let index = Arc::new(opened.index);
-        let watermarks = Arc::new(Watermarks::default());
+        let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
+        let (watermarks, deliveries): (Arc<Watermarks>, Arc<Deliveries>) = Default::default();
         let rates = Arc::new(Rates::new(self.local.clock.clone()));
         let machine = StateMachine {
             state: state.clone(),
             index: index.clone(),
             watermarks: watermarks.clone(),
+            deliveries: deliveries.clone(),
             rates: rates.clone(),
             lamport: self.local.lamport.clone(),
             trace: self.local.trace.clone(),
@@ -203,6 +204,7 @@ impl Node {
             index,
             state,
             watermarks,
+            deliveries,
             rates,
             publisher,
             links: self.links.clone(),

@@ -42,6 +42,11 @@ impl Stamper {
         }
     }
 
+    /// Returns the name of this node.
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
     /// Reads the clocks once, for all records that arrived together.
     pub fn moment(&self) -> Moment {
         self.clock.moment()
@@ -77,7 +82,8 @@ impl Stamper {
         }
     }
 
-    fn stamped(&self, moment: &Moment, topic: Arc<str>) -> Record {
+    /// Creates a record that has only its topic and its stamps.
+    pub fn stamped(&self, moment: &Moment, topic: Arc<str>) -> Record {
         Record {
             topic,
             node: self.node.clone(),

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     clock::Lamport,
+    deliveries::Deliveries,
     index::Index,
     platform::{
         mutant::{self, Mutant},
@@ -40,6 +41,7 @@ pub struct StateMachine {
     pub state: Arc<RwLock<State>>,
     pub index: Arc<Index>,
     pub watermarks: Arc<Watermarks>,
+    pub deliveries: Arc<Deliveries>,
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
@@ -67,7 +69,7 @@ impl StateMachine {
         let at = entry.log_id;
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;
-        let (applied, lamport, garbage) = {
+        let (mut applied, lamport, garbage) = {
             let mut state = self.state.write();
             let applied = state.apply(at, entry.bytes().len() as u64, &change);
             (applied, state.lamport, state.take_garbage())
@@ -85,6 +87,8 @@ impl StateMachine {
                 event.record_lamports = record_lamports(&applied.outcomes);
             });
         if let Change::Records(batch) = &change {
+            self.deliveries
+                .applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
             let touched = published(batch, &applied);
             self.rates

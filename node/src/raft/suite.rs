@@ -125,6 +125,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
             state: Arc::new(RwLock::new(opened.state)),
             index: Arc::new(opened.index),
             watermarks: Arc::default(),
+            deliveries: Arc::default(),
             rates: Arc::new(Rates::new(Arc::new(SystemClock::new()))),
             lamport,
             trace,

@@ -27,6 +27,14 @@ pub(crate) enum ClusterRight {
     Backup,
 }
 
+/// A right that concerns single topics.
+#[derive(Clone, Copy)]
+pub(crate) enum TopicRight {
+    Publish,
+    Subscribe,
+    Manage,
+}
+
 /// A user of `cluster.yaml`.
 pub(crate) struct User {
     pub(super) name: String,
@@ -167,6 +175,25 @@ impl Rights {
             Self::All => true,
             Self::Of(user) => user.subscribe.cover(pattern),
         }
+    }
+
+    /// Returns whether the client may have answers sent to the NATS subject `reply`. Otherwise a request could make its
+    /// responder publish where the requester must not.
+    pub(crate) fn may_direct_to(&self, reply: &str) -> bool {
+        self.may_publish(reply) || (reply.starts_with("_INBOX.") && self.may_subscribe(reply))
+    }
+
+    /// Returns the text of the refusal if `right` is missing for a topic that `pattern` matches.
+    pub(crate) fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), String> {
+        let Self::Of(user) = self else {
+            return Ok(());
+        };
+        let (topics, name) = match right {
+            TopicRight::Publish => (&user.publish, "publish"),
+            TopicRight::Subscribe => (&user.subscribe, "subscribe"),
+            TopicRight::Manage => (&user.manage, "manage"),
+        };
+        user.require(topics.cover(pattern), name, pattern)
     }
 
     /// Returns the text of the refusal if `right` is missing.

@@ -30,8 +30,7 @@ impl State {
         let mut ids = BTreeSet::new();
         let refusals = records.iter().map(|record| {
             let extras = record.extras();
-            let is_publish =
-                record.group_op.is_none() && extras.topic_op.is_none() && extras.releases.is_none();
+            let is_publish = record.group_op.is_none() && !extras.is_change() && extras.releases.is_none();
             if !is_publish || extras.delay.is_some() {
                 Some(PublishOutcome::BatchRefused)
             } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
@@ -53,6 +52,9 @@ impl State {
         let extras = record.extras();
         if record.extras.is_some() && !self.is_format_2() {
             return Some(PublishOutcome::NeedsFormat2);
+        }
+        if let Some(message) = &extras.stream_message {
+            return self.stream_refusal(record, message);
         }
         if let Some(origin) = extras.releases {
             // The record was acknowledged when it was delayed, so no limit may refuse it now.
@@ -93,7 +95,7 @@ impl State {
             .then(|| self.dedup.known_outcome(record, scope))?
     }
 
-    fn exceeded_limit<'a>(
+    pub(super) fn exceeded_limit<'a>(
         &self,
         record: &'a Record,
         topic: Option<&Topic>,
@@ -156,7 +158,7 @@ fn fits<'a>(
     displaced_bytes: Option<u64>,
     claims: &mut Claims<'a>,
 ) -> bool {
-    let (bounds, size) = (topic.bounds(), record.body.len() as u64);
+    let (bounds, size) = (topic.bounds(), record.stored_bytes() as u64);
     if bounds.discard == Discard::Old {
         return bounds.max_bytes.is_none_or(|max| size <= max);
     }

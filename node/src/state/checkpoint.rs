@@ -9,9 +9,11 @@ use wiber_protocol::{
     upkeep::ClusterLimits,
 };
 
-use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups};
+use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups, streams::Streams};
 
 const VERSION: u8 = 4;
+/// The version from the first stream on. It ends with the streams.
+const VERSION_WITH_STREAMS: u8 = 5;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
 
@@ -31,6 +33,7 @@ pub struct Checkpoint {
     pub copied_bytes: u64,
     pub groups: Groups,
     pub producers: Forgotten,
+    pub streams: Streams,
 }
 
 impl Checkpoint {
@@ -42,11 +45,12 @@ impl Checkpoint {
 
     /// Writes the checkpoint. With `ends`, it has the version that the first release reads.
     pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
-        out.put_u8(if ends.is_some() {
-            VERSION_WITH_ENDS
-        } else {
-            VERSION
-        });
+        let version = match ends {
+            Some(_) => VERSION_WITH_ENDS,
+            None if self.streams.streams_revision > 0 => VERSION_WITH_STREAMS,
+            None => VERSION,
+        };
+        out.put_u8(version);
         put_log_id(out, self.applied);
         put_log_id(out, self.membership.0);
         self.membership.1.put(out);
@@ -72,6 +76,9 @@ impl Checkpoint {
         }
         self.groups.put(out);
         self.producers.encode(out);
+        if version == VERSION_WITH_STREAMS {
+            self.streams.put(out);
+        }
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -83,7 +90,7 @@ impl Checkpoint {
 
     pub(super) fn read(reader: &mut Reader) -> Result<(Self, Option<Vec<TopicEnd>>), DecodeError> {
         let version = reader.u8("checkpoint version")?;
-        if version != VERSION && version != VERSION_WITH_ENDS {
+        if ![VERSION, VERSION_WITH_ENDS, VERSION_WITH_STREAMS].contains(&version) {
             return Err(DecodeError::Unknown {
                 what: "checkpoint version",
                 found: u64::from(version),
@@ -120,6 +127,9 @@ impl Checkpoint {
         }
         checkpoint.groups = Groups::read(reader)?;
         checkpoint.producers = Forgotten::read(reader)?;
+        if version == VERSION_WITH_STREAMS {
+            checkpoint.streams = Streams::read(reader)?;
+        }
         Ok((checkpoint, ends))
     }
 }

@@ -52,7 +52,7 @@ const NUMBERED: u64 = 1 << 63;
 pub struct Remembered {
     key: Key,
     content: u64,
-    offset: u64,
+    pub(super) offset: u64,
     /// The time of the replicated clock when the record was stored, in milliseconds.
     clock_ms: u64,
 }
@@ -108,20 +108,28 @@ impl DedupWindow {
     /// `None`. Each `scope` of a topic name has its own ids.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
         let key = key(record, scope);
-        let Some(number) = self
-            .numbers
-            .find(hash_key(key), |number| self.at(*number).key == key)
-        else {
+        let Some(seen) = self.get(key) else {
             let number = key[1] & !NUMBERED;
             let is_forgotten = key[1] != number && self.producers.covers(key[0], number);
             return is_forgotten.then_some(PublishOutcome::Expired);
         };
-        let seen = self.at(*number);
         Some(if seen.content == content(record) {
             PublishOutcome::Duplicate { offset: seen.offset }
         } else {
             PublishOutcome::Conflict
         })
+    }
+
+    /// Returns the id of `record` if it is remembered, whatever the content was.
+    pub(super) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
+        self.get(key(record, scope))
+    }
+
+    fn get(&self, key: Key) -> Option<&Remembered> {
+        let number = self
+            .numbers
+            .find(hash_key(key), |number| self.at(*number).key == key)?;
+        Some(self.at(*number))
     }
 
     /// Adds the id of a record that was stored at `offset`.
@@ -140,8 +148,11 @@ impl DedupWindow {
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
+        // A stream has a shorter window, so it can store an id again that is still in the queue.
+        let is_same = |number: &u64| at(number).key == id.key;
         self.numbers
-            .insert_unique(hash_key(id.key), number, |number| hash_key(at(number).key));
+            .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
+            .insert(number);
         if self.queue.len() > self.limits.ids {
             self.forget_oldest();
         }

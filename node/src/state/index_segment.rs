@@ -392,6 +392,7 @@ impl SealedSegment {
             + self.tables.bytes().len()
             + self.delta.size_bytes()
             + self.after.groups.size_bytes()
+            + self.after.streams.size_bytes()
             + self.after.producers.size_bytes()
     }
 }

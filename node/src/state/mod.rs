@@ -24,6 +24,7 @@ mod recent;
 mod records;
 mod selection;
 mod snapshot;
+mod streams;
 mod survey;
 mod table;
 #[cfg(test)]
@@ -62,8 +63,12 @@ pub use matching::{MAX_CANDIDATES, Matched, Matching};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Filter, Query, SELECTION_STEPS, Selection, Start};
 pub use snapshot::Snapshot;
+pub use streams::{
+    Consumer, Delivery, Grant, MAX_CONSUMERS, MAX_STREAM_SUBJECTS, MAX_STREAMS, Plan, Selector, Stream,
+    Streams,
+};
 pub use survey::{Survey, Usage};
-pub use table::{Row, Table};
+pub use table::{Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
 pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
 
@@ -105,6 +110,8 @@ pub struct Applied {
     pub outcomes: Vec<PublishOutcome>,
     /// The topics that were changed by a request or lost expired records.
     pub trimmed: Vec<Arc<str>>,
+    /// The messages that consumers of streams have chosen to deliver.
+    pub deliveries: Vec<Delivery>,
 }
 
 /// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
@@ -139,6 +146,7 @@ pub struct State {
     pub dedup: DedupWindow,
     pub topics: Topics,
     pub groups: Groups,
+    pub streams: Streams,
     pub delayed: Delayed,
     pub chunks: Chunks,
     pub ages: Ages,
@@ -178,6 +186,7 @@ impl State {
             clock_ms: checkpoint.clock_ms,
             record_count: checkpoint.record_count,
             groups: checkpoint.groups,
+            streams: checkpoint.streams,
             topics: std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?,
             delayed: Delayed::new(sum.delayed),
             chunks: Chunks {
@@ -303,6 +312,7 @@ impl State {
                 self.dedup.producers.clone()
             },
             groups: self.groups.clone(),
+            streams: self.streams.clone(),
         }
     }
 }

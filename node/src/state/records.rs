@@ -11,7 +11,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Applied, Due, Offsets, State, Topic, Waiting,
+    Applied, Delivery, Due, Offsets, State, Topic, Waiting,
     admission::Claims,
     dedup::content,
     next_lamport,
@@ -28,7 +28,7 @@ impl State {
     pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
         let mut applied = Applied {
             outcomes: Vec::with_capacity(batch.records.len()),
-            trimmed: Vec::new(),
+            ..Applied::default()
         };
         self.advance_clock(batch.clock_ms);
         self.expire_records(&mut applied.trimmed);
@@ -47,7 +47,7 @@ impl State {
             for (at, record) in atomic.iter().enumerate() {
                 let outcome = match &refusals {
                     Some(refusals) => refusals[at],
-                    None if is_single => self.apply_record(origin, record),
+                    None if is_single => self.apply_record(origin, record, &mut applied.deliveries),
                     None => self.store(log_index, record),
                 };
                 if matches!(outcome, PublishOutcome::TopicChanged { .. }) {
@@ -63,6 +63,7 @@ impl State {
         // The records may have made a topic overdue, for example by setting its `max_age`.
         self.expire_records(&mut applied.trimmed);
         applied.trimmed.dedup();
+        self.streams.expire(log_index, self.clock_ms);
         self.weigh(entry_bytes, batch);
         applied
     }
@@ -90,7 +91,7 @@ impl State {
         for run in batch.records.chunk_by(|a, b| a.topic == b.topic) {
             let of_run = weight(
                 run.len() as u64,
-                run.iter().map(|record| record.body.len() as u64).sum(),
+                run.iter().map(|record| record.stored_bytes() as u64).sum(),
             );
             all += of_run;
             if self.is_format_2() && self.topics.get(&run[0].topic).and_then(Topic::settings).is_none() {
@@ -101,7 +102,15 @@ impl State {
         self.growing.retained_bytes += share(entry_bytes, retained, all);
     }
 
-    fn apply_record(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+    fn apply_record(
+        &mut self,
+        origin: Origin,
+        record: &Record,
+        deliveries: &mut Vec<Delivery>,
+    ) -> PublishOutcome {
+        if let Some(op) = &record.extras().stream_op {
+            return self.change_stream(origin.log_index, record, op, deliveries);
+        }
         if let Some(op) = &record.extras().topic_op {
             return self.change_topic(origin.log_index, record, op);
         }
@@ -143,6 +152,7 @@ impl State {
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
         self.remember(record, scope, offset);
+        self.stored_in_stream(record, offset);
         PublishOutcome::Published {
             offset,
             lamport: self.lamport,

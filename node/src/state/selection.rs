@@ -23,6 +23,8 @@ pub enum Start {
 #[derive(Clone, Copy, Debug)]
 pub enum Filter<'a> {
     All,
+    /// The records with these offsets, which are sorted.
+    Offsets(&'a [u64]),
     /// All records of a key.
     Key(&'a str),
     /// The newest record of a key, unless that is a tombstone.
@@ -177,6 +179,18 @@ impl Selection {
         let (end, limit) = (self.end, query.limit);
         match (query.filter, topic.table()) {
             (Filter::All, _) => self.fill(topic.stored_from(first).map(|stored| (stored, true)), limit),
+            (Filter::Offsets(offsets), table) => {
+                let offsets = &offsets[offsets.partition_point(|offset| *offset < first)..];
+                let stored = offsets.iter().map(|&offset| {
+                    let address = table.and_then(|table| table.get(offset)).map(|row| row.log_index);
+                    let offsets = offset..offset + 1;
+                    (
+                        Stored { offsets, address },
+                        address.is_some() || topic.size_of(offset).is_some(),
+                    )
+                });
+                self.fill(stored, limit);
+            }
             (_, None) => {}
             (Filter::Value(key), Some(table)) => {
                 self.fill(

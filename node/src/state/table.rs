@@ -16,8 +16,8 @@ use rows::Rows;
 
 /// The offsets of the stored records of one key.
 #[derive(Clone, Debug)]
-struct Versions {
-    newest: u64,
+pub struct Versions {
+    pub newest: u64,
     /// Oldest first.
     #[expect(
         clippy::box_collection,
@@ -185,7 +185,7 @@ impl Table {
 }
 
 impl Versions {
-    fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         1 + self.older.as_ref().map_or(0, |older| older.len() as u64)
     }
 }

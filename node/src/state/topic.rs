@@ -186,11 +186,22 @@ impl Topic {
         if start >= end || !self.has_gaps() {
             return end.saturating_sub(start);
         }
+        self.count_untracked(start..end) + self.table().map_or(0, |table| table.count(start..end))
+    }
+
+    /// Counts the stored records with these offsets that have neither a key nor a time to live.
+    pub fn count_untracked(&self, Range { start, end }: Range<u64>) -> u64 {
         let spans = self.spans_from(start).take_while(|span| span.first < end);
-        let in_spans: u64 = spans
+        spans
             .map(|span| span.end().min(end) - span.first.max(start))
-            .sum();
-        in_spans + self.table().map_or(0, |table| table.count(start..end))
+            .sum()
+    }
+
+    /// Returns the size of the record at `offset`, or `None` if it is not stored.
+    pub(super) fn size_of(&self, offset: u64) -> Option<u64> {
+        let row = self.table().and_then(|table| table.get(offset));
+        row.map(|row| row.bytes.into())
+            .or_else(|| self.average_bytes(offset))
     }
 
     /// Returns the average size of the records in the span that contains `offset`.

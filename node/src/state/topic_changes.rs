@@ -42,7 +42,12 @@ impl State {
         PublishOutcome::TopicChanged { removed }
     }
 
-    fn try_change(&mut self, log_index: u64, name: &Arc<str>, op: &TopicOp) -> Result<(), PublishOutcome> {
+    pub(super) fn try_change(
+        &mut self,
+        log_index: u64,
+        name: &Arc<str>,
+        op: &TopicOp,
+    ) -> Result<(), PublishOutcome> {
         match op {
             TopicOp::Create { settings, from_one } => self.create(log_index, name, settings, *from_one)?,
             TopicOp::Set(changes) => {
@@ -65,6 +70,7 @@ impl State {
                 }
                 self.delayed.remove_topic(name);
                 self.groups.delete_topic(name);
+                self.streams.remove(log_index, name);
             }
             TopicOp::Cancel { id } => {
                 if !self.delayed.remove(&(name.clone(), id.as_str().into())) {

@@ -23,9 +23,14 @@ impl State {
         self.cut_entry.is_none_or(|entry| entry < self.next_index())
     }
 
-    /// Returns the time of the replicated clock at which the next record expires or a deleted topic is forgotten.
+    /// Returns the time of the replicated clock at which the next record expires, a deleted topic is forgotten, or an
+    /// unused consumer is deleted.
     pub fn due_ms(&self) -> Option<u64> {
-        self.topics.due_ms()
+        self.topics
+            .due_ms()
+            .into_iter()
+            .chain(self.streams.due_ms())
+            .min()
     }
 
     /// Applies a retention entry of log format 1, which deletes the records and their log entries in one step. In format
@@ -69,7 +74,7 @@ impl State {
                 .topics
                 .get(&copied.record.topic)
                 .and_then(|topic| topic.average_bytes(copied.offset));
-            in_span.unwrap_or(copied.record.body.len() as u64)
+            in_span.unwrap_or(copied.record.stored_bytes() as u64)
         });
         self.growing.weight += weight(chunk.records.len() as u64, sizes.sum());
         let is_first_copy = chunk.first_index == self.chunks.uncleaned;

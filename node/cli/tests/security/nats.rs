@@ -105,3 +105,91 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
         [violation("Subscription to \"orders.>\"")]
     );
 }
+
+#[tokio::test]
+async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.secure(STRICT);
+    cluster.edit_config(
+        r#"publish: ["orders.*"]"#,
+        r#"publish: ["orders.*"], subscribe: ["_INBOX.>"]"#,
+    );
+    cluster.edit_config(
+        r#"manage: [">"] }"#,
+        r#"manage: [">"], subscribe: ["_INBOX.>"] }"#,
+    );
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    let ask = async |user: &str, subject: &str, body: &str| {
+        let password = cluster.text_of(&format!("certs/user-{user}.password"));
+        let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
+        let request = format!(
+            "CONNECT {connect}\nSUB _INBOX.a 1\nPUB {subject} _INBOX.a {}\n{body}\n",
+            body.len()
+        );
+        let mut stream = BufReader::new(with_tls(&cluster).await);
+        stream
+            .write_all(request.as_bytes())
+            .await
+            .expect("an open connection");
+        stream.flush().await.expect("an open connection");
+        let mut lines = stream.lines();
+        let answer = async { lines.next_line().await.and(lines.next_line().await) };
+        timeout(TIMEOUT, answer)
+            .await
+            .expect("an answer in time")
+            .expect("a line")
+            .expect("no end")
+    };
+
+    let (create, config) = (
+        "$JS.API.STREAM.CREATE.ORDERS",
+        r#"{"name":"ORDERS","subjects":["orders.*"],"allow_direct":true}"#,
+    );
+    assert!(ask("admin", create, config).await.contains("did_create"));
+    assert!(ask("admin", "orders.eu", "").await.contains(r#""seq":1"#));
+    let consumer = r#"{"stream_name":"ORDERS","config":{}}"#;
+    for (user, subject, body, missing) in [
+        ("shop", create, config, "`manage` for ORDERS"),
+        ("ops", create, config, "`subscribe` for orders.*"),
+        ("shop", "orders.eu", "", "`publish` for ORDERS"),
+        ("shop", "$JS.API.STREAM.PURGE.ORDERS", "", "`manage` for ORDERS"),
+        (
+            "ops",
+            "$JS.API.STREAM.MSG.GET.ORDERS",
+            r#"{"seq":1}"#,
+            "`subscribe` for ORDERS",
+        ),
+        (
+            "ops",
+            "$JS.API.DIRECT.GET.ORDERS.orders.eu",
+            "",
+            "`subscribe` for ORDERS",
+        ),
+        (
+            "ops",
+            "$JS.API.CONSUMER.CREATE.ORDERS",
+            consumer,
+            "`subscribe` for ORDERS",
+        ),
+        (
+            "shop",
+            "$JS.API.CONSUMER.MSG.NEXT.ORDERS.c",
+            "",
+            "`subscribe` for ORDERS",
+        ),
+        ("shop", "$JS.ACK.ORDERS.c.1.1.1.1.0", "", "`subscribe` for ORDERS"),
+    ] {
+        let answer = ask(user, subject, body).await;
+        assert!(
+            answer.contains("403") && answer.contains(missing),
+            "{subject}: {answer}"
+        );
+    }
+    assert!(
+        ask("shop", "$JS.API.STREAM.NAMES", "")
+            .await
+            .contains(r#""streams":[]"#)
+    );
+}

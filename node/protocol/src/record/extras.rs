@@ -3,12 +3,14 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
+//!        · [stream_message] · [stream_op]
 //! ```
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
+    stream_op::{StreamMessage, StreamOp},
     topic_op::TopicOp,
 };
 
@@ -24,6 +26,8 @@ const DELAY: u64 = 1 << 5;
 const AT: u64 = 1 << 6;
 const RELEASES: u64 = 1 << 7;
 const TOPIC_OP: u64 = 1 << 8;
+const STREAM_MESSAGE: u64 = 1 << 9;
+const STREAM_OP: u64 = 1 << 10;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +64,10 @@ pub struct Extras {
     pub releases: Option<Origin>,
     /// If set, the record is no message but a change to its topic.
     pub topic_op: Option<TopicOp>,
+    /// Set if a NATS client has published the record.
+    pub stream_message: Option<StreamMessage>,
+    /// If set, the record is no message but a change to the stream of its topic.
+    pub stream_op: Option<Box<StreamOp>>,
 }
 
 impl Origin {
@@ -87,6 +95,8 @@ impl Extras {
         delay: None,
         releases: None,
         topic_op: None,
+        stream_message: None,
+        stream_op: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -99,12 +109,21 @@ impl Extras {
         self.key.is_some() || self.ttl_ms.is_some()
     }
 
+    /// Returns whether the record changes a topic or a stream.
+    pub fn is_change(&self) -> bool {
+        self.topic_op.is_some() || self.stream_op.is_some()
+    }
+
     /// Returns the approximate size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        match &self.topic_op {
-            Some(_) => self.encode().len(),
-            None => self.key.as_ref().map_or(0, String::len),
+        if self.is_change() {
+            return self.encode().len();
         }
+        let of_stream = self
+            .stream_message
+            .as_ref()
+            .map_or(0, |message| message.header_block.as_ref().map_or(0, Bytes::len));
+        self.key.as_ref().map_or(0, String::len) + of_stream
     }
 
     pub fn encode(&self) -> Bytes {
@@ -118,6 +137,8 @@ impl Extras {
             (AT, matches!(self.delay, Some(Delay::UntilUs(_)))),
             (RELEASES, self.releases.is_some()),
             (TOPIC_OP, self.topic_op.is_some()),
+            (STREAM_MESSAGE, self.stream_message.is_some()),
+            (STREAM_OP, self.stream_op.is_some()),
         ];
         let mut out = BytesMut::with_capacity(64);
         put_varint(
@@ -140,13 +161,19 @@ impl Extras {
         if let Some(op) = &self.topic_op {
             op.put(&mut out);
         }
+        if let Some(message) = &self.stream_message {
+            message.put(&mut out);
+        }
+        if let Some(op) = &self.stream_op {
+            op.put(&mut out);
+        }
         out.freeze()
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= TOPIC_OP << 1 || (has(DELAY) && has(AT)) {
+        if flags >= STREAM_OP << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -164,6 +191,12 @@ impl Extras {
             delay: delay.or(at),
             releases: has(RELEASES).then(|| Origin::read(reader)).transpose()?,
             topic_op: has(TOPIC_OP).then(|| TopicOp::read(reader)).transpose()?,
+            stream_message: has(STREAM_MESSAGE)
+                .then(|| StreamMessage::read(reader))
+                .transpose()?,
+            stream_op: has(STREAM_OP)
+                .then(|| StreamOp::read(reader).map(Box::new))
+                .transpose()?,
         })
     }
 }

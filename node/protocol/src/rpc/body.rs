@@ -7,6 +7,7 @@ use crate::{
     event::RpcKind,
     ids::{ClusterId, LogId, RaftId, Vote},
     membership::{Member, Membership},
+    stream_op::StreamRefusal,
 };
 
 /// A discovery request. It asks another node whether a cluster exists, and lists the nodes in the sender's
@@ -191,6 +192,8 @@ pub enum PublishOutcome {
     BatchRefused,
     /// The record needs log format 2, and the log has format 1. Nothing was stored.
     NeedsFormat2,
+    /// A stream refused the message or the change. Nothing was stored.
+    Stream(StreamRefusal),
 }
 
 /// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are

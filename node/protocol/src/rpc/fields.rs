@@ -8,6 +8,7 @@ use crate::{
     config::NetworkKind,
     ids::{ClusterId, LogId, RaftId, Vote},
     membership::{Member, Membership},
+    stream_op::StreamRefusal,
 };
 
 pub(super) fn put_log_id(out: &mut BytesMut, log_id: Option<LogId>) {
@@ -185,6 +186,7 @@ pub(super) fn put_outcome(out: &mut BytesMut, outcome: PublishOutcome) {
         PublishOutcome::NotDelayed => out.put_u8(20),
         PublishOutcome::BatchRefused => out.put_u8(21),
         PublishOutcome::NeedsFormat2 => out.put_u8(22),
+        PublishOutcome::Stream(refusal) => out.put_slice(&[23, refusal as u8]),
     }
 }
 
@@ -224,6 +226,7 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
         20 => PublishOutcome::NotDelayed,
         21 => PublishOutcome::BatchRefused,
         22 => PublishOutcome::NeedsFormat2,
+        23 => PublishOutcome::Stream(StreamRefusal::read(reader)?),
         other => return Err(DecodeError::unknown("outcome", other)),
     })
 }

@@ -230,6 +230,7 @@ fn outcomes() -> Vec<PublishOutcome> {
         PublishOutcome::NotDelayed,
         PublishOutcome::BatchRefused,
         PublishOutcome::NeedsFormat2,
+        PublishOutcome::Stream(crate::stream_op::StreamRefusal::MaxBytes),
     ]
 }
 

@@ -93,6 +93,8 @@ impl Case {
         let topic = ["a", "b", "dm:c", "plain"][self.rng.random_range(0..4)];
         let extras = if topic == "plain" || !self.model.state.is_format_2() {
             Extras::default()
+        } else if topic == "b" && self.rng.random_ratio(3, 4) {
+            streams::random_extras(&mut self.rng, &self.model.state, topic)
         } else if self.rng.random_ratio(1, 8) {
             Extras {
                 topic_op: Some(self.topic_op()),
@@ -193,6 +195,7 @@ impl Case {
                 .deltas
         };
         assert_eq!(content(state), content(model));
+        assert_eq!(state.streams, model.streams);
         assert_eq!((state.usage(), state.due_ms()), (model.usage(), model.due_ms()));
         let reader = self.reader();
         let mut live: Vec<Copied> = state

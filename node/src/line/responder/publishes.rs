@@ -208,6 +208,8 @@ impl Responder {
                 // These outcomes occur only for changes of a group.
                 _ => Reply::TimeoutWaitingCommit,
             },
+            // Only the records of NATS clients have this outcome.
+            PublishOutcome::Stream(_) => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);
     }

@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::seq::IteratorRandom as _;
-use wiber_protocol::ids::RaftId;
+use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
 use super::{COPY_WORK_BYTES, ConnectionId, Key, MAX_NODE_BACKLOG, Options, Party, Router, Subscribers};
-use crate::{metrics::count, nats::op::Message, platform::runtime};
+use crate::{
+    metrics::count,
+    nats::{op::Message, subjects},
+    platform::runtime,
+};
 
 /// The receivers of one message.
 #[derive(Default)]
@@ -19,11 +23,69 @@ struct Receivers<'a> {
 
 impl Router {
     /// Delivers a client's message on this node, and sends it to the other nodes that want it. A queue group gets it
-    /// once in the cluster, on this node if it has a member here.
-    pub(in crate::nats) fn publish(&mut self, from: ConnectionId, options: Options, message: &Message<'_>) {
+    /// once in the cluster, on this node if it has a member here. Returns whether anybody wants the message.
+    pub(in crate::nats) fn publish(
+        &mut self,
+        from: ConnectionId,
+        options: Options,
+        message: &Message<'_>,
+    ) -> bool {
         count(&self.counters.nats_messages);
+        self.route(message, (!options.echo).then_some(from))
+    }
+
+    /// Sends a message of the node itself. An empty subject reaches nobody.
+    pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
+        if !subjects::is_valid(message.subject) {
+            return;
+        }
+        // Other nodes would refuse so large a message.
+        if message.body.len() > MAX_BODY_BYTES {
+            return self.send_local(message.subject, message);
+        }
+        self.route(message, None);
+    }
+
+    /// Delivers a message to this node's subscribers of `to`, which need not be the message's subject.
+    pub(in crate::nats) fn send_local(&mut self, to: &str, message: &Message<'_>) {
+        let mut clients = Vec::new();
+        for (queue, all) in self.by_queue(to) {
+            let members = all.iter().flat_map(|found| &found.clients).cloned();
+            if queue.is_empty() {
+                clients.extend(members);
+            } else {
+                clients.extend(members.choose(&mut runtime::rng()));
+            }
+        }
+        self.deliver(&clients, message, None);
+    }
+
+    /// Returns the largest backlog among this node's subscribers of `subject`, or `None` if there is none.
+    pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
+        let all = self.subscribers.matching(subject).flat_map(BTreeMap::values);
+        let parties = all
+            .flat_map(|found| &found.clients)
+            .filter_map(|(id, _)| self.connections.get(id));
+        let backlogs = parties.filter_map(|connection| match &connection.party {
+            Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
+            Party::Node(_) => None,
+        });
+        backlogs.max()
+    }
+
+    /// Returns whether a client has subscribed to exactly this subject in this queue group, on this node or `anywhere`.
+    pub(in crate::nats) fn has_subscriber(&self, subject: &str, queue: &str, anywhere: bool) -> bool {
+        let found = self
+            .subscribers
+            .literal(subject)
+            .and_then(|queues| queues.get(queue));
+        found.is_some_and(|found| anywhere || !found.clients.is_empty())
+    }
+
+    /// Returns whether anybody wants the message. The connection `except` does not get it.
+    fn route(&mut self, message: &Message<'_>, except: Option<ConnectionId>) -> bool {
         let mut receivers = Receivers::default();
-        let is_wanted = |key: &&Key| options.echo || key.0 != from;
+        let is_wanted = |key: &&Key| Some(key.0) != except;
         for (queue, all) in self.by_queue(message.subject) {
             let clients = all.iter().flat_map(|found| &found.clients).filter(is_wanted);
             let nodes = all
@@ -44,10 +106,7 @@ impl Router {
         }
         let Receivers { clients, nodes } = receivers;
         if clients.is_empty() && nodes.is_empty() {
-            if options.no_responders && options.headers && !message.reply.is_empty() {
-                self.tell_no_responders(from, message);
-            }
-            return;
+            return false;
         }
         let shared = self.memory.share(message.body);
         for (node, queues) in nodes {
@@ -61,6 +120,7 @@ impl Router {
             outbox.push_message(message, None, shared.as_ref());
         }
         self.deliver(&clients, message, shared.as_ref());
+        true
     }
 
     /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
@@ -108,7 +168,7 @@ impl Router {
     }
 
     /// Answers a request with the status 503, if its sender has subscribed to the reply.
-    fn tell_no_responders(&mut self, from: ConnectionId, request: &Message<'_>) {
+    pub(in crate::nats) fn tell_no_responders(&mut self, from: ConnectionId, request: &Message<'_>) {
         let own = (self.subscribers.matching(request.reply))
             .flat_map(BTreeMap::values)
             .flat_map(|found| &found.clients)

@@ -89,9 +89,11 @@ proptest! {
     ) {
         let state = state_of(&written);
         let stored: Vec<_> = (1..end).zip(&written).filter(|(_, record)| !record.2).collect();
-        for filter in [Filter::All, Filter::Key("a"), Filter::Table { tombstones: true }, Filter::Table { tombstones: false }] {
+        let thirds: Vec<u64> = (1..30).map(|number| 3 * number).collect();
+        for filter in [Filter::All, Filter::Offsets(&thirds), Filter::Key("a"), Filter::Table { tombstones: true }, Filter::Table { tombstones: false }] {
             let wanted = stored.iter().filter(|(offset, (key, ends_key, _))| match filter {
                 Filter::All => true,
+                Filter::Offsets(offsets) => offsets.contains(offset),
                 Filter::Value(_) => unreachable!("a value has no pages"),
                 Filter::Key(wanted) => key.as_deref() == Some(wanted),
                 Filter::Table { tombstones } => key.is_some()
@@ -101,7 +103,7 @@ proptest! {
             let wanted: Vec<u64> = wanted.map(|(offset, _)| *offset).collect();
             let read = |start| paged(&state, Query { end, limit, filter, ..Query::new("t", start) });
             prop_assert_eq!(read(Start::At(first)), &wanted[wanted.partition_point(|offset| *offset < first)..]);
-            if !matches!(filter, Filter::Table { .. }) {
+            if matches!(filter, Filter::All | Filter::Key(_)) {
                 let older = wanted.len().saturating_sub(usize::try_from(count).expect("a small count"));
                 prop_assert_eq!(read(Start::Back { before: end, count }), &wanted[older..]);
             }

@@ -1,11 +1,23 @@
 //! Finds the records of keys within a range of offsets.
 
-use std::ops::Range;
+use std::{
+    ops::{Bound, Range},
+    sync::Arc,
+};
 
 use super::{Row, Table, Versions};
 
 impl Versions {
-    fn within(&self, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
+    /// Counts the records from the offset `from` on.
+    pub fn count_from(&self, from: u64) -> u64 {
+        let older = self.older.as_deref().map_or(0, |older| {
+            older.len() - older.partition_point(|offset| *offset < from)
+        });
+        older as u64 + u64::from(self.newest >= from)
+    }
+
+    /// Returns those of the `offsets` that have a record, oldest first.
+    pub fn within(&self, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
         let older = self.older.as_deref().map(|older| {
             let below = |offset| older.partition_point(|older| *older < offset);
             older.range(below(offsets.start)..below(offsets.end))
@@ -16,6 +28,16 @@ impl Versions {
 }
 
 impl Table {
+    /// Returns the keys from `first` on, or those behind `after` if that is given.
+    pub(in crate::state) fn keys_from<'a>(
+        &'a self,
+        first: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> + use<'a> {
+        let start = after.map_or(Bound::Included(first), Bound::Excluded);
+        self.lookup.keys.range::<str, _>((start, Bound::Unbounded))
+    }
+
     /// Returns those of the `offsets` that have a record of `key`, oldest first.
     pub(in crate::state) fn versions_in(
         &self,

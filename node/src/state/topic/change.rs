@@ -1,6 +1,7 @@
 //! Adds records to a topic, and deletes them by its settings, by their time to live and on request.
 
 use wiber_protocol::{
+    pattern::Pattern,
     record::Record,
     topic_op::{Discard, TopicSettings},
 };
@@ -42,7 +43,7 @@ impl Topic {
             };
             push_tightly(&mut self.runs, run);
         }
-        let bytes = u32::try_from(record.body.len()).expect("a log entry is far smaller than 4 GiB");
+        let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
         if record.extras().is_tracked() {
             self.add_row(record, bytes, now);
         } else {
@@ -274,6 +275,41 @@ impl Topic {
         let table = emptied.and_then(|rare| rare.table.take());
         self.trim(before);
         table
+    }
+
+    /// Deletes the records below `before` whose keys match `filter`, except for the newest `keep` of them.
+    pub(in crate::state) fn purge_matching(&mut self, filter: &Pattern, before: u64, keep: u64) {
+        let keys = self
+            .keys_matching(filter, None)
+            .filter_map(|(_, versions)| versions);
+        let mut offsets: Vec<u64> = keys.flat_map(|versions| versions.within(0..before)).collect();
+        offsets.sort_unstable();
+        offsets.truncate(
+            offsets
+                .len()
+                .saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX)),
+        );
+        for offset in offsets {
+            self.remove(offset);
+        }
+    }
+
+    /// Deletes one record. Returns false if it is not stored, or if it is untracked and not the oldest record.
+    pub(in crate::state) fn remove(&mut self, offset: u64) -> bool {
+        if let Some(table) = self.table_mut().filter(|table| table.get(offset).is_some()) {
+            return table.remove(offset).is_some();
+        }
+        let is_oldest = self.next_stored(0) == Some(offset);
+        if is_oldest {
+            self.trim(offset + 1);
+        }
+        is_oldest
+    }
+
+    /// Sets the offset of the first record of a new topic.
+    pub(in crate::state) fn begin_at(&mut self, offset: u64) {
+        self.high_watermark = self.high_watermark.max(offset.saturating_sub(1));
+        self.trim(offset);
     }
 
     /// Turns a purged topic into a deleted one.

@@ -1,9 +1,17 @@
 //! Visits the stored records of a topic. A gap costs one step, however long it is.
 
-use std::iter::{from_fn, successors};
+use std::{
+    iter::{from_fn, successors},
+    sync::Arc,
+};
+
+use wiber_protocol::pattern::Pattern;
 
 use super::Topic;
-use crate::state::selection::{Filter, Stored};
+use crate::state::{
+    Row, Versions,
+    selection::{Filter, Stored},
+};
 
 impl Topic {
     /// Returns the stored records from `offset` on.
@@ -29,6 +37,39 @@ impl Topic {
             })
         });
         whole.into_iter().chain(parts.into_iter().flatten())
+    }
+
+    /// Returns the offset of each stored record from `offset` on, with its row if it is tracked.
+    pub(in crate::state) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<&Row>)> {
+        let mut rows = self
+            .table()
+            .into_iter()
+            .flat_map(move |table| table.starting_at(offset))
+            .peekable();
+        let offsets = self.stored_from(offset).flat_map(|stored| stored.offsets);
+        offsets.map(move |offset| (offset, rows.next_if(|row| row.offset == offset)))
+    }
+
+    /// Visits the keys that may match `filter` in sorted order, beginning behind the key `after`. Returns each key, and
+    /// its records if it does match.
+    pub fn keys_matching<'a>(
+        &'a self,
+        filter: &'a Pattern,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Versions>)> {
+        let (prefix, most) = (filter.prefix(), if filter.is_literal() { 1 } else { usize::MAX });
+        let keys = self
+            .table()
+            .into_iter()
+            .flat_map(move |table| table.keys_from(prefix, after));
+        keys.take(most)
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
+    }
+
+    /// Returns the offset of the newest untracked record.
+    pub fn newest_untracked(&self) -> Option<u64> {
+        self.spans.back().map(|span| span.end() - 1)
     }
 
     /// Goes back from the offset `before` over `count` records, or over `count` records of the filter's key. Returns the

@@ -1,0 +1,185 @@
+//! Changes to streams and their consumers (`docs/nats.md`). Each change is a record in the stream's topic.
+//!
+//! A *stream* is a topic that stores the NATS messages of some subjects. A message's subject is the key of its record,
+//! and its sequence is the offset. A *consumer* tracks which messages were delivered and acknowledged.
+
+mod form;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+
+use crate::{pattern::Pattern, topic_op::TopicSettings};
+
+/// What a stream has in addition to the settings of its topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamDefinition {
+    pub subjects: Vec<Pattern>,
+    /// A message id is a duplicate for this many milliseconds of the replicated clock.
+    pub duplicate_window_ms: u64,
+    pub max_consumers: Option<u64>,
+    /// Whether a subject that has `keep_per_key` messages refuses further ones.
+    pub refuses_full_subjects: bool,
+    /// Whether the stream refuses all messages.
+    pub is_sealed: bool,
+    /// Whether an acknowledgement deletes its message.
+    pub is_work_queue: bool,
+    /// The configuration as clients see it, in JSON. Applying the log never reads it.
+    pub config: String,
+}
+
+/// Which messages an acknowledgement covers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AckPolicy {
+    /// Messages need no acknowledgement.
+    #[default]
+    None,
+    /// The message and all earlier ones.
+    All,
+    /// Only the message.
+    Explicit,
+}
+
+/// The settings of a consumer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerDefinition {
+    /// The subjects to deliver. They do not overlap. An empty list stands for all subjects.
+    pub filters: Vec<Pattern>,
+    pub ack_policy: AckPolicy,
+    /// The acknowledgement timeout of each delivery attempt. The last one also applies to all later attempts.
+    pub ack_timeouts_ms: Vec<u64>,
+    pub max_deliveries: Option<u64>,
+    /// No new message is delivered while this many are not acknowledged.
+    pub max_pending: u64,
+    /// The consumer is deleted when nobody has used it for this long.
+    pub inactive_ms: Option<u64>,
+    /// Whether messages go to a subscription instead of waiting for requests.
+    pub is_push: bool,
+    /// The configuration as clients see it, in JSON. Applying the log never reads it.
+    pub config: String,
+}
+
+/// The first messages of a new consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerStart {
+    pub offset: u64,
+    /// Below this offset, only the newest message of each subject is delivered.
+    pub newest_below: u64,
+}
+
+/// A receiver's answer to a delivered message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ack {
+    Done,
+    /// The message is never delivered again. Unlike `Done`, this never covers earlier messages.
+    Terminate,
+    /// The message is delivered again after this many milliseconds.
+    Retry(u64),
+    /// The acknowledgement timeout begins again.
+    InProgress,
+    /// This delivery attempt was counted, but its receiver had left. So it does not count.
+    Unsent(u64),
+}
+
+/// A node's request for the next messages of a consumer. Applying it chooses the messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeliveryRequest {
+    /// The request has no effect unless the consumer has this revision.
+    pub revision: u64,
+    /// The node has found no undelivered message for the consumer below this offset.
+    pub skip_to: u64,
+    pub count: u64,
+    /// Identifies the task that waits for the messages.
+    pub receiver: u64,
+}
+
+/// A change to a stream. A *revision* is the index of the log entry that last defined a stream or a consumer. A change
+/// that `replaces` another revision than the current one is refused. 0 stands for "does not exist".
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StreamOp {
+    /// Creates or updates the stream. A new stream takes over an existing topic, or else begins at `first_offset`.
+    Define {
+        definition: StreamDefinition,
+        settings: TopicSettings,
+        first_offset: u64,
+        replaces: u64,
+    },
+    /// Deletes the stream with its topic.
+    Delete,
+    /// Deletes the messages below the offset `before` that match `filter`, except for the newest `keep`.
+    Purge {
+        filter: Option<Pattern>,
+        before: u64,
+        keep: u64,
+    },
+    DeleteMessage {
+        offset: u64,
+    },
+    /// Changes the consumer with this name.
+    Consumer(String, ConsumerOp),
+}
+
+/// A change to a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConsumerOp {
+    /// Creates or updates the consumer. An update ignores `start`.
+    Define {
+        definition: ConsumerDefinition,
+        start: ConsumerStart,
+        replaces: u64,
+        /// The revision of the stream for which `start` was chosen.
+        stream_revision: u64,
+    },
+    Delete,
+    Deliver(DeliveryRequest),
+    /// Answers by offset. An empty list only shows that the consumer is in use.
+    Acknowledge(Vec<(u64, Ack)>),
+}
+
+/// The older messages that a message replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rollup {
+    /// Those that the message's subject matches.
+    Subject,
+    All,
+}
+
+/// The fields of a record that a NATS client has published.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamMessage {
+    /// The block of headers as it arrived. `None` if the record's headers give the same bytes.
+    pub header_block: Option<Bytes>,
+    /// The message is stored only if the stream's newest message has this id.
+    pub expect_id: Option<String>,
+    /// The message is stored only if the newest message of these subjects has this offset. 0 stands for no message.
+    pub expect_subject: Option<(Pattern, u64)>,
+    pub rollup: Option<Rollup>,
+}
+
+/// A reason to refuse a message or a change that only streams have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamRefusal {
+    /// The stream or the consumer has another revision than expected. The sender must read it again.
+    Outdated,
+    SubjectsOverlap,
+    TooManyStreams,
+    TooManyConsumers,
+    /// Another consumer of the work queue gets some of the same subjects.
+    FiltersOverlap,
+    NoSuchMessage,
+    /// A record without a key can only be deleted from the start of its topic.
+    MessageHasNoKey,
+    Sealed,
+    WrongLastId,
+    MaxMessages,
+    MaxBytes,
+    MaxMessagesOfSubject,
+}
+
+impl StreamOp {
+    /// Returns whether the change may delete records.
+    pub fn may_free_space(&self) -> bool {
+        !matches!(self, Self::Define { replaces: 0, .. } | Self::Consumer(..))
+    }
+}

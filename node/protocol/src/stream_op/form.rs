@@ -1,0 +1,290 @@
+//! The encoding of changes to streams. Each type is a tag byte if it has variants, and then its fields in the order of
+//! their declaration. Numbers are varints, and a list begins with its length.
+
+use bytes::{BufMut, BytesMut};
+
+use super::{
+    Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup, StreamDefinition,
+    StreamMessage, StreamOp, StreamRefusal,
+};
+use crate::{
+    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint},
+    pattern::Pattern,
+    topic_op::TopicSettings,
+};
+
+fn put_numbers(out: &mut BytesMut, numbers: &[u64]) {
+    for number in numbers {
+        put_varint(out, *number);
+    }
+}
+
+fn put_patterns(out: &mut BytesMut, patterns: &[Pattern]) {
+    put_varint(out, patterns.len() as u64);
+    for pattern in patterns {
+        put_bytes(out, pattern.as_str().as_bytes());
+    }
+}
+
+fn read_pattern(reader: &mut Reader) -> Result<Pattern, DecodeError> {
+    Pattern::new(&reader.string("subject")?).map_err(|_| DecodeError::unknown("wildcard in a subject", b'>'))
+}
+
+/// Reads the tag of an enum without fields. `all` lists the variants in the order of their declaration.
+fn read_variant<T: Copy>(reader: &mut Reader, what: &'static str, all: &[T]) -> Result<T, DecodeError> {
+    let tag = reader.u8(what)?;
+    all.get(usize::from(tag))
+        .copied()
+        .ok_or(DecodeError::unknown(what, tag))
+}
+
+impl StreamDefinition {
+    pub fn put(&self, out: &mut BytesMut) {
+        put_patterns(out, &self.subjects);
+        put_varint(out, self.duplicate_window_ms);
+        put_option(out, self.max_consumers);
+        out.put_slice(&[self.refuses_full_subjects, self.is_sealed, self.is_work_queue].map(u8::from));
+        put_bytes(out, self.config.as_bytes());
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            subjects: reader.list("stream subjects", read_pattern)?,
+            duplicate_window_ms: reader.varint("duplicate window")?,
+            max_consumers: reader.option("max consumers")?,
+            refuses_full_subjects: reader.flag("refuses full subjects")?,
+            is_sealed: reader.flag("sealed")?,
+            is_work_queue: reader.flag("work queue")?,
+            config: reader.string("stream configuration")?,
+        })
+    }
+}
+
+impl ConsumerDefinition {
+    pub fn put(&self, out: &mut BytesMut) {
+        put_patterns(out, &self.filters);
+        out.put_u8(self.ack_policy as u8);
+        put_varint(out, self.ack_timeouts_ms.len() as u64);
+        put_numbers(out, &self.ack_timeouts_ms);
+        put_option(out, self.max_deliveries);
+        put_varint(out, self.max_pending);
+        put_option(out, self.inactive_ms);
+        out.put_u8(u8::from(self.is_push));
+        put_bytes(out, self.config.as_bytes());
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let policies = [AckPolicy::None, AckPolicy::All, AckPolicy::Explicit];
+        Ok(Self {
+            filters: reader.list("consumer filters", read_pattern)?,
+            ack_policy: read_variant(reader, "ack policy", &policies)?,
+            ack_timeouts_ms: reader.list("ack timeouts", |reader| reader.varint("ack timeout"))?,
+            max_deliveries: reader.option("max deliveries")?,
+            max_pending: reader.varint("max pending")?,
+            inactive_ms: reader.option("inactive time")?,
+            is_push: reader.flag("push")?,
+            config: reader.string("consumer configuration")?,
+        })
+    }
+}
+
+impl StreamOp {
+    pub fn put(&self, out: &mut BytesMut) {
+        match self {
+            Self::Define {
+                definition,
+                settings,
+                first_offset,
+                replaces,
+            } => {
+                out.put_u8(0);
+                definition.put(out);
+                settings.put(out);
+                put_numbers(out, &[*first_offset, *replaces]);
+            }
+            Self::Delete => out.put_u8(1),
+            Self::Purge { filter, before, keep } => {
+                out.put_u8(2);
+                put_optional_text(out, filter.as_ref().map(Pattern::as_str));
+                put_numbers(out, &[*before, *keep]);
+            }
+            Self::DeleteMessage { offset } => {
+                out.put_u8(3);
+                put_varint(out, *offset);
+            }
+            Self::Consumer(name, op) => {
+                out.put_u8(4);
+                put_bytes(out, name.as_bytes());
+                op.put(out);
+            }
+        }
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match reader.u8("stream action")? {
+            0 => Self::Define {
+                definition: StreamDefinition::read(reader)?,
+                settings: TopicSettings::read(reader)?,
+                first_offset: reader.varint("first offset")?,
+                replaces: reader.varint("stream revision")?,
+            },
+            1 => Self::Delete,
+            2 => Self::Purge {
+                filter: reader
+                    .flag("purge filter")?
+                    .then(|| read_pattern(reader))
+                    .transpose()?,
+                before: reader.varint("purge offset")?,
+                keep: reader.varint("kept messages")?,
+            },
+            3 => Self::DeleteMessage {
+                offset: reader.varint("deleted offset")?,
+            },
+            4 => Self::Consumer(reader.string("consumer name")?, ConsumerOp::read(reader)?),
+            other => return Err(DecodeError::unknown("stream action", other)),
+        })
+    }
+}
+
+impl ConsumerOp {
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            Self::Define {
+                definition,
+                start,
+                replaces,
+                stream_revision,
+            } => {
+                out.put_u8(0);
+                definition.put(out);
+                put_numbers(
+                    out,
+                    &[start.offset, start.newest_below, *replaces, *stream_revision],
+                );
+            }
+            Self::Delete => out.put_u8(1),
+            Self::Deliver(request) => {
+                out.put_u8(2);
+                put_numbers(
+                    out,
+                    &[request.revision, request.skip_to, request.count, request.receiver],
+                );
+            }
+            Self::Acknowledge(acks) => {
+                out.put_u8(3);
+                put_varint(out, acks.len() as u64);
+                for (offset, ack) in acks {
+                    put_varint(out, *offset);
+                    ack.put(out);
+                }
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match reader.u8("consumer action")? {
+            0 => Self::Define {
+                definition: ConsumerDefinition::read(reader)?,
+                start: ConsumerStart {
+                    offset: reader.varint("consumer start")?,
+                    newest_below: reader.varint("end of the newest messages")?,
+                },
+                replaces: reader.varint("consumer revision")?,
+                stream_revision: reader.varint("stream revision")?,
+            },
+            1 => Self::Delete,
+            2 => Self::Deliver(DeliveryRequest {
+                revision: reader.varint("consumer revision")?,
+                skip_to: reader.varint("skipped offsets")?,
+                count: reader.varint("requested messages")?,
+                receiver: reader.varint("receiver")?,
+            }),
+            3 => Self::Acknowledge(reader.list("acknowledgements", |reader| {
+                Ok((reader.varint("acknowledged offset")?, Ack::read(reader)?))
+            })?),
+            other => return Err(DecodeError::unknown("consumer action", other)),
+        })
+    }
+}
+
+impl Ack {
+    fn put(self, out: &mut BytesMut) {
+        match self {
+            Self::Done => out.put_u8(0),
+            Self::Terminate => out.put_u8(1),
+            Self::Retry(delay_ms) => put_numbers(out, &[2, delay_ms]),
+            Self::InProgress => out.put_u8(3),
+            Self::Unsent(attempt) => put_numbers(out, &[4, attempt]),
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match reader.u8("acknowledgement")? {
+            0 => Self::Done,
+            1 => Self::Terminate,
+            2 => Self::Retry(reader.varint("retry delay")?),
+            3 => Self::InProgress,
+            4 => Self::Unsent(reader.varint("unsent attempt")?),
+            other => return Err(DecodeError::unknown("acknowledgement", other)),
+        })
+    }
+}
+
+impl StreamMessage {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.put_u8(u8::from(self.header_block.is_some()));
+        if let Some(block) = &self.header_block {
+            put_bytes(out, block);
+        }
+        put_optional_text(out, self.expect_id.as_deref());
+        put_optional_text(
+            out,
+            self.expect_subject.as_ref().map(|(subject, _)| subject.as_str()),
+        );
+        if let Some((_, offset)) = self.expect_subject {
+            put_varint(out, offset);
+        }
+        out.put_u8(self.rollup.map_or(0, |rollup| rollup as u8 + 1));
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            header_block: reader
+                .flag("header block")?
+                .then(|| reader.bytes("header block"))
+                .transpose()?,
+            expect_id: reader.optional_text("expected id")?,
+            expect_subject: if reader.flag("expected subject")? {
+                Some((read_pattern(reader)?, reader.varint("expected offset")?))
+            } else {
+                None
+            },
+            rollup: read_variant(
+                reader,
+                "rollup",
+                &[None, Some(Rollup::Subject), Some(Rollup::All)],
+            )?,
+        })
+    }
+}
+
+impl StreamRefusal {
+    pub(crate) const ALL: [Self; 12] = [
+        Self::Outdated,
+        Self::SubjectsOverlap,
+        Self::TooManyStreams,
+        Self::TooManyConsumers,
+        Self::FiltersOverlap,
+        Self::NoSuchMessage,
+        Self::MessageHasNoKey,
+        Self::Sealed,
+        Self::WrongLastId,
+        Self::MaxMessages,
+        Self::MaxBytes,
+        Self::MaxMessagesOfSubject,
+    ];
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        read_variant(reader, "stream refusal", &Self::ALL)
+    }
+}

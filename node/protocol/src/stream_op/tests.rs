@@ -1,0 +1,107 @@
+//! Tests that changes to streams survive the log.
+
+use super::*;
+use crate::record::{Batch, Extras, Record};
+
+fn pattern(text: &str) -> Pattern {
+    Pattern::new(text).unwrap()
+}
+
+fn ops() -> Vec<StreamOp> {
+    let consumer = |op| StreamOp::Consumer("worker".to_owned(), op);
+    let acks = [
+        Ack::Done,
+        Ack::Terminate,
+        Ack::Retry(300),
+        Ack::InProgress,
+        Ack::Unsent(2),
+    ];
+    vec![
+        StreamOp::Define {
+            definition: StreamDefinition {
+                subjects: vec![pattern("a.*"), pattern("b.>")],
+                duplicate_window_ms: 1,
+                max_consumers: Some(2),
+                is_sealed: true,
+                config: "{}".to_owned(),
+                ..StreamDefinition::default()
+            },
+            settings: TopicSettings {
+                max_records: Some(3),
+                ..TopicSettings::default()
+            },
+            first_offset: 4,
+            replaces: 5,
+        },
+        StreamOp::Delete,
+        StreamOp::Purge {
+            filter: Some(pattern("a.*")),
+            before: u64::MAX,
+            keep: 1,
+        },
+        StreamOp::DeleteMessage { offset: 300 },
+        consumer(ConsumerOp::Define {
+            definition: ConsumerDefinition {
+                filters: vec![pattern("a.b")],
+                ack_policy: AckPolicy::Explicit,
+                ack_timeouts_ms: vec![1, 2],
+                max_deliveries: Some(3),
+                max_pending: 4,
+                inactive_ms: Some(5),
+                is_push: true,
+                config: "{}".to_owned(),
+            },
+            start: ConsumerStart {
+                offset: 6,
+                newest_below: 7,
+            },
+            replaces: 8,
+            stream_revision: 9,
+        }),
+        consumer(ConsumerOp::Delete),
+        consumer(ConsumerOp::Deliver(DeliveryRequest {
+            revision: 1,
+            skip_to: 2,
+            count: 3,
+            receiver: u64::MAX,
+        })),
+        consumer(ConsumerOp::Acknowledge((1..).zip(acks).collect())),
+    ]
+}
+
+#[test]
+fn changes_and_messages_are_decoded_as_they_were_encoded() {
+    let conditional = StreamMessage {
+        header_block: Some(Bytes::from_static(b"NATS/1.0\r\nA:b\r\n\r\n")),
+        expect_id: Some("id".to_owned()),
+        expect_subject: Some((pattern("a.*"), 7)),
+        rollup: Some(Rollup::All),
+    };
+    let messages = [StreamMessage::default(), conditional].map(|message| Extras {
+        stream_message: Some(message),
+        ..Extras::default()
+    });
+    let changes = ops().into_iter().map(|op| Extras {
+        stream_op: Some(Box::new(op)),
+        ..Extras::default()
+    });
+    let records = changes.chain(messages).map(|extras| Record {
+        extras: extras.boxed(),
+        body: Bytes::from_static(b"body"),
+        ..Record::default()
+    });
+    let batch = Batch {
+        clock_ms: 1,
+        records: records.collect(),
+    };
+    assert_eq!(Batch::decode(batch.encode()), Ok(batch));
+}
+
+#[test]
+fn the_position_of_a_refusal_in_the_list_is_its_tag() {
+    assert!(
+        (0..)
+            .zip(StreamRefusal::ALL)
+            .all(|(tag, refusal)| refusal as u8 == tag)
+    );
+}

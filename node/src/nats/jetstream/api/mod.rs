@@ -1,0 +1,234 @@
+//! Answers the requests to `$JS.API.…`. This node has caught up with the leader before, so every answer is current.
+
+mod consumers;
+mod messages;
+mod streams;
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+
+use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, headers, time_text};
+use crate::{
+    replica::Replica,
+    security::{Rights, TopicRight},
+};
+
+/// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
+/// How often a change is tried while other clients change the same stream or consumer.
+const ATTEMPTS: usize = 8;
+/// The sizes of a page of names and of a page of full descriptions.
+const NAMES_PER_PAGE: usize = 1_024;
+const INFOS_PER_PAGE: usize = 256;
+
+type Answered = Result<Value, ApiError>;
+
+/// A client's request.
+pub(super) struct Call {
+    /// The subject after `$JS.API.`.
+    name: String,
+    reply: String,
+    body: Vec<u8>,
+    rights: Rights,
+    pub received: Instant,
+    pub memory: Option<OwnedSemaphorePermit>,
+}
+
+/// A request that is being answered.
+struct Api<'a> {
+    jetstream: &'a Arc<JetStream>,
+    replica: Arc<Replica>,
+    body: &'a [u8],
+    rights: &'a Rights,
+}
+
+impl Call {
+    pub(super) fn new(name: &str, reply: &str, body: &[u8], rights: &Rights) -> Self {
+        Self {
+            name: name.to_owned(),
+            reply: reply.to_owned(),
+            body: body[..body.len().min(MAX_REQUEST_BYTES)].to_vec(),
+            rights: rights.clone(),
+            received: Instant::now(),
+            memory: None,
+        }
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.name.len() + self.reply.len() + self.body.len()
+    }
+
+    /// Handles the call if it is a pull that can do without a current state: it waits, and its consumer is known.
+    pub(super) fn pulls_early(&self, jetstream: &Arc<JetStream>) -> bool {
+        self.pull(jetstream, false)
+    }
+
+    /// Handles the call if it is a pull for a known consumer.
+    fn pull(&self, jetstream: &Arc<JetStream>, is_current: bool) -> bool {
+        let names = self
+            .name
+            .strip_prefix("CONSUMER.MSG.NEXT.")
+            .and_then(|names| names.split_once('.'));
+        let Some((stream, name)) = names else { return false };
+        let allowed = self
+            .rights
+            .check_topic(TopicRight::Subscribe, stream)
+            .map_err(|reason| format!("403 {reason}"));
+        let pulled = allowed.and_then(|()| {
+            let request = PullRequest::parse(&self.body)?;
+            let consumer = jetstream
+                .consumer(stream, name)
+                .filter(|_| is_current || !request.no_wait);
+            consumer
+                .map(|consumer| consumer.pull(&request, &self.reply, self.received))
+                .transpose()
+        });
+        match pulled {
+            Ok(accepted) => accepted.is_some(),
+            Err(status) => {
+                jetstream.answer_status(&self.reply, &status);
+                true
+            }
+        }
+    }
+
+    /// Answers the call. `replica` is current, or else says why no leader has confirmed that.
+    pub(super) async fn answer(&self, jetstream: &Arc<JetStream>, replica: Result<Arc<Replica>, ApiError>) {
+        let api = replica.map(|replica| Api {
+            jetstream,
+            replica,
+            body: &self.body,
+            rights: &self.rights,
+        });
+        let parts: Vec<&str> = self.name.split('.').collect();
+        let no_responders = || {
+            let block = headers::status("503", &[("Nats-Subject", &format_args!("$JS.API.{}", self.name))]);
+            jetstream.answer(&self.reply, block.len(), &block);
+        };
+        match (&parts[..], api) {
+            (["CONSUMER", "MSG", "NEXT", ..], _) if self.pull(jetstream, true) => {}
+            (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
+                match api.direct_get(stream, &subject.join(".")).await {
+                    Ok((header_bytes, message)) => jetstream.answer(&self.reply, header_bytes, &message),
+                    Err(Some(status)) => jetstream.answer_status(&self.reply, &status),
+                    Err(None) => no_responders(),
+                }
+            }
+            (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) => no_responders(),
+            (parts, api) => {
+                let answered = match api {
+                    Ok(api) => api.dispatch_until_current(parts).await,
+                    Err(error) => Err(error),
+                };
+                let kind = kind(parts);
+                let mut answer = answered.unwrap_or_else(|error| match &*kind {
+                    "stream_info" => json!({ "error": error, "total": 0, "offset": 0, "limit": 0 }),
+                    "stream_purge" => json!({ "error": error, "purged": 0 }),
+                    _ => json!({ "error": error }),
+                });
+                answer["type"] = json!(format!("io.nats.jetstream.api.v1.{kind}_response"));
+                jetstream.answer(&self.reply, 0, answer.to_string().as_bytes());
+            }
+        }
+    }
+}
+
+/// Returns the name of a request in the `type` of its answer, such as `stream_create`.
+fn kind(parts: &[&str]) -> String {
+    let name = match parts {
+        ["INFO"] => &["ACCOUNT", "INFO"],
+        ["CONSUMER", "DURABLE", ..] => &["CONSUMER", "CREATE"],
+        ["STREAM", "MSG", _, ..] => &parts[..3],
+        _ => &parts[..parts.len().min(2)],
+    };
+    name.join("_").to_lowercase()
+}
+
+impl Api<'_> {
+    async fn dispatch_until_current(&self, parts: &[&str]) -> Answered {
+        for _ in 1..ATTEMPTS {
+            match self.dispatch(parts).await {
+                Err(error) if error == ApiError::OUTDATED => self.catch_up().await?,
+                answered => return answered,
+            }
+        }
+        self.dispatch(parts).await
+    }
+
+    async fn dispatch(&self, parts: &[&str]) -> Answered {
+        match *parts {
+            ["INFO"] => Ok(self.account_info()),
+            ["STREAM", "CREATE", stream] => self.create_stream(stream).await,
+            ["STREAM", "UPDATE", stream] => self.update_stream(stream).await,
+            ["STREAM", "INFO", stream] => self.stream_details(stream).await,
+            ["STREAM", "DELETE", stream] => self.delete_stream(stream).await,
+            ["STREAM", "NAMES"] => self.list_streams(false).await,
+            ["STREAM", "LIST"] => self.list_streams(true).await,
+            ["STREAM", "PURGE", stream] => self.purge(stream).await,
+            ["STREAM", "MSG", "GET", stream] => self.get_message(stream).await,
+            ["STREAM", "MSG", "DELETE", stream] => self.delete_message(stream).await,
+            ["CONSUMER", "CREATE", stream] => self.create_consumer(stream, "", "").await,
+            ["CONSUMER", "DURABLE", "CREATE", stream, name] => self.create_consumer(stream, name, "").await,
+            ["CONSUMER", "CREATE", stream, name, ref filter @ ..] => {
+                self.create_consumer(stream, name, &filter.join(".")).await
+            }
+            ["CONSUMER", "INFO", stream, name] => {
+                self.visible(stream)
+                    .map(|()| self.consumer_info(stream, name))?
+                    .await
+            }
+            ["CONSUMER", "DELETE", stream, name] => self.delete_consumer(stream, name).await,
+            ["CONSUMER", "NAMES", stream] => self.list_consumers(stream, false).await,
+            ["CONSUMER", "LIST", stream] => self.list_consumers(stream, true).await,
+            _ => Err(ApiError::new(
+                400,
+                10003,
+                format!("Wiber does not support $JS.API.{}", parts.join(".")),
+            )),
+        }
+    }
+
+    /// Waits until this node has applied the changes that are committed now.
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        self.jetstream
+            .current_replica(Instant::now() + LEADER_TIMEOUT)
+            .await
+            .map(drop)
+    }
+
+    /// Commits a change, and waits until this node has applied it. Returns the number of deleted messages.
+    async fn change(&self, stream: &str, op: wiber_protocol::stream_op::StreamOp) -> Result<u64, ApiError> {
+        let removed = self.jetstream.commit(stream, op).await?;
+        self.catch_up().await.map(|()| removed)
+    }
+
+    fn require(&self, right: TopicRight, stream: &str) -> Result<(), ApiError> {
+        self.rights
+            .check_topic(right, stream)
+            .map_err(ApiError::forbidden)
+    }
+
+    /// Fails unless listings show the stream to this client.
+    fn visible(&self, stream: &str) -> Result<(), ApiError> {
+        if self.rights.lists(stream) {
+            Ok(())
+        } else {
+            self.require(TopicRight::Subscribe, stream)
+        }
+    }
+
+    fn now(&self) -> String {
+        time_text(Some(self.jetstream.clients.stamper.moment().corrected_us))
+    }
+}
+
+/// Returns the fields of a page of a listing. `key` names the field of the `items`.
+fn page(total: usize, offset: usize, is_full: bool, key: &str, items: &[Value]) -> Value {
+    json!({ "total": total, "offset": offset, "limit": page_size(is_full), key: items })
+}
+
+fn page_size(is_full: bool) -> usize {
+    if is_full { INFOS_PER_PAGE } else { NAMES_PER_PAGE }
+}

@@ -1,0 +1,258 @@
+//! Creates, changes, describes and lists streams.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use wiber_protocol::stream_op::StreamOp;
+
+use super::{Answered, Api, page, page_size};
+use crate::{
+    leadership::Leader,
+    nats::jetstream::{
+        config::{self, StreamConfig},
+        error::{ApiError, require},
+        time_text,
+    },
+    security::TopicRight,
+    state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic},
+};
+
+/// Maximum number of subjects, and of deleted sequences, in one description.
+const DETAILS: usize = 100_000;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct InfoRequest {
+    subjects_filter: String,
+    deleted_details: bool,
+    offset: usize,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListRequest {
+    subject: String,
+    offset: usize,
+}
+
+impl Api<'_> {
+    /// Returns the configuration and the revision of a stream.
+    pub(super) fn stream_config(&self, name: &str) -> Result<(StreamConfig, u64), ApiError> {
+        let state = self.replica.state.read();
+        let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;
+        let settings = topic.settings().cloned().unwrap_or_default();
+        Ok((
+            StreamConfig::stored(&stream.definition).with_settings(&settings),
+            stream.revision,
+        ))
+    }
+
+    pub(super) fn account_info(&self) -> Value {
+        let state = self.replica.state.read();
+        let names = state.streams.iter().filter(|(name, _)| self.rights.lists(name));
+        let streams: Vec<_> = names.filter_map(|(name, _)| state.stream(name)).collect();
+        json!({
+            "memory": 0,
+            "storage": streams.iter().map(|(_, topic)| topic.bytes()).sum::<u64>(),
+            "reserved_memory": 0,
+            "reserved_storage": 0,
+            "streams": streams.len(),
+            "consumers": streams.iter().map(|(stream, _)| stream.consumers.len()).sum::<usize>(),
+            "limits": {
+                "max_memory": -1,
+                "max_storage": -1,
+                "max_streams": MAX_STREAMS,
+                "max_consumers": MAX_CONSUMERS,
+                "max_ack_pending": -1,
+                "memory_max_stream_bytes": -1,
+                "storage_max_stream_bytes": -1,
+                "max_bytes_required": false,
+            },
+            // Wiber does not count requests, but clients need the fields.
+            "api": { "total": 0, "errors": 0 },
+        })
+    }
+
+    /// Returns the configuration in the request, if the client may give it to the stream.
+    fn requested_config(&self, name: &str) -> Result<StreamConfig, ApiError> {
+        self.require(TopicRight::Manage, name)?;
+        let config = config::parse::<StreamConfig>(self.body)?.complete(name)?;
+        // Otherwise a stream could collect messages that its creator must not read.
+        config
+            .subjects
+            .iter()
+            .try_for_each(|subject| self.require(TopicRight::Subscribe, subject))?;
+        let has_nodes = config.num_replicas <= self.replica.other_members().len() as u64 + 1;
+        require(
+            has_nodes,
+            (400, 10005),
+            "no suitable peers for placement: the cluster has fewer nodes than num_replicas",
+        )?;
+        Ok(config)
+    }
+
+    pub(super) async fn create_stream(&self, name: &str) -> Answered {
+        let config = self.requested_config(name)?;
+        require(
+            !config.sealed,
+            (500, 10052),
+            "stream configuration for create can not be sealed",
+        )?;
+        if let Ok((old, _)) = self.stream_config(name) {
+            require(
+                old == config,
+                (400, 10058),
+                "stream name already in use with a different configuration",
+            )?;
+        } else {
+            self.change(name, config.define(0)).await?;
+        }
+        let mut info = self.stream_info(name).await?;
+        // `nats-server` says so for a stream that existed, too.
+        info["did_create"] = json!(true);
+        Ok(info)
+    }
+
+    pub(super) async fn update_stream(&self, name: &str) -> Answered {
+        let config = self.requested_config(name)?;
+        let (old, revision) = self.stream_config(name)?;
+        config.check_update(&old)?;
+        self.change(name, config.define(revision)).await?;
+        self.stream_info(name).await
+    }
+
+    pub(super) async fn delete_stream(&self, name: &str) -> Answered {
+        self.require(TopicRight::Manage, name)?;
+        self.stream_config(name)?;
+        self.change(name, StreamOp::Delete).await?;
+        self.jetstream.review_consumers(&self.replica);
+        Ok(json!({ "success": true }))
+    }
+
+    async fn stream_info(&self, name: &str) -> Answered {
+        let (config, _) = self.stream_config(name)?;
+        let local_consumers = self.jetstream.consumers.local_names(name).len();
+        let (mut info, first) = {
+            let state = self.replica.state.read();
+            let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;
+            let mut facts = facts(topic);
+            facts["last_ts"] = json!(time_text(stream.last_us));
+            facts["consumer_count"] = json!(stream.consumers.len() + local_consumers);
+            let created = time_text(Some(stream.created_us));
+            (
+                json!({ "config": config, "created": created, "state": facts, "ts": self.now() }),
+                topic.next_stored(0),
+            )
+        };
+        let first = self
+            .replica
+            .read_offsets(name, first.into_iter().collect())
+            .await?;
+        info["state"]["first_ts"] = json!(time_text(first.values().next().map(|record| record.corrected_us)));
+        Ok(info)
+    }
+
+    pub(super) async fn stream_details(&self, name: &str) -> Answered {
+        self.visible(name)?;
+        let request: InfoRequest = config::parse(self.body)?;
+        let mut info = self.stream_info(name).await?;
+        let (mut total, mut subjects) = (0, Map::new());
+        let filter = config::pattern(&request.subjects_filter);
+        if let Some(filter) = &filter {
+            // Subjects are keys, which are part of the records.
+            self.require(TopicRight::Subscribe, name)?;
+            let listed = self.replica.visit_subjects(
+                Selector::of(name, std::slice::from_ref(filter)),
+                |subject, versions| {
+                    if total >= request.offset && subjects.len() < DETAILS {
+                        subjects.insert(subject.to_string(), json!(versions.count()));
+                    }
+                    total += 1;
+                },
+            );
+            listed.await;
+        }
+        if !subjects.is_empty() {
+            info["state"]["subjects"] = subjects.into();
+        }
+        if request.deleted_details && info["state"]["num_deleted"].is_number() {
+            info["state"]["deleted"] = json!(self.replica.state.read().topics.get(name).map(deleted));
+        }
+        info["total"] = json!(total);
+        info["offset"] = json!(request.offset);
+        info["limit"] = json!(filter.map_or(0, |_| DETAILS));
+        info["cluster"] = json!({ "leader": self.leader_name() });
+        Ok(info)
+    }
+
+    fn leader_name(&self) -> String {
+        match self.replica.leader() {
+            Leader::Own { .. } => self.jetstream.clients.stamper.node().to_owned(),
+            Leader::Other { member, .. } => member.name,
+            Leader::Unknown => String::new(),
+        }
+    }
+
+    pub(super) async fn list_streams(&self, is_full: bool) -> Answered {
+        let request: ListRequest = config::parse(self.body)?;
+        let wanted = config::pattern(&request.subject);
+        let names: Vec<Arc<str>> = {
+            let state = self.replica.state.read();
+            let listed = state.streams.iter().filter(|(name, stream)| {
+                let mut subjects = stream.definition.subjects.iter();
+                let overlaps = wanted
+                    .as_ref()
+                    .is_some_and(|wanted| subjects.any(|subject| subject.overlaps(wanted)));
+                self.rights.lists(name) && (overlaps || request.subject.is_empty())
+            });
+            listed.map(|(name, _)| name.clone()).collect()
+        };
+        let mut items = Vec::new();
+        for name in names.iter().skip(request.offset).take(page_size(is_full)) {
+            match if is_full {
+                self.stream_info(name).await
+            } else {
+                Ok(json!(**name))
+            } {
+                Err(error) if error == ApiError::NO_STREAM => {}
+                item => items.push(item?),
+            }
+        }
+        Ok(page(names.len(), request.offset, is_full, "streams", &items))
+    }
+}
+
+/// Returns the fields of a stream's `state` that its topic knows.
+fn facts(topic: &Topic) -> Value {
+    let (last, messages) = (topic.high_watermark, topic.records());
+    let first = topic.next_stored(0).unwrap_or(last + u64::from(last > 0));
+    let mut facts =
+        json!({ "messages": messages, "bytes": topic.bytes(), "first_seq": first, "last_seq": last });
+    let gaps = if messages > 0 {
+        last + 1 - first - messages
+    } else {
+        0
+    };
+    for (name, count) in [
+        ("num_subjects", topic.table().map_or(0, Table::key_count)),
+        ("num_deleted", gaps),
+    ] {
+        if count > 0 {
+            facts[name] = json!(count);
+        }
+    }
+    facts
+}
+
+/// Returns the deleted ones among the first [`DETAILS`] sequences.
+fn deleted(topic: &Topic) -> Vec<u64> {
+    let sequences = topic
+        .next_stored(0)
+        .into_iter()
+        .flat_map(|first| first..=topic.high_watermark);
+    sequences
+        .take(DETAILS)
+        .filter(|offset| topic.next_stored(*offset) != Some(*offset))
+        .collect()
+}

@@ -1,0 +1,114 @@
+//! The configurations of streams and consumers, as clients send and see them. Does no I/O.
+//!
+//! Durations are nanoseconds. A missing field, `null`, `false`, 0 and an empty text or list all mean the default. Any
+//! other value in a field that Wiber does not know is refused with the field's name.
+
+mod consumer;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use wiber_protocol::{line::check_topic, pattern::Pattern};
+
+pub(super) use self::{
+    consumer::{ConsumerConfig, DeliverPolicy},
+    stream::StreamConfig,
+};
+use super::error::ApiError;
+use crate::nats::subjects;
+
+/// Maximum size of a configuration in JSON.
+const MAX_CONFIG_BYTES: usize = 16 << 10;
+const SECOND: i64 = 1_000_000_000;
+/// Shorter times of a stream, and shorter heartbeat intervals, are refused.
+const SHORTEST_TIME: i64 = SECOND / 10;
+
+/// Parses a request. An empty one has all defaults.
+pub(super) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
+    let parsed = match json.trim_ascii() {
+        [] | b"null" | b"[]" => Ok(Map::new()),
+        json => serde_json::from_slice(json),
+    };
+    let request = parsed.and_then(|fields| serde_json::from_value(without_defaults(fields).into()));
+    request.map_err(|error| ApiError::invalid_json(&error))
+}
+
+fn without_defaults(fields: Map<String, Value>) -> Map<String, Value> {
+    let chosen = fields.into_iter().filter_map(|(key, value)| {
+        let value = match value {
+            // Empty values in the metadata are the user's text.
+            Value::Object(fields) if key != "metadata" => without_defaults(fields).into(),
+            other => other,
+        };
+        let is_default = match &value {
+            Value::Null => true,
+            Value::Bool(is_set) => !is_set,
+            Value::Number(number) => number.as_i64() == Some(0),
+            Value::String(text) => text.is_empty(),
+            Value::Array(items) => items.is_empty(),
+            Value::Object(fields) => fields.is_empty(),
+        };
+        (!is_default).then_some((key, value))
+    });
+    chosen.collect()
+}
+
+/// Fails with an error of these numbers if `unknown` has a field.
+pub(super) fn refuse_unknown(
+    unknown: &Map<String, Value>,
+    (code, err_code): (u16, u16),
+) -> Result<(), ApiError> {
+    match unknown.keys().next() {
+        Some(key) => Err(ApiError::new(
+            code,
+            err_code,
+            format!("Wiber does not support {key}"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Parses a subject that may contain wildcards.
+pub(super) fn pattern(subject: &str) -> Option<Pattern> {
+    let is_word = !subject.contains(|c: char| c.is_ascii_whitespace());
+    Pattern::new(subject)
+        .ok()
+        .filter(|_| is_word && subjects::is_valid(subject))
+}
+
+fn have_overlap(patterns: &[Pattern]) -> bool {
+    (0..patterns.len()).any(|at| {
+        patterns[..at]
+            .iter()
+            .any(|earlier| earlier.overlaps(&patterns[at]))
+    })
+}
+
+/// Returns whether a stream or a consumer may have this name.
+fn is_name(name: &str) -> bool {
+    check_topic(name).is_ok() && !name.contains(['.', '*', '>', '/', '\\'])
+}
+
+/// Returns a limit, unless it is 0 or negative.
+fn limit(value: i64) -> Option<u64> {
+    u64::try_from(value).ok().filter(|limit| *limit > 0)
+}
+
+/// Rounds a positive time up to milliseconds.
+fn millis(ns: i64) -> Option<u64> {
+    limit(ns).map(|ns| ns.div_ceil(1_000_000))
+}
+
+/// Reads a configuration from the log. A node wrote it, so only a later version can have a form that this one rejects.
+fn stored<T: DeserializeOwned + Default>(json: &str) -> T {
+    serde_json::from_str(json).unwrap_or_else(|error| {
+        tracing::error!(target: "nats", "using defaults for a configuration that this version cannot read: {error}");
+        T::default()
+    })
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

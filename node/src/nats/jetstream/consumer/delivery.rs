@@ -1,0 +1,430 @@
+//! Delivers the messages of one consumer to the pulls that wait on this node.
+//!
+//! Each round plans the next messages from this node's state and reads them. A local consumer then counts and sends
+//! them. For a replicated consumer, the node commits a request for that many messages, and sends those that applying
+//! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
+//! it is sent, and no two nodes send the same attempt.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde_json::json;
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep, timeout},
+};
+use wiber_protocol::{
+    record::Record,
+    stream_op::{Ack, ConsumerDefinition, ConsumerOp, DeliveryRequest, StreamOp},
+};
+
+use super::{
+    Served, acks,
+    pulls::{Demand, Pull},
+};
+use crate::{
+    deliveries::Mailbox,
+    metrics::count,
+    nats::{
+        jetstream::{error::ApiError, headers, time_text},
+        op::Message,
+    },
+    publish::COMMIT_TIMEOUT,
+    state::{Delivery, Grant, Plan, Selector},
+};
+
+/// Maximum number of messages in one round.
+const ROUND_MESSAGES: u64 = 1_024;
+/// The pause while the clients read their backlog.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
+/// The pause after a failed round, and between the checks of a push consumer without a subscriber.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
+const TURNS_PER_HEARTBEAT: u32 = 25;
+/// A count of the remaining messages that took several steps is used for this long.
+const COUNT_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The next round of a consumer, according to this node's state.
+struct Round {
+    plan: Plan,
+    revision: u64,
+    /// The grants that the plan would get.
+    grants: Vec<Grant>,
+    /// The time until the next redelivery.
+    due_in: Option<Duration>,
+    /// The number of nodes whose turn comes first, and the number of all nodes that want messages.
+    turns: (usize, usize),
+    /// The number of pulls that were added before the plan.
+    added: u64,
+}
+
+/// The task that delivers messages.
+struct Courier<'a> {
+    served: &'a Served,
+    mailbox: Mailbox,
+    /// A revision of the consumer, and the offset below which it has no new message.
+    searched: (u64, u64),
+    /// The remaining messages according to an expensive count, and until when that is used.
+    counted: Option<(u64, Instant)>,
+    has_waited_turn: bool,
+}
+
+impl Served {
+    /// Runs until the consumer is deleted.
+    pub(super) async fn deliver(&self) {
+        let mut courier = Courier {
+            served: self,
+            mailbox: self.replica.deliveries.mailbox(),
+            searched: (0, 0),
+            counted: None,
+            has_waited_turn: false,
+        };
+        loop {
+            match courier.step().await {
+                Ok(()) => {}
+                Err(_) if !self.exists() => return,
+                Err(error) => {
+                    let (stream, name) = &self.key;
+                    tracing::debug!(target: "nats", "cannot deliver for the consumer {name} of {stream}: {}", error.description);
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the demand, and whether the consumer waits for a subscriber.
+    fn demand(&self) -> Result<(Demand, bool), ApiError> {
+        let mut inner = self.inner.lock();
+        let config = self.config(&mut inner).ok_or(ApiError::NO_CONSUMER)?;
+        let router = self.jetstream.hub.router.lock();
+        let mut demand = inner.pulls.demand(&router, ROUND_MESSAGES);
+        if inner.pulls.len() == 0
+            && router.has_subscriber(&config.deliver_subject, &config.deliver_group, false)
+        {
+            let flow_prefix = format!("$JS.FC.{}.{}.", self.key.0, self.key.1);
+            self.add(&mut inner, Pull::of_push(&config, flow_prefix, Instant::now()));
+            demand = inner.pulls.demand(&router, ROUND_MESSAGES);
+        }
+        Ok((demand, config.is_push() && inner.pulls.len() == 0))
+    }
+}
+
+impl Courier<'_> {
+    /// Does one round, or waits until one may be possible.
+    async fn step(&mut self) -> Result<(), ApiError> {
+        let served = self.served;
+        let subscribed = served.jetstream.hub.subscribed.notified();
+        let mut changed = served.replica.watermarks.topic(&served.key.0);
+        let demand = match served.demand()? {
+            (Demand::Messages(demand), _) => demand,
+            (Demand::Congested, _) => return self.wait(sleep(CONGESTION_PAUSE)).await,
+            (Demand::None, true) => {
+                self.wait(subscribed).await?;
+                // Most subscriptions are for other subjects, and there may be thousands each second.
+                let is_unbound = served.demand()?.1;
+                return self.wait(sleep(RETRY_PAUSE * u32::from(is_unbound))).await;
+            }
+            (Demand::None, false) => return self.wait(std::future::pending()).await,
+        };
+        let round = self.plan(demand).ok_or(ApiError::NO_CONSUMER)?;
+        if !(round.plan.offsets.is_empty() && round.plan.abandoned.is_empty()) {
+            return self.carry_out(round, demand).await;
+        }
+        self.has_waited_turn = false;
+        if round.plan.is_unfinished {
+            yield_now().await;
+            return Ok(());
+        }
+        served
+            .inner
+            .lock()
+            .pulls
+            .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
+        // Other streams can free the cluster's room for pending messages, and that wakes nobody here.
+        let longest = round.due_in.unwrap_or(Duration::MAX).min(Duration::from_secs(5));
+        self.wait(async { drop(timeout(longest, changed.changed()).await) })
+            .await
+    }
+
+    /// Waits for `event`, for a new pull, or for the late result of a request.
+    async fn wait(&mut self, event: impl Future<Output = ()>) -> Result<(), ApiError> {
+        tokio::select! {
+            biased;
+            Some(late) = self.mailbox.results.recv() => return self.send(late, BTreeMap::new()).await,
+            () = self.served.has_demand.notified() => {}
+            () = event => {}
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self, demand: u64) -> Option<Round> {
+        let (served, stream) = (self.served, &*self.served.key.0);
+        let inner = served.inner.lock();
+        served.look(&inner, |consumer, state| {
+            let (now_ms, node) = (
+                served.replica.deliveries.clock_ms(state.clock_ms),
+                served.jetstream.clients.stamper.node(),
+            );
+            let skip_to = if self.searched.0 == consumer.revision {
+                self.searched.1
+            } else {
+                0
+            };
+            let plan = consumer.plan(
+                (stream, state.topics.get(stream)?),
+                now_ms,
+                demand,
+                skip_to,
+                state.streams.pending_room(),
+            );
+            self.searched = (consumer.revision, plan.skip_to);
+            let grants = (consumer.delivered.0 + 1..)
+                .zip(&plan.offsets)
+                .map(|(sequence, &offset)| Grant {
+                    offset,
+                    attempt: consumer.attempts(offset) + 1,
+                    sequence,
+                });
+            Some(Round {
+                revision: consumer.revision,
+                grants: grants.collect(),
+                due_in: consumer
+                    .due_ms()
+                    .map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms))),
+                turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
+                added: inner.pulls.added,
+                plan,
+            })
+        })?
+    }
+
+    async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
+        let (served, (ahead, nodes)) = (self.served, round.turns);
+        let is_scarce = nodes > 1 && (round.grants.len() as u64) < demand.max(2);
+        if is_scarce {
+            if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
+                sleep(
+                    served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT
+                        * u32::try_from(ahead).unwrap_or(1),
+                )
+                .await;
+                return Ok(());
+            }
+            round.grants.truncate(round.grants.len().div_ceil(nodes));
+        }
+        self.has_waited_turn = false;
+        let offsets = round.grants.iter().map(|grant| grant.offset).collect();
+        let records = served.replica.read_offsets(&served.key.0, offsets).await?;
+        round.grants.retain(|grant| records.contains_key(&grant.offset));
+        let next = round
+            .grants
+            .iter()
+            .map(|grant| grant.offset + 1)
+            .fold(round.plan.skip_to, u64::max);
+        let has_byte_limit = served.inner.lock().pulls.have_byte_limit();
+        let remaining = if served.is_local || has_byte_limit {
+            self.remaining(next, round.grants.len()).await?
+        } else {
+            0
+        };
+        let count = self.fit(&round, &records, remaining);
+        if served.is_local || (count == 0 && round.plan.abandoned.is_empty()) {
+            return Ok(());
+        }
+        let request = DeliveryRequest {
+            revision: round.revision,
+            skip_to: round.plan.skip_to,
+            count: count as u64,
+            receiver: self.mailbox.id,
+        };
+        self.change(ConsumerOp::Deliver(request)).await?;
+        let delivery = timeout(COMMIT_TIMEOUT, self.mailbox.results.recv()).await;
+        self.send(delivery.ok().flatten().ok_or(ApiError::UNKNOWN_RESULT)?, records)
+            .await
+    }
+
+    /// Returns how many of the planned messages the waiting pulls take. A local consumer sends them at once.
+    fn fit(&self, round: &Round, records: &BTreeMap<u64, Record>, remaining: u64) -> usize {
+        let served = self.served;
+        let mut inner = served.inner.lock();
+        let headers_only = inner.config.0.headers_only;
+        let outgoing = |at: usize, grant: Grant| {
+            let later = (round.grants.len() - at - 1) as u64;
+            Outgoing::new(
+                served,
+                &records[&grant.offset],
+                grant,
+                remaining + later,
+                headers_only,
+            )
+        };
+        let super::Inner { pulls, local, .. } = &mut *inner;
+        let mut router = served.jetstream.hub.router.lock();
+        let Some(consumer) = local
+            .as_mut()
+            .filter(|consumer| consumer.revision == round.revision)
+        else {
+            return pulls.fit(&mut router, round.grants.len(), |at| {
+                outgoing(at, round.grants[at]).size()
+            });
+        };
+        let (now, now_us) = (
+            Instant::now(),
+            served.jetstream.clients.stamper.moment().corrected_us,
+        );
+        for (at, planned) in round.grants.iter().enumerate() {
+            let sequence = consumer.delivered.0 + 1;
+            if !pulls.send(
+                &mut router,
+                &outgoing(at, Grant { sequence, ..*planned }).message(),
+                now,
+            ) {
+                return at;
+            }
+            consumer.grant(planned.offset, 0);
+            consumer.delivered_us = Some(now_us);
+            count(&served.jetstream.clients.counters.nats_deliveries);
+        }
+        round.grants.len()
+    }
+
+    /// Sends the messages of a committed delivery. `records` are those that were already read.
+    async fn send(&mut self, delivery: Delivery, mut records: BTreeMap<u64, Record>) -> Result<(), ApiError> {
+        let served = self.served;
+        self.advise(&delivery.exhausted);
+        if delivery.grants.is_empty() {
+            return Ok(());
+        }
+        let unread = delivery
+            .grants
+            .iter()
+            .map(|grant| grant.offset)
+            .filter(|offset| !records.contains_key(offset));
+        records.extend(
+            served
+                .replica
+                .read_offsets(&served.key.0, unread.collect())
+                .await?,
+        );
+        let mut new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
+        let (remaining, now) = (self.remaining(delivery.next, new).await?, Instant::now());
+        let mut unsent = Vec::new();
+        {
+            let mut inner = served.inner.lock();
+            let (headers_only, mut router) =
+                (inner.config.0.headers_only, served.jetstream.hub.router.lock());
+            for grant in delivery.grants {
+                new -= usize::from(grant.attempt == 1);
+                let outgoing = records
+                    .get(&grant.offset)
+                    .map(|record| Outgoing::new(served, record, grant, remaining + new as u64, headers_only));
+                if outgoing.is_some_and(|outgoing| inner.pulls.send(&mut router, &outgoing.message(), now)) {
+                    count(&served.jetstream.clients.counters.nats_deliveries);
+                } else {
+                    unsent.push((grant.offset, Ack::Unsent(grant.attempt)));
+                }
+            }
+        }
+        if unsent.is_empty() {
+            Ok(())
+        } else {
+            self.change(ConsumerOp::Acknowledge(unsent)).await
+        }
+    }
+
+    /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
+    async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, ApiError> {
+        let (served, replica) = (self.served, &self.served.replica);
+        let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below));
+        let (definition, newest_below): (std::sync::Arc<ConsumerDefinition>, _) =
+            selection.ok_or(ApiError::NO_CONSUMER)?;
+        let selector = Selector {
+            newest_below,
+            ..Selector::of(&served.key.0, &definition.filters)
+        };
+        // Clients take 0 for the end of the stream, so 0 must be exact, and so must "not 0".
+        if let Some((left, until)) = &mut self.counted
+            && *left > taken as u64
+            && Instant::now() < *until
+            && replica.has_wanted_nearby(selector, from)
+        {
+            *left -= taken as u64;
+            return Ok(*left);
+        }
+        let (remaining, was_expensive) = replica.count_wanted(selector, from).await;
+        self.counted = was_expensive.then(|| (remaining, Instant::now() + COUNT_LIFETIME));
+        Ok(remaining)
+    }
+
+    async fn change(&self, op: ConsumerOp) -> Result<(), ApiError> {
+        let (stream, name) = &self.served.key;
+        self.served
+            .jetstream
+            .commit(stream, StreamOp::Consumer(name.to_string(), op))
+            .await
+            .map(drop)
+    }
+
+    /// Publishes an advisory for each message whose last attempt was not acknowledged.
+    fn advise(&self, exhausted: &[(u64, u64)]) {
+        let (jetstream, (stream, name)) = (&self.served.jetstream, &self.served.key);
+        for (offset, attempts) in exhausted {
+            let advisory = json!({
+                "type": "io.nats.jetstream.advisory.v1.max_deliver",
+                "id": format!("{}-{offset}", self.served.id),
+                "timestamp": time_text(Some(jetstream.clients.stamper.moment().corrected_us)),
+                "stream": **stream,
+                "consumer": **name,
+                "stream_seq": offset,
+                "deliveries": attempts,
+            });
+            let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
+            jetstream.answer(&subject, 0, advisory.to_string().as_bytes());
+        }
+    }
+}
+
+/// A delivery as the client gets it.
+struct Outgoing<'a> {
+    subject: std::borrow::Cow<'a, str>,
+    reply: String,
+    header_bytes: usize,
+    body: std::borrow::Cow<'a, [u8]>,
+}
+
+impl<'a> Outgoing<'a> {
+    fn new(served: &Served, record: &'a Record, grant: Grant, remaining: u64, headers_only: bool) -> Self {
+        let size: headers::Added<'_> = &[("Nats-Msg-Size", &record.body.len())];
+        let mut block = headers::of_record(record, if headers_only { size } else { &[] });
+        let header_bytes = block.len();
+        let body = if block.is_empty() {
+            (*record.body).into()
+        } else {
+            block.extend_from_slice(if headers_only { &[] } else { &record.body });
+            block.into()
+        };
+        Self {
+            subject: headers::subject_of(record),
+            reply: acks::subject(
+                (&served.key.0, &served.key.1),
+                grant,
+                record.corrected_us,
+                remaining,
+            ),
+            header_bytes,
+            body,
+        }
+    }
+
+    fn message(&self) -> Message<'_> {
+        Message {
+            subject: &self.subject,
+            reply: &self.reply,
+            header_bytes: self.header_bytes,
+            body: &self.body,
+        }
+    }
+
+    fn size(&self) -> usize {
+        self.message().size_bytes()
+    }
+}

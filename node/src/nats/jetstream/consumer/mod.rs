@@ -1,0 +1,354 @@
+//! The consumers that this node's clients use. Each has a task that delivers messages (`delivery.rs`) and keeps its
+//! timers (`timers.rs`).
+//!
+//! A *replicated* consumer is part of the replicated state, and several nodes can serve it at once. A *local* consumer
+//! has the same kind of state in the memory of one node, and writes nothing to the log.
+
+pub(super) mod acks;
+mod delivery;
+mod pulls;
+#[cfg(test)]
+mod tests;
+mod timers;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
+
+pub(super) use self::pulls::PullRequest;
+use self::pulls::{Pull, Pulls};
+use super::{JetStream, config::ConsumerConfig, error::ApiError};
+use crate::{
+    platform::runtime,
+    replica::Replica,
+    security::{Rights, TopicRight},
+    state::Consumer,
+};
+
+/// Maximum number of consumers with a task on this node. Further local consumers are refused.
+const MAX_TASKS: usize = 10_000;
+/// Maximum number of waiting pulls of all consumers on this node. Further ones are refused.
+const MAX_PULLS: usize = 100_000;
+
+/// The name of a stream, and the name of one of its consumers.
+type Key = (Arc<str>, Arc<str>);
+
+/// The consumers that have a task on this node.
+pub(super) struct Consumers {
+    served: Mutex<BTreeMap<Key, Arc<Served>>>,
+    places: Arc<Semaphore>,
+}
+
+/// A consumer that has a task on this node.
+pub(super) struct Served {
+    jetstream: Arc<JetStream>,
+    replica: Arc<Replica>,
+    key: Key,
+    /// The id of a replicated consumer, or the id of a local consumer's stream.
+    id: u64,
+    is_local: bool,
+    /// Locked before the replicated state and before the router.
+    inner: Mutex<Inner>,
+    has_demand: Notify,
+    has_timers: Notify,
+    ended: CancellationToken,
+}
+
+struct Inner {
+    /// The state of a local consumer.
+    local: Option<Consumer>,
+    /// The consumer's configuration and its revision.
+    config: (Arc<ConsumerConfig>, u64),
+    pulls: Pulls,
+    /// When a client of this node last pulled or waited.
+    used_at: Option<Instant>,
+    /// When the task of the timers wakes next.
+    tick_at: Option<Instant>,
+}
+
+impl Default for Consumers {
+    fn default() -> Self {
+        Self {
+            served: Mutex::default(),
+            places: Arc::new(Semaphore::new(MAX_PULLS)),
+        }
+    }
+}
+
+impl Consumers {
+    fn get(&self, stream: &str, name: &str) -> Option<Arc<Served>> {
+        self.served.lock().get(&(stream.into(), name.into())).cloned()
+    }
+
+    pub(super) fn local(&self, stream: &str, name: &str) -> Option<Arc<Served>> {
+        self.get(stream, name)
+            .filter(|served| served.is_local && served.exists())
+    }
+
+    pub(super) fn local_names(&self, stream: &str) -> Vec<Arc<str>> {
+        let served = self.served.lock();
+        let of_stream = served
+            .range((stream.into(), "".into())..)
+            .take_while(|((of, _), _)| **of == *stream);
+        of_stream
+            .filter(|(_, served)| served.is_local)
+            .map(|((_, name), _)| name.clone())
+            .collect()
+    }
+
+    /// Counts the pulls that wait on this node.
+    pub(super) fn waiting_pulls(&self, stream: &str, name: &str) -> usize {
+        let Some(served) = self.get(stream, name) else {
+            return 0;
+        };
+        let mut inner = served.inner.lock();
+        if inner.config.0.is_push() {
+            return 0;
+        }
+        inner.pulls.forget_abandoned(&served.jetstream.hub.router.lock());
+        inner.pulls.len()
+    }
+}
+
+impl JetStream {
+    /// Returns a consumer, and starts its task if necessary.
+    pub(super) fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<Served>> {
+        match self.consumers.get(stream, name) {
+            Some(served) if served.exists() => return Some(served),
+            Some(deleted) => deleted.end(),
+            None => {}
+        }
+        let replica = self.clients.replica.get()?;
+        let id = replica.state.read().streams.consumer(stream, name)?.id;
+        Some(self.serve(&replica, (stream, name), id, None))
+    }
+
+    /// Creates or updates a local consumer.
+    pub(super) fn define_local(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        (stream, name): (&str, &str),
+        definition: ConsumerDefinition,
+        start: ConsumerStart,
+    ) -> Result<(), ApiError> {
+        if let Some(served) = self.consumer(stream, name) {
+            let mut inner = served.inner.lock();
+            let local = inner.local.as_mut().ok_or(ApiError::OUTDATED)?;
+            local.redefine(local.revision + 1, definition.into());
+            served.wake();
+            return Ok(());
+        }
+        let id = replica
+            .state
+            .read()
+            .streams
+            .get(stream)
+            .ok_or(ApiError::NO_STREAM)?
+            .id;
+        if self.consumers.served.lock().len() >= MAX_TASKS {
+            return Err(ApiError::TOO_MANY_CONSUMERS);
+        }
+        let created_us = self.clients.stamper.moment().corrected_us;
+        self.serve(
+            replica,
+            (stream, name),
+            id,
+            Some(Consumer::new(id, created_us, definition.into(), start)),
+        );
+        Ok(())
+    }
+
+    fn serve(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        (stream, name): (&str, &str),
+        id: u64,
+        local: Option<Consumer>,
+    ) -> Arc<Served> {
+        let mut all = self.consumers.served.lock();
+        let served = all.entry((stream.into(), name.into())).or_insert_with_key(|key| {
+            let served = Arc::new(Served {
+                jetstream: self.clone(),
+                replica: replica.clone(),
+                key: key.clone(),
+                id,
+                is_local: local.is_some(),
+                inner: Mutex::new(Inner {
+                    used_at: local.as_ref().map(|_| Instant::now()),
+                    local,
+                    config: (Arc::default(), 0),
+                    pulls: Pulls::default(),
+                    tick_at: None,
+                }),
+                has_demand: Notify::new(),
+                has_timers: Notify::new(),
+                ended: CancellationToken::new(),
+            });
+            runtime::spawn(served.clone().run());
+            served
+        });
+        served.clone()
+    }
+
+    /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
+    pub(super) fn review_consumers(self: &Arc<Self>, replica: &Replica) {
+        let all: Vec<Arc<Served>> = self.consumers.served.lock().values().cloned().collect();
+        for served in all {
+            if !served.exists() {
+                served.end();
+            } else if !served.is_local {
+                served.wake();
+            }
+        }
+        let pushing: Vec<Key> = {
+            let state = replica.state.read();
+            let all = state
+                .streams
+                .iter()
+                .flat_map(|(stream, of)| of.consumers.iter().map(move |named| (stream, named)));
+            let pushing = all.filter(|(_, (_, consumer))| consumer.definition.is_push);
+            pushing
+                .map(|(stream, (name, _))| (stream.clone(), name.clone()))
+                .collect()
+        };
+        for (stream, name) in pushing {
+            self.consumer(&stream, &name);
+        }
+    }
+
+    /// Reviews the consumers whenever one is defined or deleted. Runs forever.
+    pub(in crate::nats) async fn supervise(self: Arc<Self>) {
+        let replica = self.clients.replica.filled().await;
+        let (mut applied, mut reviewed) = (replica.watermarks.applied(), 0);
+        loop {
+            let revision = replica.state.read().streams.consumers_revision;
+            if std::mem::replace(&mut reviewed, revision) != revision {
+                self.review_consumers(&replica);
+            }
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Handles a confirmation of flow control. `rest` is `<stream>.<consumer>.<number>`.
+    pub(super) fn resume_flow(&self, rest: &str, rights: &Rights) {
+        if let [stream, name, number] = rest.split('.').collect::<Vec<_>>()[..]
+            && rights.check_topic(TopicRight::Subscribe, stream).is_ok()
+            && let Some((served, number)) = self.consumers.get(stream, name).zip(number.parse().ok())
+        {
+            served
+                .inner
+                .lock()
+                .pulls
+                .confirm(&mut self.hub.router.lock(), number);
+            served.has_demand.notify_one();
+        }
+    }
+}
+
+impl Served {
+    async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.ended.cancelled() => {}
+            () = self.keep_timers() => {}
+            () = Box::pin(self.deliver()) => {}
+        }
+        self.end();
+    }
+
+    /// Ends the task, and tells the waiting clients.
+    pub(super) fn end(self: &Arc<Self>) {
+        self.ended.cancel();
+        let mut all = self.jetstream.consumers.served.lock();
+        if all.get(&self.key).is_some_and(|known| Arc::ptr_eq(known, self)) {
+            all.remove(&self.key);
+        }
+        drop(all);
+        let mut inner = self.inner.lock();
+        inner.pulls.unbind();
+        inner
+            .pulls
+            .end_all(&mut self.jetstream.hub.router.lock(), "409 Consumer Deleted");
+    }
+
+    fn wake(&self) {
+        self.has_demand.notify_one();
+        self.has_timers.notify_one();
+    }
+
+    fn exists(&self) -> bool {
+        self.with_state(|_| ()).is_some()
+    }
+
+    /// Looks at the consumer's state. Returns `None` if the consumer is deleted.
+    pub(super) fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
+        self.look(&self.inner.lock(), |consumer, _| look(consumer))
+    }
+
+    fn look<T>(&self, inner: &Inner, look: impl FnOnce(&Consumer, &crate::state::State) -> T) -> Option<T> {
+        let state = self.replica.state.read();
+        let stream = state
+            .streams
+            .get(&self.key.0)
+            .filter(|_| !self.ended.is_cancelled())?;
+        let consumer = match &inner.local {
+            Some(local) => Some(local).filter(|_| stream.id == self.id),
+            None => stream
+                .consumers
+                .get(&self.key.1)
+                .filter(|consumer| consumer.id == self.id),
+        };
+        consumer.map(|consumer| look(consumer, &state))
+    }
+
+    /// Returns the current configuration, or `None` if the consumer is deleted.
+    fn config(&self, inner: &mut Inner) -> Option<Arc<ConsumerConfig>> {
+        let (revision, definition) = self.look(inner, |consumer, _| {
+            (consumer.revision, consumer.definition.clone())
+        })?;
+        if revision != inner.config.1 {
+            inner.config = (Arc::new(ConsumerConfig::stored(&definition)), revision);
+            // The subject of a push consumer may have changed.
+            inner.pulls.unbind();
+        }
+        Some(inner.config.0.clone())
+    }
+
+    /// Adds a request for messages. Fails with the status for the client.
+    pub(super) fn pull(&self, request: &PullRequest, reply: &str, received: Instant) -> Result<(), String> {
+        let mut inner = self.inner.lock();
+        let config = self.config(&mut inner).ok_or("409 Consumer Deleted")?;
+        request.check(&config)?;
+        let is_full = |pulls: &Pulls| pulls.len() as u64 >= config.max_waiting.unsigned_abs();
+        if is_full(&inner.pulls) {
+            inner.pulls.forget_abandoned(&self.jetstream.hub.router.lock());
+        }
+        let place = self.jetstream.consumers.places.clone().try_acquire_owned().ok();
+        let place = place
+            .filter(|_| !is_full(&inner.pulls))
+            .ok_or("409 Exceeded MaxWaiting")?;
+        self.add(&mut inner, Pull::new(request, reply, received, Some(place)));
+        Ok(())
+    }
+
+    fn add(&self, inner: &mut Inner, pull: Pull) {
+        let due = pull.due();
+        if inner
+            .tick_at
+            .is_none_or(|tick_at| due.is_some_and(|due| due < tick_at))
+        {
+            self.has_timers.notify_one();
+        }
+        inner.pulls.add(pull);
+        inner.used_at = Some(Instant::now());
+        self.has_demand.notify_one();
+    }
+}

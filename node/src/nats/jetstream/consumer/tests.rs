@@ -1,0 +1,177 @@
+//! Tests how waiting pulls share messages, and how they end.
+
+use std::time::Duration;
+
+use wiber_protocol::{pattern::Pattern, stream_op::Ack};
+
+use super::{
+    acks::{self, AckSubject},
+    pulls::Demand,
+    *,
+};
+use crate::{
+    nats::{
+        jetstream::config,
+        op::Message,
+        outbox::Outbox,
+        router::{Options, Router},
+    },
+    state::Grant,
+};
+
+/// A client that has subscribed to `a` with the id 1 and to `b` with the id 2.
+struct Case {
+    router: Router,
+    outbox: Arc<Outbox>,
+    pulls: Pulls,
+    start: Instant,
+}
+
+impl Case {
+    fn new() -> Self {
+        let mut router = Router::new(Arc::default());
+        let (id, outbox) = router.add_client();
+        router.set_options(
+            id,
+            Options {
+                headers: true,
+                ..Options::default()
+            },
+        );
+        for (subject, sid) in [("a", "1"), ("b", "2")] {
+            assert!(
+                router
+                    .subscribe(id, Pattern::new(subject).unwrap(), "", sid)
+                    .is_ok()
+            );
+        }
+        let (pulls, start) = (Pulls::default(), Instant::now());
+        Self {
+            router,
+            outbox,
+            pulls,
+            start,
+        }
+    }
+
+    fn pull(&mut self, reply: &str, json: &str) {
+        self.pulls.add(Pull::new(
+            &PullRequest::parse(json.as_bytes()).unwrap(),
+            reply,
+            self.start,
+            None,
+        ));
+    }
+
+    /// Sends a message whose size is `bytes`.
+    fn send(&mut self, bytes: usize) -> bool {
+        let message = Message {
+            subject: "s",
+            reply: "",
+            header_bytes: 0,
+            body: &vec![b'\r'; bytes - 1],
+        };
+        self.pulls.send(&mut self.router, &message, self.start)
+    }
+
+    /// Returns the control lines of messages, and the statuses.
+    fn received(&self) -> Vec<String> {
+        let bytes: Vec<u8> = std::iter::from_fn(|| self.outbox.take()).flatten().collect();
+        let text = String::from_utf8(bytes).unwrap();
+        let lines = text
+            .lines()
+            .filter(|line| line.starts_with("MSG") || line.starts_with("NATS"));
+        lines
+            .map(|line| line.trim_start_matches("NATS/1.0 ").to_owned())
+            .collect()
+    }
+
+    fn demand(&mut self) -> Demand {
+        self.pulls.demand(&self.router, 100)
+    }
+}
+
+#[test]
+fn pulls_take_turns_and_one_without_a_listener_gets_nothing() {
+    let mut case = Case::new();
+    for (reply, batch) in [("gone", "9"), ("a", "3"), ("b", "1")] {
+        case.pull(reply, batch);
+    }
+    assert_eq!(case.demand(), Demand::Messages(4));
+    assert_eq!([(); 5].map(|()| case.send(1)), [true, true, true, true, false]);
+    assert_eq!(
+        case.received(),
+        ["MSG s 1 0", "MSG s 2 0", "MSG s 1 0", "MSG s 1 0"]
+    );
+}
+
+#[test]
+fn only_the_messages_that_fit_are_requested() {
+    let mut case = Case::new();
+    case.pull("a", r#"{"batch":9,"max_bytes":25}"#);
+    assert_eq!(case.pulls.fit(&mut case.router, 9, |_| 10), 2);
+    assert!(case.send(10) && case.send(10));
+    assert_eq!(case.pulls.fit(&mut case.router, 7, |_| 10), 0);
+    assert_eq!(case.received()[2..], ["409 Message Size Exceeds MaxBytes"]);
+}
+
+#[test]
+fn a_pull_that_does_not_wait_outlives_a_search_that_began_before_it() {
+    let mut case = Case::new();
+    let before = case.pulls.added;
+    case.pull("a", r#"{"no_wait":true}"#);
+    case.pulls.end_impatient(&mut case.router, before);
+    assert_eq!(case.pulls.len(), 1);
+    case.pulls.end_impatient(&mut case.router, before + 1);
+    assert_eq!(case.received(), ["404 No Messages"]);
+}
+
+#[test]
+fn a_pull_ends_before_its_client_gives_up_and_gets_no_heartbeat_without_a_leader() {
+    let mut case = Case::new();
+    case.pull("a", r#"{"expires":1000000000,"idle_heartbeat":400000000}"#);
+    let mut tick = |ms, delivered| {
+        let next = case.pulls.tick(
+            &mut case.router,
+            case.start + Duration::from_millis(ms),
+            delivered,
+        );
+        next.map(|next| (next - case.start).as_millis())
+    };
+    assert_eq!(
+        [tick(400, Some((0, 0))), tick(800, None), tick(995, None)],
+        [Some(800), Some(995), None]
+    );
+    assert_eq!(case.received(), ["100 Idle Heartbeat", "408 Request Timeout"]);
+}
+
+#[test]
+fn flow_control_pauses_until_the_client_confirms() {
+    let mut case = Case::new();
+    let config = config::parse(br#"{"deliver_subject":"a","flow_control":true}"#).unwrap();
+    case.pulls
+        .add(Pull::of_push(&config, "flow.".to_owned(), case.start));
+    assert!(case.send(1 << 20) && case.send(1 << 20));
+    assert_eq!(case.received()[1], "100 FlowControl Request");
+    case.pulls.confirm(&mut case.router, 2);
+    assert_eq!(case.demand(), Demand::None);
+    case.pulls.confirm(&mut case.router, 1);
+    assert_eq!(case.demand(), Demand::Messages(100));
+}
+
+#[test]
+fn an_acknowledgement_names_the_delivered_message() {
+    let grant = Grant {
+        offset: 7,
+        attempt: 2,
+        sequence: 9,
+    };
+    let subject = acks::subject(("S", "c"), grant, 1, 0);
+    let parsed = AckSubject::parse(subject.strip_prefix("$JS.ACK.").unwrap()).unwrap();
+    assert_eq!((parsed.stream, parsed.consumer, parsed.offset), ("S", "c", 7));
+    let bodies: [&[u8]; 3] = [br#"-NAK {"delay":1500000}"#, b"+TERM no stock", b"thanks"];
+    assert_eq!(
+        bodies.map(acks::parse),
+        [Some(Ack::Retry(2)), Some(Ack::Terminate), None]
+    );
+}

@@ -1,0 +1,79 @@
+//! The timers of a consumer: pulls expire, idle clients get heartbeats, and an unused consumer is deleted.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
+
+use super::{Inner, Served};
+use crate::{leadership::Leader, platform::runtime};
+
+/// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
+const CHECKS: u32 = 4;
+const SHORTEST_CHECK: Duration = Duration::from_millis(10);
+
+impl Served {
+    /// Runs until the consumer is deleted or, if it is local, unused for too long.
+    pub(super) async fn keep_timers(&self) {
+        let mut check_at = Instant::now();
+        while let Some(tick_at) = self.tick(&mut check_at) {
+            tokio::select! {
+                biased;
+                () = self.has_timers.notified() => {}
+                () = sleep_until(tick_at) => {}
+            }
+        }
+    }
+
+    /// Does what is due, and returns when to call it again. Returns `None` if the consumer has ended.
+    fn tick(&self, check_at: &mut Instant) -> Option<Instant> {
+        // A heartbeat says that the client has missed nothing. A node without a leader does not know that.
+        let is_informed = self.replica.leader() != Leader::Unknown;
+        let (mut inner, now) = (self.inner.lock(), Instant::now());
+        let was_bound = inner.pulls.len() > 0;
+        let config = self.config(&mut inner)?;
+        let delivered = self.look(&inner, |consumer, _| consumer.delivered)?;
+        let mut next = inner.pulls.tick(
+            &mut self.jetstream.hub.router.lock(),
+            now,
+            is_informed.then_some(delivered),
+        );
+        if let Some(inactive) = config.inactive_time() {
+            if *check_at <= now {
+                *check_at = now + (inactive / CHECKS).max(SHORTEST_CHECK);
+                self.check_use(&mut inner, now, inactive)?;
+            }
+            next = next.into_iter().chain([*check_at]).min();
+        }
+        if config.is_push() && inner.pulls.len() == 0 && was_bound {
+            // The other half of the task must wait for the next subscriber.
+            self.has_demand.notify_one();
+        }
+        inner.tick_at = next;
+        Some(next.unwrap_or(now + Duration::from_hours(24)))
+    }
+
+    /// Keeps the consumer from being deleted while clients use it. Returns `None` for an unused local consumer.
+    fn check_use(&self, inner: &mut Inner, now: Instant, inactive: Duration) -> Option<()> {
+        if inner.pulls.len() > 0 {
+            inner.used_at = Some(now);
+        }
+        inner.pulls.forget_abandoned(&self.jetstream.hub.router.lock());
+        if self.is_local {
+            return inner
+                .used_at
+                .filter(|used_at| now - *used_at < inactive)
+                .map(drop);
+        }
+        if inner.used_at.take().is_some() {
+            let (jetstream, (stream, name)) = (self.jetstream.clone(), self.key.clone());
+            runtime::spawn(async move {
+                let op = StreamOp::Consumer(name.to_string(), ConsumerOp::Acknowledge(Vec::new()));
+                if let Err(error) = jetstream.commit(&stream, op).await {
+                    tracing::debug!(target: "nats", "cannot mark the consumer {name} of {stream} as used: {}", error.description);
+                }
+            });
+        }
+        Some(())
+    }
+}

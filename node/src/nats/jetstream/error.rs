@@ -1,0 +1,171 @@
+//! The errors of `JetStream`. Clients compare their numbers, and some of their texts, with those of `nats-server`.
+
+use std::borrow::Cow;
+
+use serde::Serialize;
+use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
+
+use super::JetStream;
+use crate::{
+    publish::PublishResult,
+    read::fetch::FetchError,
+    state::{MAX_STREAM_SUBJECTS, MAX_STREAMS},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct ApiError {
+    /// Like the status code of HTTP.
+    pub code: u16,
+    pub err_code: u16,
+    pub description: Cow<'static, str>,
+}
+
+const fn fixed(code: u16, err_code: u16, description: &'static str) -> ApiError {
+    ApiError {
+        code,
+        err_code,
+        description: Cow::Borrowed(description),
+    }
+}
+
+impl ApiError {
+    pub(super) const BAD_REQUEST: Self = fixed(400, 10003, "bad request");
+    pub(super) const NO_STREAM: Self = fixed(404, 10059, "stream not found");
+    pub(super) const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");
+    pub(super) const NO_MESSAGE: Self = fixed(404, 10037, "no message found");
+    pub(super) const OTHER_STREAM: Self = fixed(400, 10056, "stream name in subject does not match request");
+    pub(super) const SEALED: Self = fixed(400, 10109, "invalid operation on sealed stream");
+    pub(super) const TOO_MANY_CONSUMERS: Self = fixed(400, 10026, "maximum consumers limit reached");
+    pub(super) const OUTDATED: Self = fixed(
+        503,
+        10008,
+        "another client changed it at the same time: try again",
+    );
+    pub(super) const UNKNOWN_RESULT: Self = fixed(
+        503,
+        10008,
+        "the leader did not confirm the change, which may still take effect",
+    );
+
+    pub(super) fn new(code: u16, err_code: u16, description: impl Into<Cow<'static, str>>) -> Self {
+        let description = description.into();
+        Self {
+            code,
+            err_code,
+            description,
+        }
+    }
+
+    pub(super) fn unavailable(reason: &str) -> Self {
+        Self::new(
+            503,
+            10008,
+            format!("JetStream system temporarily unavailable: {reason}"),
+        )
+    }
+
+    pub(super) fn forbidden(reason: String) -> Self {
+        Self::new(403, 10003, reason)
+    }
+
+    pub(super) fn invalid_json(error: &serde_json::Error) -> Self {
+        Self::new(400, 10025, format!("invalid JSON: {error}"))
+    }
+
+    /// Returns the outcomes of a submission, or why it has none.
+    pub(super) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
+        match result {
+            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(Self::unavailable(
+                "this node reaches no leader, so nothing was stored",
+            )),
+            PublishResult::NoRoom => Err(fixed(503, 10077, "a node's disk is full, so nothing was stored")),
+            PublishResult::Unknown => Err(Self::UNKNOWN_RESULT),
+        }
+    }
+}
+
+/// Fails with the error of these numbers and this text unless `condition` holds.
+pub(super) fn require(
+    condition: bool,
+    (code, err_code): (u16, u16),
+    text: &'static str,
+) -> Result<(), ApiError> {
+    condition.then_some(()).ok_or(fixed(code, err_code, text))
+}
+
+impl From<FetchError> for ApiError {
+    fn from(error: FetchError) -> Self {
+        Self::new(500, 10051, format!("cannot read the stream: {error}"))
+    }
+}
+
+impl JetStream {
+    /// Returns the error for a message or a change that the log has refused.
+    pub(super) fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
+        let replica = self.clients.replica.get();
+        match outcome {
+            PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
+            PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
+            PublishOutcome::TopicBusy => ApiError::OUTDATED,
+            PublishOutcome::OffsetMismatch { end: last } | PublishOutcome::KeyMismatch { offset: last } => {
+                ApiError::new(400, 10071, format!("wrong last sequence: {last}"))
+            }
+            PublishOutcome::DeleteDenied => {
+                fixed(500, 10110, "the stream's topic has the setting deny_delete")
+            }
+            PublishOutcome::TooManyTopics => fixed(
+                400,
+                10027,
+                "maximum number of topics reached: raise limits.max_topics in cluster.yaml",
+            ),
+            PublishOutcome::TooManyTracked => fixed(
+                503,
+                10077,
+                "maximum messages of the cluster exceeded: delete some, or raise limits.max_tracked_records in cluster.yaml",
+            ),
+            PublishOutcome::NeedsFormat2 => ApiError::unavailable(
+                &replica
+                    .map(|replica| replica.log_format.refusal())
+                    .unwrap_or_default(),
+            ),
+            PublishOutcome::Stream(refusal) => stream_refusal(refusal, || {
+                Some(replica?.state.read().streams.get(stream)?.last_id.clone())
+            }),
+            other => ApiError::new(500, 10051, format!("unexpected result: {other:?}")),
+        }
+    }
+}
+
+fn stream_refusal(refusal: StreamRefusal, last_id: impl FnOnce() -> Option<String>) -> ApiError {
+    match refusal {
+        StreamRefusal::Outdated => ApiError::OUTDATED,
+        StreamRefusal::SubjectsOverlap => fixed(400, 10065, "subjects overlap with an existing stream"),
+        StreamRefusal::TooManyStreams => ApiError::new(
+            400,
+            10027,
+            format!(
+                "maximum number of streams reached: {MAX_STREAMS} streams with {MAX_STREAM_SUBJECTS} subjects in all"
+            ),
+        ),
+        StreamRefusal::TooManyConsumers => ApiError::TOO_MANY_CONSUMERS,
+        StreamRefusal::FiltersOverlap => {
+            fixed(400, 10100, "filtered consumer not unique on workqueue stream")
+        }
+        StreamRefusal::NoSuchMessage => fixed(400, 10043, "sequence not found"),
+        StreamRefusal::MessageHasNoKey => fixed(
+            500,
+            10057,
+            "a record without a key can only be deleted from the start of its stream",
+        ),
+        StreamRefusal::Sealed => ApiError::SEALED,
+        StreamRefusal::WrongLastId => ApiError::new(
+            400,
+            10070,
+            format!("wrong last msg ID: {}", last_id().unwrap_or_default()),
+        ),
+        StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
+        StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
+        StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
+    }
+}

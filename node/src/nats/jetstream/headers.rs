@@ -1,0 +1,167 @@
+//! Converts between a NATS message and a record: the block of headers, and the subject. Does no I/O.
+//!
+//! A block is the line `NATS/1.0`, lines of the form `Key: value`, and an empty line.
+
+use std::{borrow::Cow, fmt::Display, io::Write as _};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    line::check_headers,
+    record::{MAX_HEADERS, Record},
+};
+
+const FIRST_LINE: &str = "NATS/1.0";
+
+/// Headers to add to a block.
+pub(super) type Added<'a> = &'a [(&'a str, &'a dyn Display)];
+
+/// Returns the keys and values of a block. Skips lines of another form.
+pub(super) fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    let lines = block.split(|byte| *byte == b'\n').skip(1);
+    let pairs = lines.filter_map(|line| std::str::from_utf8(line).ok()?.split_once(':'));
+    pairs.map(|(key, value)| (key, value.trim_ascii()))
+}
+
+/// Returns the headers of a block that a record can have, and the block itself unless they restore it exactly.
+pub(super) fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
+    let mut headers = Vec::new();
+    for (key, value) in parse(block).take(MAX_HEADERS) {
+        headers.push((key.to_owned(), value.to_owned()));
+        if check_headers(&headers).is_err() {
+            headers.pop();
+        }
+    }
+    let is_exact = render(&headers) == block;
+    (headers, (!is_exact).then(|| Bytes::copy_from_slice(block)))
+}
+
+/// Returns the block of a record with the `added` headers. It is empty if there are no headers at all.
+pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
+    let kept = record
+        .extras()
+        .stream_message
+        .as_ref()
+        .and_then(|message| message.header_block.as_ref());
+    let mut block = kept.map_or_else(|| render(&record.headers), |block| block.to_vec());
+    if !added.is_empty() {
+        block.truncate(block.trim_ascii_end().len());
+        if block.is_empty() {
+            block.extend_from_slice(FIRST_LINE.as_bytes());
+        }
+        finish(&mut block, added.iter().copied());
+    }
+    block
+}
+
+/// Returns the block of a status such as `404 No Messages`.
+pub(super) fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
+    let mut block = format!("{FIRST_LINE} {}", status.replace(['\r', '\n'], " ")).into_bytes();
+    finish(&mut block, headers.iter().copied());
+    block
+}
+
+/// Returns the subject of a record. Wiber's own clients can put any text into a key, but white space would break the
+/// control line. So it is percent-encoded.
+pub(super) fn subject_of(record: &Record) -> Cow<'_, str> {
+    let subject = record.extras().key.as_deref().unwrap_or(&record.topic);
+    if !subject.bytes().any(|byte| byte.is_ascii_whitespace()) {
+        return subject.into();
+    }
+    let encoded = |c: char| {
+        if c.is_ascii_whitespace() {
+            format!("%{:02X}", u32::from(c))
+        } else {
+            c.into()
+        }
+    };
+    subject.chars().map(encoded).collect::<String>().into()
+}
+
+fn render(headers: &[(String, String)]) -> Vec<u8> {
+    if headers.is_empty() {
+        return Vec::new();
+    }
+    let mut block = Vec::with_capacity(128);
+    block.extend_from_slice(FIRST_LINE.as_bytes());
+    // A value from Wiber's own clients may contain a line break, which would begin another header.
+    finish(
+        &mut block,
+        headers
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.replace(['\r', '\n'], " "))),
+    );
+    block
+}
+
+/// Ends the last line of `block`, and adds headers and the empty line.
+fn finish<'a>(block: &mut Vec<u8>, headers: impl Iterator<Item = (&'a str, impl Display)>) {
+    for (key, value) in headers {
+        write!(block, "\r\n{key}: {value}").expect("a vector takes any bytes");
+    }
+    block.extend_from_slice(b"\r\n\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use wiber_protocol::{record::Extras, stream_op::StreamMessage};
+
+    use super::*;
+
+    fn stored(block: &[u8]) -> Record {
+        let (headers, header_block) = for_record(block);
+        let extras = Extras {
+            stream_message: Some(StreamMessage {
+                header_block,
+                ..StreamMessage::default()
+            }),
+            ..Extras::default()
+        };
+        Record {
+            headers,
+            extras: extras.boxed(),
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn an_ordinary_block_is_stored_once_and_a_repeated_key_shows_its_first_value() {
+        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+        assert_eq!(
+            for_record(b"NATS/1.0\r\nA: b c\r\n\r\n"),
+            (vec![pair("A", "b c")], None)
+        );
+        let repeated = stored(b"NATS/1.0\r\nA: 1\r\nA: 2\r\n\r\n");
+        assert_eq!(repeated.headers, [pair("A", "1")]);
+        assert_eq!(
+            of_record(&repeated, &[("B", &3)]),
+            b"NATS/1.0\r\nA: 1\r\nA: 2\r\nB: 3\r\n\r\n"
+        );
+    }
+
+    #[test]
+    fn keys_and_headers_of_other_clients_cannot_break_the_protocol() {
+        let extras = Extras {
+            key: Some("a b\r\nPING".to_owned()),
+            ..Extras::default()
+        };
+        let record = Record {
+            headers: vec![("A".to_owned(), "x\r\nKV-Operation: DEL".to_owned())],
+            extras: extras.boxed(),
+            ..Record::default()
+        };
+        assert_eq!(subject_of(&record), "a%20b%0D%0APING");
+        assert_eq!(parse(&of_record(&record, &[])).count(), 1);
+    }
+
+    proptest! {
+        #[test]
+        fn any_block_comes_back_as_it_was_sent_and_counts_with_its_size(
+            block in "(NATS/1.0\r\n)?([A-Cé ]{0,2}: ?[x: ]{0,3}\r?\n){0,4}(\r\n)?",
+        ) {
+            let record = stored(block.as_bytes());
+            prop_assert_eq!(of_record(&record, &[]), block.as_bytes());
+            prop_assert_eq!(record.stored_bytes(), if block.is_empty() { 30 } else { 34 + block.len() });
+        }
+    }
+}

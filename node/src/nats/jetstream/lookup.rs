@@ -1,0 +1,163 @@
+//! Finds, counts and reads the messages of a stream by subject. A long search releases the lock of the state between
+//! its steps, so that the node keeps applying the log.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use tokio::task::yield_now;
+use wiber_protocol::{pattern::Pattern, record::Record};
+
+use crate::{
+    read::fetch::FetchError,
+    replica::Replica,
+    state::{Filter, Query, Selector, Start, Topic, Versions},
+};
+
+/// One step visits at most this many subjects or records.
+const STEP: usize = 4_096;
+
+impl Replica {
+    /// Calls `visit` with each key that the selector's filters match. Returns the number of steps.
+    pub(super) async fn visit_subjects(
+        &self,
+        selector: Selector<'_>,
+        mut visit: impl FnMut(&Arc<str>, &Versions),
+    ) -> usize {
+        let all = [Pattern::new(">").expect("the wildcard is the last part")];
+        let filters = if selector.filters.is_empty() {
+            &all
+        } else {
+            selector.filters
+        };
+        let mut steps = 0;
+        for filter in filters {
+            let mut after: Option<Arc<str>> = None;
+            loop {
+                after = self.in_topic(selector.stream, |topic| {
+                    let keys = topic.keys_matching(filter, after.as_deref()).take(STEP);
+                    let visited = keys
+                        .inspect(|(key, versions)| versions.iter().for_each(|versions| visit(key, versions)));
+                    visited
+                        .enumerate()
+                        .last()
+                        .filter(|(at, _)| at + 1 == STEP)
+                        .map(|(_, (key, _))| key.clone())
+                });
+                if after.is_none() {
+                    break;
+                }
+                steps += 1;
+                yield_now().await;
+            }
+        }
+        steps
+    }
+
+    /// Counts the wanted messages from the offset `from` on. Also returns whether that took several steps.
+    pub(super) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
+        let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
+            let stored = topic.count(from..u64::MAX);
+            if selector.wants_all_from(from) {
+                return (stored, true);
+            }
+            let keys = topic.table().map_or(0, crate::state::Table::key_count);
+            if stored <= keys.clamp(64, STEP as u64) {
+                return (
+                    selector
+                        .scan(topic, from)
+                        .filter(|(_, size)| size.is_some())
+                        .count() as u64,
+                    true,
+                );
+            }
+            let without_key = topic.count_untracked(from.max(selector.newest_below)..u64::MAX);
+            (
+                if selector.matches(selector.stream) {
+                    without_key
+                } else {
+                    0
+                },
+                false,
+            )
+        });
+        if is_complete {
+            return (count, false);
+        }
+        let steps = self
+            .visit_subjects(selector, |_, versions| count += selector.count_of(versions, from))
+            .await;
+        (count, steps > 0)
+    }
+
+    /// Returns whether one step finds a wanted message from the offset `from` on.
+    pub(super) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
+        self.in_topic(selector.stream, |topic| {
+            selector
+                .scan(topic, from)
+                .take(STEP)
+                .any(|(_, size)| size.is_some())
+        })
+    }
+
+    /// Returns the offset of the newest wanted message.
+    pub(super) async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
+        if selector.filters.is_empty() {
+            return self.in_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
+        }
+        let mut last = self
+            .in_topic(selector.stream, Topic::newest_untracked)
+            .filter(|_| selector.matches(selector.stream));
+        self.visit_subjects(selector, |_, versions| last = last.max(Some(versions.newest)))
+            .await;
+        last
+    }
+
+    /// Returns the offset of the first wanted message from the offset `from` on.
+    pub(super) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
+        loop {
+            let (offset, size) = self.in_topic(selector.stream, |topic| {
+                let mut visited = selector.scan(topic, from).enumerate();
+                visited
+                    .find(|(at, (_, size))| size.is_some() || *at == STEP)
+                    .map(|(_, found)| found)
+            })?;
+            if size.is_some() {
+                return Some(offset);
+            }
+            from = offset;
+            yield_now().await;
+        }
+    }
+
+    /// Reads the records with these offsets. Leaves out those that are deleted.
+    pub(super) async fn read_offsets(
+        &self,
+        stream: &str,
+        mut offsets: Vec<u64>,
+    ) -> Result<BTreeMap<u64, Record>, FetchError> {
+        offsets.sort_unstable();
+        let (mut records, mut unread) = (BTreeMap::new(), &offsets[..]);
+        while let Some(first) = unread.first() {
+            let query = Query {
+                filter: Filter::Offsets(unread),
+                ..Query::new(stream, Start::AtLeast(*first))
+            };
+            let (page, rest) = self.query(&query, usize::MAX).await?;
+            records.extend(
+                page.into_iter()
+                    .map(|committed| (committed.offset, committed.record)),
+            );
+            let next = rest.front().map_or(u64::MAX, |offsets| offsets.start);
+            unread = &unread[unread.partition_point(|offset| *offset < next)..];
+        }
+        Ok(records)
+    }
+
+    pub(super) async fn read_offset(&self, stream: &str, offset: u64) -> Result<Option<Record>, FetchError> {
+        Ok(self.read_offsets(stream, vec![offset]).await?.remove(&offset))
+    }
+
+    /// Returns the default if the topic is unknown.
+    fn in_topic<T: Default>(&self, name: &str, look: impl FnOnce(&Topic) -> T) -> T {
+        self.state.read().topics.get(name).map(look).unwrap_or_default()
+    }
+}

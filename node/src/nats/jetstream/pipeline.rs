@@ -1,0 +1,182 @@
+//! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
+//! effect of the client's earlier messages and acknowledgements.
+//!
+//! The task outlives the connection: what a client has sent before it closed is still stored.
+
+use std::{ops::Range, sync::Arc};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc, oneshot},
+    time::{Instant, timeout_at},
+};
+use wiber_protocol::{record::Record, rpc::PublishOutcome};
+
+use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
+use crate::{
+    line::MemoryBudget,
+    metrics::count,
+    nats::op::Message,
+    platform::runtime,
+    publish::{COMMIT_TIMEOUT, PublishResult},
+};
+
+/// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
+const QUEUED_STEPS: usize = 64;
+
+/// What the reply to a record says.
+pub(super) enum Answer {
+    Stored(Arc<Target>),
+    Acknowledged,
+}
+
+/// Records that are submitted together.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub records: Vec<Record>,
+    /// The approximate memory use.
+    pub bytes: usize,
+    /// The position of each answered record, and the place of its reply subject in `replies`.
+    answers: Vec<(usize, Range<usize>, Answer)>,
+    replies: String,
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+impl Batch {
+    /// Answers the last record to the subject `reply` when its outcome is known.
+    pub(super) fn answer_last(&mut self, reply: &str, answer: Answer) {
+        let place = self.replies.len()..self.replies.len() + reply.len();
+        self.replies.push_str(reply);
+        self.answers.push((self.records.len() - 1, place, answer));
+        self.bytes += reply.len() + size_of::<(usize, Range<usize>, Answer)>();
+    }
+}
+
+pub(super) enum Step {
+    Batch(Batch),
+    Call(Call),
+}
+
+impl Step {
+    /// Waits until the memory budget of all clients has space for the step.
+    pub(super) async fn reserve(&mut self, budget: &MemoryBudget) {
+        match self {
+            Self::Batch(batch) => batch.memory = budget.for_publishes(batch.bytes).await,
+            Self::Call(call) => call.memory = budget.for_publishes(call.size_bytes()).await,
+        }
+    }
+}
+
+/// A step that waits for its answer.
+enum Started {
+    Batch(Batch, oneshot::Receiver<PublishResult>, Instant),
+    Call(Call),
+}
+
+/// Starts the task. It ends when the returned sender is dropped and all steps are answered.
+pub(super) fn start(jetstream: Arc<JetStream>) -> mpsc::Sender<Step> {
+    let (sender, steps) = mpsc::channel(QUEUED_STEPS);
+    runtime::spawn(async move {
+        let (started, waiting) = mpsc::channel(QUEUED_STEPS);
+        tokio::join!(
+            submit(&jetstream, steps, started),
+            Box::pin(answer(&jetstream, waiting))
+        );
+    });
+    sender
+}
+
+async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, started: mpsc::Sender<Started>) {
+    // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
+    let mut deadline = None;
+    while let Some(step) = steps.recv().await {
+        let step = match step {
+            Step::Batch(mut batch) => {
+                let (records, now) = (std::mem::take(&mut batch.records), Instant::now());
+                let until = deadline
+                    .take()
+                    .filter(|until| *until <= now)
+                    .unwrap_or(now + LEADER_TIMEOUT);
+                let result = jetstream.submit(records, batch.memory.take(), until).await;
+                deadline = Some(until).filter(|until| *until <= Instant::now() && !steps.is_empty());
+                Started::Batch(batch, result, Instant::now() + COMMIT_TIMEOUT)
+            }
+            // The request for more messages can then share a commit with the acknowledgements before it.
+            Step::Call(call) if call.pulls_early(jetstream) => continue,
+            Step::Call(call) => Started::Call(call),
+        };
+        if started.send(step).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>) {
+    // The requests that arrived before this time need no new read index.
+    let mut current_at = None;
+    while let Some(step) = waiting.recv().await {
+        match step {
+            Started::Batch(batch, result, deadline) => {
+                let result = timeout_at(deadline, result).await.ok().and_then(Result::ok);
+                answer_batch(jetstream, &batch, result.unwrap_or(PublishResult::Unknown));
+                current_at = None;
+            }
+            Started::Call(call) => {
+                let known = jetstream
+                    .clients
+                    .replica
+                    .get()
+                    .filter(|_| current_at > Some(call.received));
+                let replica = if let Some(replica) = known {
+                    Ok(replica)
+                } else {
+                    let began = Instant::now();
+                    let replica = jetstream.current_replica(call.received + LEADER_TIMEOUT).await;
+                    current_at = replica.is_ok().then_some(began);
+                    replica
+                };
+                call.answer(jetstream, replica).await;
+            }
+        }
+    }
+}
+
+fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
+    // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
+    if result == PublishResult::Unknown {
+        return;
+    }
+    let (outcomes, counters) = (ApiError::unless_committed(result), &jetstream.clients.counters);
+    let mut body = Vec::new();
+    for (at, reply, answer) in &batch.answers {
+        let outcome = outcomes.as_ref().map(|outcomes| outcomes[*at]);
+        body.clear();
+        let mut header_bytes = 0;
+        match (answer, outcome) {
+            (Answer::Stored(target), Ok(PublishOutcome::Published { offset, .. })) => {
+                count(&counters.publishes);
+                target.write_answer(Ok((offset, false)), &mut body);
+            }
+            (Answer::Stored(target), Ok(PublishOutcome::Duplicate { offset })) => {
+                count(&counters.duplicates);
+                target.write_answer(Ok((offset, true)), &mut body);
+            }
+            (Answer::Stored(target), Ok(refusal)) => {
+                target.write_answer(Err(&jetstream.refusal(&target.name, refusal)), &mut body);
+            }
+            (Answer::Stored(target), Err(error)) => target.write_answer(Err(error), &mut body),
+            (Answer::Acknowledged, Ok(PublishOutcome::TopicChanged { .. })) => {}
+            // Some clients take any other answer as a confirmation.
+            (Answer::Acknowledged, Err(_)) => continue,
+            (Answer::Acknowledged, Ok(_)) => {
+                body = headers::status("503", &[]);
+                header_bytes = body.len();
+            }
+        }
+        jetstream.hub.router.lock().send(&Message {
+            subject: &batch.replies[reply.clone()],
+            reply: "",
+            header_bytes,
+            body: &body,
+        });
+    }
+}

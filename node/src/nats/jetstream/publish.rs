@@ -1,0 +1,149 @@
+//! Turns a NATS message into the record of a stream, and the record's outcome into the publisher's answer.
+
+use std::{borrow::Cow, io::Write as _, sync::Arc};
+
+use bytes::Bytes;
+use serde_json::json;
+use wiber_protocol::{
+    line::check_id,
+    pattern::Pattern,
+    record::{Extras, MAX_KEY_BYTES, Record},
+    stream_op::{Rollup, StreamMessage},
+};
+
+use super::{
+    config::StreamConfig,
+    error::{ApiError, require},
+    headers,
+};
+use crate::{clock::Moment, nats::op::Message, publish::Stamper};
+
+/// What the publishers of a stream need to know about it.
+pub(super) struct Target {
+    pub name: Arc<str>,
+    pub config: StreamConfig,
+    /// The start of the answer to a stored message.
+    answer_start: String,
+}
+
+impl Target {
+    pub(super) fn new(name: Arc<str>, config: StreamConfig) -> Self {
+        let answer_start = format!(r#"{{"stream":{},"seq":"#, json!(*name));
+        Self {
+            name,
+            config,
+            answer_start,
+        }
+    }
+
+    /// Returns the record of a message. The conditions in its headers are checked when the record is applied.
+    pub(super) fn record(
+        &self,
+        message: &Message<'_>,
+        stamper: &Stamper,
+        moment: &Moment,
+    ) -> Result<Record, ApiError> {
+        let (block, body) = message.body.split_at(message.header_bytes);
+        let value = |name: &str| {
+            let found = headers::parse(block).find(|(key, _)| *key == name);
+            found.map(|(_, value)| value).filter(|value| !value.is_empty())
+        };
+        let is_expected = value("Nats-Expected-Stream").is_none_or(|name| *name == *self.name);
+        require(is_expected, (400, 10060), "expected stream does not match")?;
+        let fits = usize::try_from(self.config.max_msg_size)
+            .ok()
+            .is_none_or(|max| message.body.len() <= max);
+        require(fits, (400, 10054), "message size exceeds maximum allowed")?;
+        let is_short = message.subject.len() <= MAX_KEY_BYTES;
+        require(
+            is_short,
+            (400, 10003),
+            "the subject of a stored message has at most 256 bytes",
+        )?;
+        require(
+            value("Nats-TTL").is_none(),
+            (400, 10166),
+            "per-message TTL is disabled",
+        )?;
+        for name in ["Nats-Batch-Id", "Nats-Incr", "Nats-Schedule"] {
+            if value(name).is_some() {
+                return Err(ApiError::new(
+                    400,
+                    10003,
+                    format!("Wiber does not support the header {name}"),
+                ));
+            }
+        }
+        let rollup = match value("Nats-Rollup") {
+            None => None,
+            Some(kind) if kind.eq_ignore_ascii_case("sub") => Some(Rollup::Subject),
+            Some(kind) if kind.eq_ignore_ascii_case("all") => Some(Rollup::All),
+            Some(kind) => {
+                return Err(ApiError::new(
+                    500,
+                    10111,
+                    format!("rollup value invalid: {kind:?}"),
+                ));
+            }
+        };
+        require(
+            rollup.is_none() || self.config.allow_rollup_hdrs,
+            (500, 10111),
+            "rollup not permitted",
+        )?;
+        // A sequence that is no number matches no stream.
+        let sequence = |name| value(name).map(|text| text.parse().unwrap_or(u64::MAX));
+        let expect_subject = sequence("Nats-Expected-Last-Subject-Sequence").map(|offset| {
+            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(message.subject);
+            let subject = Pattern::new(subject)
+                .ok()
+                .filter(|_| subject.len() <= MAX_KEY_BYTES);
+            subject
+                .map(|subject| (subject, offset))
+                .ok_or(ApiError::BAD_REQUEST)
+        });
+        let (headers, header_block) = headers::for_record(block);
+        let extras = Extras {
+            key: Some(message.subject.to_owned()),
+            stream_message: Some(StreamMessage {
+                header_block,
+                expect_id: value("Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned()),
+                expect_subject: expect_subject.transpose()?,
+                rollup,
+            }),
+            ..Extras::default()
+        };
+        let id = value("Nats-Msg-Id").map(record_id);
+        Ok(Record {
+            headers,
+            binary_safe: true,
+            expect: sequence("Nats-Expected-Last-Sequence"),
+            extras: Some(Box::new(extras)),
+            ..stamper.record(
+                moment,
+                self.name.clone(),
+                id.as_deref(),
+                Bytes::copy_from_slice(body),
+            )
+        })
+    }
+
+    /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.
+    pub(super) fn write_answer(&self, stored: Result<(u64, bool), &ApiError>, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.answer_start.as_bytes());
+        let written = match stored {
+            Ok((offset, false)) => write!(out, "{offset}}}"),
+            Ok((offset, true)) => write!(out, r#"{offset},"duplicate":true}}"#),
+            Err(error) => write!(out, r#"0,"error":{}}}"#, json!(error)),
+        };
+        written.expect("a vector takes any bytes");
+    }
+}
+
+/// Returns the id of a record for a `Nats-Msg-Id`. A hash replaces an id that is too long or contains white space.
+fn record_id(id: &str) -> Cow<'_, str> {
+    match check_id(id) {
+        Ok(()) => id.into(),
+        Err(_) => blake3::hash(id.as_bytes()).to_string().into(),
+    }
+}

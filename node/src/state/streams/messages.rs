@@ -1,0 +1,102 @@
+//! Applies the rules that a stream has for the messages of NATS clients, beyond those of its topic.
+
+use wiber_protocol::{
+    pattern::Pattern,
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::{Rollup, StreamMessage, StreamRefusal},
+    topic_op::Discard,
+};
+
+use crate::state::{State, Topic, admission::Claims};
+
+impl State {
+    /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
+    /// so that a retry of a stored message counts as a duplicate.
+    pub(in crate::state) fn stream_refusal(
+        &self,
+        record: &Record,
+        message: &StreamMessage,
+    ) -> Option<PublishOutcome> {
+        let refused = |refusal| Some(PublishOutcome::Stream(refusal));
+        let Some((stream, topic)) = self.stream(&record.topic) else {
+            return Some(PublishOutcome::NoSuchTopic);
+        };
+        let rules = &stream.definition;
+        // Unlike Wiber's own clients, NATS clients may repeat an id with other content.
+        if record.client_id
+            && let Some(seen) = self.dedup.find(record, topic.id_scope())
+            && !seen.is_expired(rules.duplicate_window_ms, self.clock_ms)
+        {
+            return Some(PublishOutcome::Duplicate { offset: seen.offset });
+        }
+        if rules.is_sealed {
+            return refused(StreamRefusal::Sealed);
+        }
+        let end = topic.high_watermark;
+        if record.expect.is_some_and(|expected| expected != end) {
+            return Some(PublishOutcome::OffsetMismatch { end });
+        }
+        if message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id) {
+            return refused(StreamRefusal::WrongLastId);
+        }
+        if let Some((subjects, expected)) = &message.expect_subject {
+            let newest = topic
+                .keys_matching(subjects, None)
+                .filter_map(|(_, versions)| versions);
+            let offset = newest.map(|versions| versions.newest).max().unwrap_or(0);
+            if offset != *expected {
+                return Some(PublishOutcome::KeyMismatch { offset });
+            }
+        }
+        let bounds = topic.bounds();
+        // A rollup makes space, so a full stream takes it.
+        let may_be_full = message.rollup.is_some() && bounds.discard == Discard::New;
+        let stored = record
+            .extras()
+            .key
+            .as_deref()
+            .zip(topic.table())
+            .map_or(0, |(key, table)| table.version_count(key));
+        if rules.refuses_full_subjects
+            && !may_be_full
+            && bounds.keep_per_key.is_some_and(|keep| stored >= keep)
+        {
+            return refused(StreamRefusal::MaxMessagesOfSubject);
+        }
+        match self.exceeded_limit(record, Some(topic), &mut Claims::default())? {
+            PublishOutcome::TopicFull if may_be_full => None,
+            PublishOutcome::TopicFull if is_at_max_records(topic) => refused(StreamRefusal::MaxMessages),
+            PublishOutcome::TopicFull => refused(StreamRefusal::MaxBytes),
+            other => Some(other),
+        }
+    }
+
+    /// Updates the stream of a record that was just stored at `offset`, if its topic is one.
+    pub(in crate::state) fn stored_in_stream(&mut self, record: &Record, offset: u64) {
+        let Some(stream) = self.streams.by_name.get_mut(&record.topic) else {
+            return;
+        };
+        stream.last_us = Some(record.corrected_us);
+        stream.last_id.clear();
+        if record.client_id {
+            stream.last_id.push_str(&record.id);
+        }
+        let extras = record.extras();
+        let Some(rollup) = extras.stream_message.as_ref().and_then(|message| message.rollup) else {
+            return;
+        };
+        let subject = extras.key.as_deref().and_then(|key| Pattern::new(key).ok());
+        self.topics
+            .edit(&record.topic, 0, |topic| match (rollup, subject) {
+                (Rollup::All, _) => drop(topic.purge(offset, None)),
+                (Rollup::Subject, Some(subject)) => topic.purge_matching(&subject, offset, 0),
+                (Rollup::Subject, None) => {}
+            });
+    }
+}
+
+fn is_at_max_records(topic: &Topic) -> bool {
+    let bounds = topic.bounds();
+    bounds.discard == Discard::New && bounds.max_records.is_some_and(|max| topic.records() >= max)
+}
