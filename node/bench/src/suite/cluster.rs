@@ -46,14 +46,26 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes without waiting until they are ready.
-    pub(super) fn start(home: Arc<Home>, guard: Arc<Guard>, options: NodeOptions) -> anyhow::Result<Self> {
+    /// Starts three nodes without waiting until they are ready. `nats_ports` has a port for each node, or is empty.
+    pub(super) fn start(
+        home: Arc<Home>,
+        guard: Arc<Guard>,
+        options: NodeOptions,
+        nats_ports: &[u16],
+    ) -> anyhow::Result<Self> {
         let nodes = home::free_nodes()?;
         let folder = home.folder().join(format!("cluster-{}", nodes[0].port));
         fs::create_dir_all(&folder)?;
         let lines: Vec<String> = nodes
             .iter()
-            .map(|NodeSpec { id, host, port }| format!("  - {{ id: {id}, host: {host}, port: {port} }}\n"))
+            .enumerate()
+            .map(|(at, NodeSpec { id, host, port })| {
+                let nats = nats_ports
+                    .get(at)
+                    .map(|port| format!(", nats: {port}"))
+                    .unwrap_or_default();
+                format!("  - {{ id: {id}, host: {host}, port: {port}{nats} }}\n")
+            })
             .collect();
         fs::write(folder.join("cluster.yaml"), format!("nodes:\n{}", lines.concat()))?;
         let mut cluster = Self {

@@ -1,12 +1,14 @@
 //! Measures NATS `JetStream` with the loads of the speed rows: three servers, and one stream with three replicas.
+//! Then the same client runs the same loads against the NATS port of Wiber.
 
 use std::{
     fs::{self, File},
     io::{BufRead as _, BufReader, Write as _},
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
     os::unix::process::CommandExt as _,
     path::Path,
     process::{Child, Command, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,6 +18,7 @@ use wiber_protocol::config::NodeSpec;
 
 use super::{
     Figure, Row,
+    cluster::Cluster,
     figures::Results,
     guard::Guard,
     home::{self, Home},
@@ -36,23 +39,29 @@ const COMPARED: [(Row, Option<f64>); 4] = [
     (Row::Large, None),
 ];
 
-pub(super) fn measure(plan: &Plan, home: &Home, guard: &Guard, results: &mut Results) -> anyhow::Result<()> {
+pub(super) fn measure(
+    plan: &Plan,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    results: &mut Results,
+) -> anyhow::Result<()> {
     let Ok(version) = Command::new(SERVER).arg("--version").output() else {
         say(format_args!("  skipped: {SERVER} is not on PATH"));
         return Ok(());
     };
     let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
+    let mut with_fsync = Vec::new();
     for (mode, flushes) in [("no fsync", false), ("fsync always", true)] {
         let folder = home.folder().join("jetstream");
         let servers = Servers::start(&folder, guard, flushes)?;
         for (row, target) in COMPARED {
             let load = speed::load_of(row, plan);
-            let outcome = servers
-                .publish(&load)
-                .with_context(|| format!("{mode}, {}", row.about()))?;
+            let outcome =
+                publish(&servers.nodes, &load).with_context(|| format!("{mode}, {}", row.about()))?;
             let (name, value, unit) = speed::headline(row, &load, &outcome);
             let figure = Figure::new(Row::Jetstream, format!("{mode}: {name}"), value, unit);
             results.note(figure.noting(format!("{}; {version}", speed::times(&outcome))));
+            with_fsync.extend(flushes.then_some((row, value)));
             let own = results.figures.iter().find(|figure| figure.row() == row.name());
             if let Some(own) = own.filter(|_| !flushes) {
                 let name = format!("Wiber ÷ {mode}: {name}");
@@ -67,7 +76,48 @@ pub(super) fn measure(plan: &Plan, home: &Home, guard: &Guard, results: &mut Res
         drop(servers);
         fs::remove_dir_all(folder)?;
     }
-    Ok(())
+    measure_nats_port(plan, home, guard, &with_fsync, results)
+}
+
+/// Measures Wiber's NATS port, and compares it with the figures of `JetStream` with fsync.
+fn measure_nats_port(
+    plan: &Plan,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    theirs: &[(Row, f64)],
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let free = (0..home::NODES)
+        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let ports = free
+        .into_iter()
+        .map(|listener| Ok(listener.local_addr()?.port()))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports)?;
+    cluster.await_settled()?;
+    let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
+    let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();
+    for &(row, theirs) in theirs {
+        let load = speed::load_of(row, plan);
+        let outcome =
+            publish(&nodes, &load).with_context(|| format!("Wiber's NATS port, {}", row.about()))?;
+        let (name, value, unit) = speed::headline(row, &load, &outcome);
+        let figure = Figure::new(Row::Jetstream, format!("NATS port: {name}"), value, unit);
+        results.note(figure.noting(speed::times(&outcome)));
+        let ratio = Figure::new(
+            Row::Jetstream,
+            format!("NATS port ÷ fsync always: {name}"),
+            value / theirs,
+            "×",
+        );
+        results.note(if row == Row::Latency {
+            ratio
+        } else {
+            ratio.at_least(3.0)
+        });
+    }
+    cluster.end()
 }
 
 /// Three running servers. Dropping this value kills them.
@@ -117,39 +167,6 @@ impl<'a> Servers<'a> {
         }
         Ok(servers)
     }
-
-    /// Creates a stream, and runs the load through the stream's leader. Fails unless the stream has every message.
-    fn publish(&self, load: &Load) -> anyhow::Result<Outcome> {
-        let name = &load.topic;
-        let config = json!({ "name": name, "subjects": [name], "storage": "file", "num_replicas": 3 });
-        let mut last = String::new();
-        let leader = wait_for("the stream has a leader", START_TIMEOUT, || {
-            let created = request(&self.nodes[0], &format!("CREATE.{name}"), &config.to_string());
-            last = format!("{created:?}");
-            Ok(created.ok().and_then(|info| {
-                let mut nodes = self.nodes.iter();
-                nodes.find(|node| info["cluster"]["leader"] == node.id.as_str())
-            }))
-        });
-        let leader = leader.with_context(|| format!("the last answer was {last}"))?;
-        let run = |load: &Load| {
-            let outcome = publish_to_nats(load, connect(leader)?.into_inner(), &mut Unobserved)?;
-            let error = outcome.first_error.as_deref();
-            ensure!(error.is_none(), "{}", error.unwrap_or_default());
-            Ok(outcome)
-        };
-        let warm_up = run(&speed::warm_up(load))?;
-        let outcome = run(load)?;
-        let stored = &request(leader, &format!("INFO.{name}"), "")?["state"]["messages"];
-        let acknowledged = warm_up.acknowledged + outcome.acknowledged;
-        ensure!(
-            *stored == acknowledged,
-            "the stream has {stored} of {acknowledged} messages"
-        );
-        // Otherwise the kernel would write this stream's files during the next load.
-        rustix::fs::sync();
-        Ok(outcome)
-    }
 }
 
 impl Drop for Servers<'_> {
@@ -161,6 +178,43 @@ impl Drop for Servers<'_> {
             }
         }
     }
+}
+
+/// Creates a stream, and runs the load through the stream's leader. Fails unless the stream has every message.
+fn publish(nodes: &[NodeSpec], load: &Load) -> anyhow::Result<Outcome> {
+    let name = &load.topic;
+    let config = json!({ "name": name, "subjects": [name], "storage": "file", "num_replicas": 3 });
+    let mut last = String::new();
+    let leader = wait_for("the stream has a leader", START_TIMEOUT, || {
+        let created = request(&nodes[0], &format!("CREATE.{name}"), &config.to_string());
+        last = format!("{created:?}");
+        Ok(created
+            .and_then(|_| request(&nodes[0], &format!("INFO.{name}"), ""))
+            .ok()
+            .and_then(|info| {
+                nodes
+                    .iter()
+                    .find(|node| info["cluster"]["leader"] == node.id.as_str())
+            }))
+    });
+    let leader = leader.with_context(|| format!("the last answer was {last}"))?;
+    let run = |load: &Load| {
+        let outcome = publish_to_nats(load, connect(leader)?.into_inner(), &mut Unobserved)?;
+        let error = outcome.first_error.as_deref();
+        ensure!(error.is_none(), "{}", error.unwrap_or_default());
+        Ok(outcome)
+    };
+    let warm_up = run(&speed::warm_up(load))?;
+    let outcome = run(load)?;
+    let stored = &request(leader, &format!("INFO.{name}"), "")?["state"]["messages"];
+    let acknowledged = warm_up.acknowledged + outcome.acknowledged;
+    ensure!(
+        *stored == acknowledged,
+        "the stream has {stored} of {acknowledged} messages"
+    );
+    // Otherwise the kernel would write this stream's files during the next load.
+    rustix::fs::sync();
+    Ok(outcome)
 }
 
 struct Unobserved;

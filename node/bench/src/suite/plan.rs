@@ -65,7 +65,9 @@ impl Row {
             Self::Kilobyte => "1 KiB, 1,024 in flight",
             Self::Large => "16 KiB, 64 in flight",
             Self::Groups => "one member of a consumer group",
-            Self::Jetstream => "NATS JetStream with three replicas, without and with fsync",
+            Self::Jetstream => {
+                "NATS JetStream with three replicas, without and with fsync, and Wiber's NATS port"
+            }
             Self::Subscribers => "100 and 1,000 subscribers on one topic",
             Self::History => "many messages: reads, restarts, memory, publish speed afterwards",
             Self::Topics => "many topics: memory, restart, publish speed afterwards",
