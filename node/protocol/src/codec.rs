@@ -225,6 +225,13 @@ pub fn put_varint(out: &mut BytesMut, mut value: u64) {
     }
 }
 
+/// Appends each number as a varint.
+pub fn put_varints(out: &mut BytesMut, numbers: &[u64]) {
+    for number in numbers {
+        put_varint(out, *number);
+    }
+}
+
 /// Returns the number of bytes that [`put_varint`] writes for `value`.
 pub fn varint_len(value: u64) -> usize {
     let bits = 64 - (value | 1).leading_zeros() as usize;

@@ -175,11 +175,21 @@ pub enum StreamRefusal {
     MaxMessages,
     MaxBytes,
     MaxMessagesOfSubject,
+    /// A wildcard in an expectation or a rollup covers too many subjects.
+    WideWildcard,
+    /// A work queue would have a record without a key, which it could not delete.
+    WorkQueueNeedsKeys,
+    /// A new stream would change the limits of a topic that has records.
+    TopicHasOtherLimits,
 }
 
 impl StreamOp {
-    /// Returns whether the change may delete records.
+    /// Returns whether the change may delete something. A full disk accepts only such changes.
     pub fn may_free_space(&self) -> bool {
-        !matches!(self, Self::Define { replaces: 0, .. } | Self::Consumer(..))
+        match self {
+            Self::Define { replaces, .. } => *replaces > 0,
+            Self::Consumer(_, op) => *op == ConsumerOp::Delete,
+            Self::Delete | Self::Purge { .. } | Self::DeleteMessage { .. } => true,
+        }
     }
 }

@@ -42,12 +42,12 @@ use crate::{
 const PENDING_STEPS: usize = 256;
 /// Maximum size of the read buffer, in bytes. A line, body or batch of this size or more needs a permit from
 /// [`super::MemoryBudget`].
-const READ_BYTES: usize = 64 << 10;
+pub(crate) const READ_BYTES: usize = 64 << 10;
 /// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
 /// while it reads the next ones. Smaller turns are slower, because every batch has a fixed cost.
-const TURN_BYTES: usize = 512 << 10;
+pub(crate) const TURN_BYTES: usize = 512 << 10;
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
-const IDLE_READ_BYTES: usize = 512;
+pub(crate) const IDLE_READ_BYTES: usize = 512;
 /// The read buffer grows by this factor when a read fills it. It shrinks by this factor when a read fills less than a
 /// quarter of it.
 const READ_STEP: usize = 4;
@@ -235,7 +235,7 @@ impl Reader {
 }
 
 /// Adapts the size of the read buffer to the number of bytes that the last read received.
-fn next_read_bytes(buffer_bytes: usize, received_bytes: usize) -> usize {
+pub(crate) fn next_read_bytes(buffer_bytes: usize, received_bytes: usize) -> usize {
     let buffer_bytes = if received_bytes >= buffer_bytes {
         buffer_bytes * READ_STEP
     } else if received_bytes < buffer_bytes / READ_STEP {

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 
-pub(crate) use connection::LARGE_INPUT_TIMEOUT;
+pub(crate) use connection::{IDLE_READ_BYTES, LARGE_INPUT_TIMEOUT, READ_BYTES, TURN_BYTES, next_read_bytes};
 pub use connection::{Input, Output, run as serve_client};
 pub use lines::LineCache;
 pub use memory_budget::MemoryBudget;

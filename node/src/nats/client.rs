@@ -20,14 +20,12 @@ use super::{
     subjects,
 };
 use crate::{
-    line::{Clients, Input, LARGE_INPUT_TIMEOUT, Output},
+    line::{
+        Clients, IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes,
+    },
     security::{Caller, Rights},
 };
 
-/// Maximum size of one read. An operation of this size or more needs a permit from the clients' memory budget.
-const READ_BYTES: usize = 64 << 10;
-/// The size of a read after a short one. It is small because there may be many idle connections.
-const IDLE_READ_BYTES: usize = 1 << 10;
 /// The node sends `PING` at this interval, and closes the connection after [`MAX_PINGS`] without an answer.
 const PING_INTERVAL: Duration = Duration::from_mins(2);
 const MAX_PINGS: u32 = 2;
@@ -114,7 +112,7 @@ impl Session<'_> {
         let limits = Limits::of_clients(clients.max_message_bytes);
         let (mut received, mut read_bytes) = (BytesMut::new(), IDLE_READ_BYTES);
         let mut ping_at = Instant::now() + PING_INTERVAL;
-        let mut large_input = None;
+        let (mut large_input, mut turn_bytes) = (None, 0);
         loop {
             while let Some((op, len)) = op::parse(&received, limits)? {
                 if let Some((message, rights)) = self.handle(op)? {
@@ -129,6 +127,10 @@ impl Session<'_> {
                 }
             }
             self.ingress.end_read().await;
+            if turn_bytes >= TURN_BYTES {
+                turn_bytes = 0;
+                yield_now().await;
+            }
             if received.is_empty() {
                 received = BytesMut::new();
             } else if received.len() >= READ_BYTES && large_input.is_none() {
@@ -152,11 +154,9 @@ impl Session<'_> {
                 }
                 read = input.read_buf(&mut space) => match read {
                     Ok(0) | Err(_) => return Ok(()),
-                    Ok(bytes) if bytes < read_bytes => read_bytes = IDLE_READ_BYTES,
-                    Ok(_) => {
-                        read_bytes = READ_BYTES;
-                        // Lets the subscribers' connections write between the reads of a fast publisher.
-                        yield_now().await;
+                    Ok(bytes) => {
+                        turn_bytes = if bytes < read_bytes { 0 } else { turn_bytes + bytes };
+                        read_bytes = next_read_bytes(read_bytes, bytes);
                     }
                 },
             }

@@ -91,12 +91,12 @@ pub(crate) async fn connect_all(hub: Arc<Hub>, replica: Arc<Replica>, transport:
     }
 }
 
-/// Closes an outbox when its connection ends, also if the task is dropped.
-struct Closing(Arc<Outbox>);
+/// Closes an outbox and counts its messages as dropped when its connection ends, also if the task is dropped.
+struct Closing<'a>(Arc<Outbox>, &'a Hub);
 
-impl Drop for Closing {
+impl Drop for Closing<'_> {
     fn drop(&mut self) {
-        self.0.close();
+        self.1.router.lock().count_dropped(self.0.close());
     }
 }
 
@@ -124,7 +124,8 @@ async fn connect(
     let silence = replica.timings.silence;
     // The first answer says that the member has accepted the connection.
     next_frame(&mut frames_in, silence).await?;
-    let Closing(outbox) = &Closing(hub.router.lock().open_to(id));
+    let outbox = hub.router.lock().open_to(id);
+    let Closing(outbox, _) = &Closing(outbox, hub);
     let listening = async {
         loop {
             next_frame(&mut frames_in, silence).await?;

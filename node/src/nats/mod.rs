@@ -109,11 +109,7 @@ pub struct Port {
 /// Accepts NATS clients until `stop` is cancelled.
 pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
-    let jetstream = JetStream::new(port.hub.clone(), port.clients.clone());
-    runtime::spawn(
-        stop.clone()
-            .run_until_cancelled_owned(jetstream.clone().supervise()),
-    );
+    let jetstream = JetStream::start(port.hub.clone(), port.clients.clone(), stop.clone());
     let port = Arc::new(port);
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
         let (port, jetstream, stop) = (port.clone(), jetstream.clone(), stop.clone());

@@ -64,17 +64,22 @@ pub(super) struct Outbox {
 
 #[derive(Default)]
 struct Queue {
-    chunks: VecDeque<Bytes>,
+    /// Each chunk, with the number of messages that begin in it.
+    chunks: VecDeque<(Bytes, u64)>,
     /// The total size of `chunks`.
     bytes: usize,
     /// The bytes after the last chunk.
     open: Vec<u8>,
+    open_messages: u64,
+    /// The number of messages that waited when the outbox was closed.
+    lost: u64,
 }
 
 impl Queue {
     fn push(&mut self, chunk: Bytes) {
         self.bytes += chunk.len();
-        self.chunks.push_back(chunk);
+        self.chunks
+            .push_back((chunk, std::mem::take(&mut self.open_messages)));
     }
 
     fn end_chunk(&mut self, memory: &Memory) {
@@ -108,6 +113,7 @@ impl Outbox {
     pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
         self.change(|queue| {
             message.write_line(sid, &mut queue.open);
+            queue.open_messages += 1;
             if let Some(shared) = shared {
                 queue.end_chunk(&self.memory);
                 queue.push(shared.slice(shared.len() - message.body.len()..));
@@ -133,11 +139,12 @@ impl Outbox {
     /// Takes the oldest bytes, if any wait. They are a copy, so that closing the outbox frees its counted memory at once.
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut queue = self.queue.lock();
-        let Some(chunk) = queue.chunks.front_mut() else {
+        let Some((chunk, _)) = queue.chunks.front_mut() else {
+            queue.open_messages = 0;
             return (!queue.open.is_empty()).then(|| std::mem::take(&mut queue.open).into());
         };
         let taken = Bytes::copy_from_slice(&chunk.split_to(chunk.len().min(2 * CHUNK_BYTES)));
-        queue.chunks.pop_front_if(|chunk| chunk.is_empty());
+        queue.chunks.pop_front_if(|(chunk, _)| chunk.is_empty());
         queue.bytes -= taken.len();
         Some(taken)
     }
@@ -152,10 +159,18 @@ impl Outbox {
         }
     }
 
-    /// Drops the waiting bytes and all later ones. The connection's task must then end.
-    pub(super) fn close(&self) {
+    /// Drops the waiting bytes and all later ones. The connection's task must then end. Returns the number of dropped
+    /// messages, also on later calls.
+    pub(super) fn close(&self) -> u64 {
         self.closed.cancel();
-        *self.queue.lock() = Queue::default();
+        let mut queue = self.queue.lock();
+        let lost =
+            queue.lost + queue.open_messages + queue.chunks.iter().map(|(_, messages)| messages).sum::<u64>();
+        *queue = Queue {
+            lost,
+            ..Queue::default()
+        };
+        lost
     }
 
     pub(super) fn is_closed(&self) -> bool {

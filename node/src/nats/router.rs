@@ -10,7 +10,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use wiber_protocol::{ids::RaftId, pattern::Pattern};
@@ -308,6 +308,10 @@ impl Router {
                 _ => return,
             }
         }
+    }
+
+    pub(super) fn count_dropped(&self, messages: u64) {
+        self.counters.nats_dropped.fetch_add(messages, Relaxed);
     }
 
     fn disconnect(&self, slow: &Outbox) {

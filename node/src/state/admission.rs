@@ -70,6 +70,7 @@ impl State {
         }
         let topic = self.topics.get(&record.topic);
         self.repetition(record, topic)
+            .or_else(|| self.work_queue_refusal(record))
             .or_else(|| unmet_expectation(record, topic))
             .or_else(|| self.exceeded_limit(record, topic, claims))
     }

@@ -27,7 +27,8 @@ pub const MAX_STREAMS: usize = 1_000;
 /// Maximum number of subjects in the definitions of all streams.
 pub const MAX_STREAM_SUBJECTS: usize = 10_000;
 pub const MAX_CONSUMERS: usize = 1_000;
-/// While all consumers together wait for this many acknowledgements, none delivers a new message.
+/// While all consumers together wait for this many acknowledgements, only those with few pending messages deliver
+/// new ones.
 const MAX_PENDING: u64 = 1_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

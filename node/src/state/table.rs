@@ -39,7 +39,7 @@ struct Lookup {
 pub struct Table {
     rows: Rows,
     lookup: Lookup,
-    /// The total size of the bodies.
+    /// The sum of [`Row::bytes`].
     bytes: u64,
     key_bytes: u64,
     /// While a lower `keep_per_key` is being applied to the stored records: the next offset to check.

@@ -142,7 +142,7 @@ impl Topic {
         self.span_records + self.table().map_or(0, Table::records)
     }
 
-    /// Returns the total size of the stored message bodies.
+    /// Returns the total size of the stored records, as it counts for `max_bytes`.
     pub fn bytes(&self) -> u64 {
         self.span_bytes + self.table().map_or(0, Table::bytes)
     }

@@ -115,10 +115,7 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
         r#"publish: ["orders.*"]"#,
         r#"publish: ["orders.*"], subscribe: ["_INBOX.>"]"#,
     );
-    cluster.edit_config(
-        r#"manage: [">"] }"#,
-        r#"manage: [">"], subscribe: ["_INBOX.>"] }"#,
-    );
+    cluster.edit_config("name: ops,", r#"name: ops, subscribe: ["_INBOX.>"],"#);
     cluster.start_node(0);
     cluster.wait_until_ready();
     let ask = async |user: &str, subject: &str, body: &str| {

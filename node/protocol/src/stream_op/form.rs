@@ -8,16 +8,10 @@ use super::{
     StreamMessage, StreamOp, StreamRefusal,
 };
 use crate::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
     pattern::Pattern,
     topic_op::TopicSettings,
 };
-
-fn put_numbers(out: &mut BytesMut, numbers: &[u64]) {
-    for number in numbers {
-        put_varint(out, *number);
-    }
-}
 
 fn put_patterns(out: &mut BytesMut, patterns: &[Pattern]) {
     put_varint(out, patterns.len() as u64);
@@ -65,7 +59,7 @@ impl ConsumerDefinition {
         put_patterns(out, &self.filters);
         out.put_u8(self.ack_policy as u8);
         put_varint(out, self.ack_timeouts_ms.len() as u64);
-        put_numbers(out, &self.ack_timeouts_ms);
+        put_varints(out, &self.ack_timeouts_ms);
         put_option(out, self.max_deliveries);
         put_varint(out, self.max_pending);
         put_option(out, self.inactive_ms);
@@ -100,13 +94,13 @@ impl StreamOp {
                 out.put_u8(0);
                 definition.put(out);
                 settings.put(out);
-                put_numbers(out, &[*first_offset, *replaces]);
+                put_varints(out, &[*first_offset, *replaces]);
             }
             Self::Delete => out.put_u8(1),
             Self::Purge { filter, before, keep } => {
                 out.put_u8(2);
                 put_optional_text(out, filter.as_ref().map(Pattern::as_str));
-                put_numbers(out, &[*before, *keep]);
+                put_varints(out, &[*before, *keep]);
             }
             Self::DeleteMessage { offset } => {
                 out.put_u8(3);
@@ -157,7 +151,7 @@ impl ConsumerOp {
             } => {
                 out.put_u8(0);
                 definition.put(out);
-                put_numbers(
+                put_varints(
                     out,
                     &[start.offset, start.newest_below, *replaces, *stream_revision],
                 );
@@ -165,7 +159,7 @@ impl ConsumerOp {
             Self::Delete => out.put_u8(1),
             Self::Deliver(request) => {
                 out.put_u8(2);
-                put_numbers(
+                put_varints(
                     out,
                     &[request.revision, request.skip_to, request.count, request.receiver],
                 );
@@ -212,9 +206,9 @@ impl Ack {
         match self {
             Self::Done => out.put_u8(0),
             Self::Terminate => out.put_u8(1),
-            Self::Retry(delay_ms) => put_numbers(out, &[2, delay_ms]),
+            Self::Retry(delay_ms) => put_varints(out, &[2, delay_ms]),
             Self::InProgress => out.put_u8(3),
-            Self::Unsent(attempt) => put_numbers(out, &[4, attempt]),
+            Self::Unsent(attempt) => put_varints(out, &[4, attempt]),
         }
     }
 
@@ -269,7 +263,7 @@ impl StreamMessage {
 }
 
 impl StreamRefusal {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::Outdated,
         Self::SubjectsOverlap,
         Self::TooManyStreams,
@@ -282,6 +276,9 @@ impl StreamRefusal {
         Self::MaxMessages,
         Self::MaxBytes,
         Self::MaxMessagesOfSubject,
+        Self::WideWildcard,
+        Self::WorkQueueNeedsKeys,
+        Self::TopicHasOtherLimits,
     ];
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {

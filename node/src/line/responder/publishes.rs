@@ -6,8 +6,10 @@ use tokio::{sync::mpsc, time::timeout_at};
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
+    line::LineError,
     line::Reply,
     rpc::PublishOutcome,
+    stream_op::StreamRefusal,
 };
 
 use super::{
@@ -208,7 +210,10 @@ impl Responder {
                 // These outcomes occur only for changes of a group.
                 _ => Reply::TimeoutWaitingCommit,
             },
-            // Only the records of NATS clients have this outcome.
+            PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
+                return LineError::NEEDS_KEY.write(&mut self.out);
+            }
+            // Only the records of NATS clients have the other reasons.
             PublishOutcome::Stream(_) => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Serialize;
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
 
-use super::JetStream;
+use super::{JetStream, NO_LEADER};
 use crate::{
     publish::PublishResult,
     read::fetch::FetchError,
@@ -33,6 +33,7 @@ impl ApiError {
     pub(super) const NO_STREAM: Self = fixed(404, 10059, "stream not found");
     pub(super) const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");
     pub(super) const NO_MESSAGE: Self = fixed(404, 10037, "no message found");
+    pub(super) const NO_SEQUENCE: Self = fixed(400, 10043, "sequence not found");
     pub(super) const OTHER_STREAM: Self = fixed(400, 10056, "stream name in subject does not match request");
     pub(super) const SEALED: Self = fixed(400, 10109, "invalid operation on sealed stream");
     pub(super) const TOO_MANY_CONSUMERS: Self = fixed(400, 10026, "maximum consumers limit reached");
@@ -76,9 +77,9 @@ impl ApiError {
     pub(super) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
-            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(Self::unavailable(
-                "this node reaches no leader, so nothing was stored",
-            )),
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => {
+                Err(Self::unavailable(&format!("{NO_LEADER}, so nothing was stored")))
+            }
             PublishResult::NoRoom => Err(fixed(503, 10077, "a node's disk is full, so nothing was stored")),
             PublishResult::Unknown => Err(Self::UNKNOWN_RESULT),
         }
@@ -152,11 +153,26 @@ fn stream_refusal(refusal: StreamRefusal, last_id: impl FnOnce() -> Option<Strin
         StreamRefusal::FiltersOverlap => {
             fixed(400, 10100, "filtered consumer not unique on workqueue stream")
         }
-        StreamRefusal::NoSuchMessage => fixed(400, 10043, "sequence not found"),
+        StreamRefusal::NoSuchMessage => ApiError::NO_SEQUENCE,
         StreamRefusal::MessageHasNoKey => fixed(
             500,
             10057,
             "a record without a key can only be deleted from the start of its stream",
+        ),
+        StreamRefusal::WideWildcard => fixed(
+            400,
+            10003,
+            "the wildcard of an expectation or a rollup covers more than 1024 subjects",
+        ),
+        StreamRefusal::WorkQueueNeedsKeys => fixed(
+            500,
+            10052,
+            "a work queue cannot take over a topic that has records without a key",
+        ),
+        StreamRefusal::TopicHasOtherLimits => fixed(
+            400,
+            10058,
+            "a topic of this name has records and other limits: give the stream the same limits, or another name",
         ),
         StreamRefusal::Sealed => ApiError::SEALED,
         StreamRefusal::WrongLastId => ApiError::new(

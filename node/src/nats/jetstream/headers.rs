@@ -43,12 +43,18 @@ pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         .as_ref()
         .and_then(|message| message.header_block.as_ref());
     let mut block = kept.map_or_else(|| render(&record.headers), |block| block.to_vec());
-    if !added.is_empty() {
+    // This is how NATS clients know a deleted key.
+    let tombstone: Added<'_> = if record.extras().ends_key {
+        &[("KV-Operation", &"DEL")]
+    } else {
+        &[]
+    };
+    if !(added.is_empty() && tombstone.is_empty()) {
         block.truncate(block.trim_ascii_end().len());
         if block.is_empty() {
             block.extend_from_slice(FIRST_LINE.as_bytes());
         }
-        finish(&mut block, added.iter().copied());
+        finish(&mut block, tombstone.iter().chain(added).copied());
     }
     block
 }

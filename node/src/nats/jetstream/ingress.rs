@@ -1,12 +1,10 @@
 //! Picks out the messages of one client that concern `JetStream`: messages for streams, acknowledgements and requests.
 //! Those that arrive together are submitted together.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
+use bytes::{Bytes, BytesMut};
+use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 
 use super::{
@@ -20,7 +18,6 @@ use super::{
 };
 use crate::{
     clock::Moment,
-    leadership::Leader,
     nats::{op::Message, subjects::Patterns},
     security::{Rights, TopicRight},
     state::Streams,
@@ -29,8 +26,6 @@ use crate::{
 /// A batch is submitted when it reaches this number of messages or bytes.
 const BATCH_MESSAGES: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
-/// A request without responders waits at most this long for the newest streams.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The streams by their subjects.
 #[derive(Default)]
@@ -61,6 +56,13 @@ impl Routes {
 }
 
 impl JetStream {
+    fn has_stream(&self, name: &str) -> bool {
+        self.clients
+            .replica
+            .get()
+            .is_some_and(|replica| replica.state.read().streams.get(name).is_some())
+    }
+
     fn routes(&self) -> Arc<Routes> {
         let mut routes = self.routes.lock();
         if let Some(replica) = self.clients.replica.get() {
@@ -73,6 +75,25 @@ impl JetStream {
     }
 }
 
+/// Copies small bodies into shared blocks of memory, which saves an allocation for each.
+#[derive(Default)]
+struct Bodies(BytesMut);
+
+impl Bodies {
+    const BLOCK_BYTES: usize = 32 << 10;
+
+    fn copy(&mut self, body: &[u8]) -> Bytes {
+        if body.len() > Self::BLOCK_BYTES / 4 {
+            return Bytes::copy_from_slice(body);
+        }
+        if self.0.capacity() < body.len() {
+            self.0 = BytesMut::with_capacity(Self::BLOCK_BYTES);
+        }
+        self.0.extend_from_slice(body);
+        self.0.split().freeze()
+    }
+}
+
 /// The `JetStream` side of one connection.
 pub(in crate::nats) struct Ingress {
     jetstream: Arc<JetStream>,
@@ -81,6 +102,7 @@ pub(in crate::nats) struct Ingress {
     /// Whether this node has caught up with the leader since the last read.
     has_caught_up: bool,
     batch: Batch,
+    bodies: Bodies,
     /// The number of messages in `batch`. Several acknowledgements share a record.
     messages: usize,
     /// A request that follows `batch`.
@@ -96,6 +118,7 @@ impl Ingress {
             current: None,
             has_caught_up: false,
             batch: Batch::default(),
+            bodies: Bodies::default(),
             messages: 0,
             call: None,
             steps: None,
@@ -139,8 +162,10 @@ impl Ingress {
         let allowed = rights
             .check_topic(TopicRight::Publish, &target.name)
             .map_err(ApiError::forbidden);
+        let (block, body) = message.body.split_at(message.header_bytes);
+        let moment = moment.get_or_insert_with(|| stamper.moment());
         match allowed
-            .and_then(|()| target.record(message, stamper, moment.get_or_insert_with(|| stamper.moment())))
+            .and_then(|()| target.record(message.subject, block, self.bodies.copy(body), stamper, moment))
         {
             Ok(record) => {
                 self.batch.bytes += record.size_bytes();
@@ -187,6 +212,7 @@ impl Ingress {
             _ if self.jetstream.consumers.local(stream, consumer).is_some() => {
                 return self.jetstream.answer(reply, 0, &[]);
             }
+            _ if !self.jetstream.has_stream(stream) => return self.jetstream.answer_status(reply, "503"),
             _ => {
                 let op =
                     StreamOp::Consumer(consumer.to_owned(), ConsumerOp::Acknowledge(vec![(offset, ack)]));
@@ -234,9 +260,7 @@ impl Ingress {
             return;
         }
         self.submit().await;
-        let replica = self.jetstream.clients.replica.get();
-        if replica.is_some_and(|replica| replica.leader() != Leader::Unknown) {
-            drop(timeout(CATCH_UP_TIMEOUT, self.jetstream.current_replica(Instant::now())).await);
-        }
+        // Without a leader, the message is treated like any other that nobody answers.
+        drop(self.jetstream.current_replica(Instant::now()).await);
     }
 }

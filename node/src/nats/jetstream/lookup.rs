@@ -146,7 +146,7 @@ impl Replica {
                 page.into_iter()
                     .map(|committed| (committed.offset, committed.record)),
             );
-            let next = rest.front().map_or(u64::MAX, |offsets| offsets.start);
+            let next = rest.next_offset().max(first + 1);
             unread = &unread[unread.partition_point(|offset| *offset < next)..];
         }
         Ok(records)

@@ -14,13 +14,17 @@ mod lookup;
 mod pipeline;
 mod publish;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
     time::{Instant, sleep, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     record::{Extras, Record},
     rpc::PublishOutcome,
@@ -33,6 +37,7 @@ use super::{Hub, op::Message};
 use crate::{
     leadership::Leader,
     line::Clients,
+    platform::runtime,
     publish::{COMMIT_TIMEOUT, Forward, PublishResult, Submission},
     replica::Replica,
 };
@@ -42,41 +47,53 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before the next look for a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(5);
 
+const NO_LEADER: &str = "this node reaches no leader with a majority";
+
 /// What all `JetStream` clients of a node share.
 pub(super) struct JetStream {
     hub: Arc<Hub>,
     clients: Arc<Clients>,
     routes: Mutex<Arc<Routes>>,
     consumers: Consumers,
+    stop: CancellationToken,
 }
 
 impl JetStream {
-    pub(super) fn new(hub: Arc<Hub>, clients: Arc<Clients>) -> Arc<Self> {
-        Arc::new(Self {
+    /// Starts the tasks that run until `stop` is cancelled.
+    pub(super) fn start(hub: Arc<Hub>, clients: Arc<Clients>, stop: CancellationToken) -> Arc<Self> {
+        let jetstream = Arc::new(Self {
             hub,
             clients,
             routes: Mutex::default(),
             consumers: Consumers::default(),
-        })
+            stop,
+        });
+        runtime::spawn(jetstream.clone().supervise());
+        jetstream
     }
 
-    /// Returns the replica once it has applied everything that was committed before the call.
+    /// Returns the replica once it has applied everything that was committed before the call. Tries until `deadline`,
+    /// but at least once.
     async fn current_replica(&self, deadline: Instant) -> Result<Arc<Replica>, ApiError> {
         loop {
-            let read = async {
-                let replica = self.clients.serving()?;
-                replica
-                    .await_read_index()
-                    .await
-                    .map_err(|error| error.to_string())?;
-                Ok::<_, String>(replica)
-            };
-            match read.await {
+            match self.read_index(deadline).await {
                 Ok(replica) => return Ok(replica),
                 Err(reason) if Instant::now() >= deadline => return Err(ApiError::unavailable(&reason)),
                 Err(_) => sleep(LEADER_PAUSE).await,
             }
         }
+    }
+
+    /// Makes one attempt for [`Self::current_replica`]. It gets a short time even if `deadline` has passed.
+    async fn read_index(&self, deadline: Instant) -> Result<Arc<Replica>, String> {
+        let replica = self.clients.serving()?;
+        if working_leader(&replica) == Leader::Unknown {
+            return Err(NO_LEADER.to_owned());
+        }
+        let deadline = deadline.max(Instant::now() + replica.timings.read_index / 4);
+        let read = timeout_at(deadline, replica.await_read_index()).await;
+        read.map_err(|_| NO_LEADER)?.map_err(|error| error.to_string())?;
+        Ok(replica)
     }
 
     /// Queues records for the leader. Waits for a leader until `deadline`.
@@ -90,7 +107,7 @@ impl JetStream {
         submission.memory = memory;
         loop {
             if let Ok(replica) = self.clients.serving() {
-                match replica.leader() {
+                match working_leader(&replica) {
                     Leader::Own { term } => {
                         replica.publisher.lead(Submission { term, ..submission }).await;
                         return result;
@@ -164,6 +181,15 @@ impl JetStream {
     fn answer_status(&self, reply: &str, status: &str) {
         let block = headers::status(status, &[]);
         self.answer(reply, block.len(), &block);
+    }
+}
+
+/// Returns the leader, unless that is this node and no majority answers it.
+fn working_leader(replica: &Replica) -> Leader {
+    if replica.majority_lost.load(Relaxed) {
+        Leader::Unknown
+    } else {
+        replica.leader()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
 //! effect of the client's earlier messages and acknowledgements.
 //!
-//! The task outlives the connection: what a client has sent before it closed is still stored.
+//! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
 use std::{ops::Range, sync::Arc};
 

@@ -16,7 +16,7 @@ use super::{
     error::{ApiError, require},
     headers,
 };
-use crate::{clock::Moment, nats::op::Message, publish::Stamper};
+use crate::{clock::Moment, publish::Stamper};
 
 /// What the publishers of a stream need to know about it.
 pub(super) struct Target {
@@ -36,14 +36,15 @@ impl Target {
         }
     }
 
-    /// Returns the record of a message. The conditions in its headers are checked when the record is applied.
+    /// Returns the record of a message. The conditions in its `block` of headers are checked when the record is applied.
     pub(super) fn record(
         &self,
-        message: &Message<'_>,
+        subject: &str,
+        block: &[u8],
+        body: Bytes,
         stamper: &Stamper,
         moment: &Moment,
     ) -> Result<Record, ApiError> {
-        let (block, body) = message.body.split_at(message.header_bytes);
         let value = |name: &str| {
             let found = headers::parse(block).find(|(key, _)| *key == name);
             found.map(|(_, value)| value).filter(|value| !value.is_empty())
@@ -52,9 +53,9 @@ impl Target {
         require(is_expected, (400, 10060), "expected stream does not match")?;
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()
-            .is_none_or(|max| message.body.len() <= max);
+            .is_none_or(|max| block.len() + body.len() <= max);
         require(fits, (400, 10054), "message size exceeds maximum allowed")?;
-        let is_short = message.subject.len() <= MAX_KEY_BYTES;
+        let is_short = subject.len() <= MAX_KEY_BYTES;
         require(
             is_short,
             (400, 10003),
@@ -94,7 +95,7 @@ impl Target {
         // A sequence that is no number matches no stream.
         let sequence = |name| value(name).map(|text| text.parse().unwrap_or(u64::MAX));
         let expect_subject = sequence("Nats-Expected-Last-Subject-Sequence").map(|offset| {
-            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(message.subject);
+            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(subject);
             let subject = Pattern::new(subject)
                 .ok()
                 .filter(|_| subject.len() <= MAX_KEY_BYTES);
@@ -104,7 +105,7 @@ impl Target {
         });
         let (headers, header_block) = headers::for_record(block);
         let extras = Extras {
-            key: Some(message.subject.to_owned()),
+            key: Some(subject.to_owned()),
             stream_message: Some(StreamMessage {
                 header_block,
                 expect_id: value("Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned()),
@@ -119,12 +120,7 @@ impl Target {
             binary_safe: true,
             expect: sequence("Nats-Expected-Last-Sequence"),
             extras: Some(Box::new(extras)),
-            ..stamper.record(
-                moment,
-                self.name.clone(),
-                id.as_deref(),
-                Bytes::copy_from_slice(body),
-            )
+            ..stamper.record(moment, self.name.clone(), id.as_deref(), body)
         })
     }
 

@@ -60,7 +60,8 @@ impl Router {
         self.deliver(&clients, message, None);
     }
 
-    /// Returns the largest backlog among this node's subscribers of `subject`, or `None` if there is none.
+    /// Returns the smallest backlog among this node's subscribers of `subject`, or `None` if there is none. So a slow
+    /// observer with a wildcard pauses no consumer.
     pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
         let all = self.subscribers.matching(subject).flat_map(BTreeMap::values);
         let parties = all
@@ -70,7 +71,7 @@ impl Router {
             Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
             Party::Node(_) => None,
         });
-        backlogs.max()
+        backlogs.min()
     }
 
     /// Returns whether a client has subscribed to exactly this subject in this queue group, on this node or `anywhere`.

@@ -1,7 +1,5 @@
 //! Tests who receives a message, and what limits the outboxes.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use super::*;
 use crate::nats::op::Message;
 
@@ -168,6 +166,16 @@ fn a_message_to_many_subscribers_ends_the_turn() {
     }
     router.publish(client, OPTIONS, &message("x", b""));
     assert_eq!([router.ends_turn(), router.ends_turn()], [true, false]);
+}
+
+#[test]
+fn a_closed_outbox_knows_how_many_messages_it_has_not_sent() {
+    let outbox = Router::new(Arc::default()).open_to(RaftId(2));
+    let push = |count| (0..count).for_each(|_| outbox.push_message(&message("x", &[0; 1_000]), None, None));
+    push(50);
+    sent(&outbox);
+    push(100);
+    assert_eq!([outbox.close(), outbox.close()], [100, 100]);
 }
 
 #[test]

@@ -75,6 +75,11 @@ impl State {
     fn check_stream(&self, name: &str, definition: &StreamDefinition, replaces: u64) -> Changed {
         let revision = self.streams.get(name).map_or(0, |stream| stream.revision);
         require(revision == replaces, StreamRefusal::Outdated)?;
+        let without_key = self.topics.get(name).and_then(Topic::newest_untracked);
+        require(
+            !definition.is_work_queue || revision > 0 || without_key.is_none(),
+            StreamRefusal::WorkQueueNeedsKeys,
+        )?;
         let (mut streams, mut subjects) = (1, definition.subjects.len());
         for (_, other) in self.streams.iter().filter(|(other, _)| ***other != *name) {
             let theirs = &other.definition.subjects;
@@ -104,6 +109,13 @@ impl State {
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
             return Ok(());
         };
+        // A stream that has the name of a topic by accident must not delete the topic's records.
+        let limits = |of: &TopicSettings| [of.max_age_ms, of.max_bytes, of.max_records, of.keep_per_key];
+        let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
+        require(
+            !is_takeover || limits(settings) == limits(topic.bounds()),
+            StreamRefusal::TopicHasOtherLimits,
+        )?;
         let settings = TopicSettings {
             // NATS has no such setting, so a NATS client must not lift it.
             deny_delete: topic.bounds().deny_delete,
@@ -309,7 +321,10 @@ impl State {
             .get(stream)
             .is_some_and(|stream| stream.definition.is_work_queue);
         for &(offset, ack) in acks {
-            if consumer.acknowledge(offset, ack, self.clock_ms) && is_work_queue {
+            if consumer.acknowledge(offset, ack, self.clock_ms)
+                && is_work_queue
+                && self.deletable(stream).is_ok()
+            {
                 self.topics.edit(stream, 0, |topic| topic.remove(offset));
             }
         }

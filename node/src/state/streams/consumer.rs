@@ -17,6 +17,8 @@ use crate::state::Topic;
 const PLAN_STEPS: usize = if cfg!(test) { 8 } else { 16_384 };
 /// A plan takes no further message once its messages have this size.
 const PLAN_BYTES: u64 = 2 << 20;
+/// A consumer may have this many pending messages even if others have used up the room of the cluster.
+const ASSURED_PENDING: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer {
@@ -77,6 +79,8 @@ pub struct Plan {
     pub skip_to: u64,
     /// Whether the search stopped at [`PLAN_STEPS`]. The next plan continues it.
     pub is_unfinished: bool,
+    /// Whether the search reached the end of the stream.
+    pub is_at_end: bool,
     next: u64,
 }
 
@@ -186,7 +190,7 @@ impl Consumer {
             let pending = self.pending_count() - plan.abandoned.len() as u64;
             left = left
                 .min(self.definition.max_pending.saturating_sub(pending))
-                .min(room);
+                .min(room.max(ASSURED_PENDING.saturating_sub(pending)));
         }
         for (step, (offset, size)) in self.selector(stream).scan(topic, next).enumerate() {
             plan.is_unfinished = step == PLAN_STEPS;
@@ -199,6 +203,7 @@ impl Consumer {
                 (left, bytes) = (left - 1, bytes + size);
             }
         }
+        plan.is_at_end = topic.next_stored(plan.next).is_none();
         plan.skip_to = plan.offsets.get(redeliveries).copied().unwrap_or(plan.next);
         plan
     }
@@ -232,6 +237,7 @@ impl Consumer {
         self.delivered = (sequence, self.delivered.1.max(offset));
         self.next = self.next.max(offset + 1);
         if self.definition.ack_policy == AckPolicy::None {
+            self.finish(offset);
             self.ack_floor = self.delivered;
         } else {
             let pending = Pending {
@@ -257,6 +263,19 @@ impl Consumer {
             while let Some((&earlier, _)) = self.pending.range(..offset).next() {
                 self.finish(earlier);
             }
+        }
+        if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
+            // The message is pending until it is sent. Otherwise the consumer would skip it.
+            let (attempts, sequence, due_ms) = (0, self.delivered.0.max(1), 0);
+            self.set_pending(
+                offset.max(1),
+                Pending {
+                    attempts,
+                    sequence,
+                    due_ms,
+                },
+            );
+            return false;
         }
         let Some(mut pending) = self.pending.get(&offset).copied() else {
             return false;

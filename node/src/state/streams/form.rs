@@ -13,21 +13,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::BytesMut;
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints},
     stream_op::{ConsumerDefinition, ConsumerStart, StreamDefinition},
 };
 
 use super::{Consumer, Stream, Streams, consumer::Pending};
 
-fn put_numbers(out: &mut BytesMut, numbers: &[u64]) {
-    for number in numbers {
-        put_varint(out, *number);
-    }
-}
-
 impl Streams {
     pub(in crate::state) fn put(&self, out: &mut BytesMut) {
-        put_numbers(
+        put_varints(
             out,
             &[
                 self.streams_revision,
@@ -37,7 +31,7 @@ impl Streams {
         );
         for (name, stream) in &self.by_name {
             put_bytes(out, name.as_bytes());
-            put_numbers(
+            put_varints(
                 out,
                 &[stream.id, stream.revision, stream.created_us.cast_unsigned()],
             );
@@ -84,7 +78,7 @@ impl Streams {
 
 fn put_consumer(out: &mut BytesMut, consumer: &Consumer) {
     consumer.definition.put(out);
-    put_numbers(
+    put_varints(
         out,
         &[
             consumer.id,
@@ -92,10 +86,10 @@ fn put_consumer(out: &mut BytesMut, consumer: &Consumer) {
             consumer.created_us.cast_unsigned(),
         ],
     );
-    put_numbers(out, &[consumer.newest_below, consumer.next]);
-    put_numbers(out, &<[u64; 2]>::from(consumer.delivered));
-    put_numbers(out, &<[u64; 2]>::from(consumer.ack_floor));
-    put_numbers(out, &[consumer.active_ms, consumer.turns.0.len() as u64]);
+    put_varints(out, &[consumer.newest_below, consumer.next]);
+    put_varints(out, &<[u64; 2]>::from(consumer.delivered));
+    put_varints(out, &<[u64; 2]>::from(consumer.ack_floor));
+    put_varints(out, &[consumer.active_ms, consumer.turns.0.len() as u64]);
     for (node, missed) in &consumer.turns.0 {
         put_bytes(out, node.as_bytes());
         put_varint(out, *missed);
@@ -105,7 +99,7 @@ fn put_consumer(out: &mut BytesMut, consumer: &Consumer) {
     }
     put_varint(out, consumer.pending_count());
     for (offset, pending) in &consumer.pending {
-        put_numbers(
+        put_varints(
             out,
             &[*offset, pending.attempts, pending.sequence, pending.due_ms],
         );

@@ -10,6 +10,9 @@ use wiber_protocol::{
 
 use crate::state::{State, Topic, admission::Claims};
 
+/// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
+const WILDCARD_KEYS: usize = 1_024;
+
 impl State {
     /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
     /// so that a retry of a stored message counts as a duplicate.
@@ -40,6 +43,16 @@ impl State {
         if message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id) {
             return refused(StreamRefusal::WrongLastId);
         }
+        let key = record.extras().key.as_deref();
+        let rolled_up = key
+            .filter(|_| message.rollup == Some(Rollup::Subject))
+            .and_then(|key| Pattern::new(key).ok());
+        let mut patterns = rolled_up
+            .iter()
+            .chain(message.expect_subject.as_ref().map(|(subjects, _)| subjects));
+        if patterns.any(|subjects| topic.keys_matching(subjects, None).nth(WILDCARD_KEYS).is_some()) {
+            return refused(StreamRefusal::WideWildcard);
+        }
         if let Some((subjects, expected)) = &message.expect_subject {
             let newest = topic
                 .keys_matching(subjects, None)
@@ -50,14 +63,17 @@ impl State {
             }
         }
         let bounds = topic.bounds();
-        // A rollup makes space, so a full stream takes it.
-        let may_be_full = message.rollup.is_some() && bounds.discard == Discard::New;
-        let stored = record
-            .extras()
-            .key
-            .as_deref()
+        if message.rollup.is_some() && bounds.deny_delete {
+            return Some(PublishOutcome::DeleteDenied);
+        }
+        let stored = key
             .zip(topic.table())
             .map_or(0, |(key, table)| table.version_count(key));
+        // A full stream takes a rollup that replaces messages.
+        let may_be_full = bounds.discard == Discard::New
+            && message
+                .rollup
+                .is_some_and(|rollup| rollup == Rollup::All || stored > 0);
         if rules.refuses_full_subjects
             && !may_be_full
             && bounds.keep_per_key.is_some_and(|keep| stored >= keep)
@@ -70,6 +86,14 @@ impl State {
             PublishOutcome::TopicFull => refused(StreamRefusal::MaxBytes),
             other => Some(other),
         }
+    }
+
+    /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
+    pub(in crate::state) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
+        let is_work_queue = self.streams.get(&record.topic)?.definition.is_work_queue;
+        // A refused dead letter would block its consumer group.
+        let is_refused = is_work_queue && record.extras().key.is_none() && record.group_op.is_none();
+        is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 
     /// Updates the stream of a record that was just stored at `offset`, if its topic is one.

@@ -6,10 +6,10 @@ use wiber_protocol::{
     record::{Batch, Extras, Record},
     rpc::PublishOutcome,
     stream_op::{
-        Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, StreamMessage,
-        StreamOp, StreamRefusal,
+        Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup,
+        StreamMessage, StreamOp, StreamRefusal,
     },
-    topic_op::TopicSettings,
+    topic_op::{Discard, Setting, TopicOp, TopicSettings},
     upkeep::{ClusterLimits, Upkeep},
 };
 
@@ -27,6 +27,14 @@ fn patterns(subjects: &[&str]) -> Vec<Pattern> {
         .iter()
         .map(|subject| Pattern::new(subject).unwrap())
         .collect()
+}
+
+fn record(topic: &str, extras: Extras) -> Record {
+    Record {
+        topic: topic.into(),
+        extras: extras.boxed(),
+        ..Record::default()
+    }
 }
 
 fn definition(subjects: &[&str], replaces: u64) -> StreamOp {
@@ -81,11 +89,7 @@ impl Case {
             stream_op: Some(Box::new(op)),
             ..Extras::default()
         };
-        self.apply(vec![Record {
-            topic: stream.into(),
-            extras: extras.boxed(),
-            ..Record::default()
-        }])
+        self.apply(vec![record(stream, extras)])
     }
 
     fn publish(&mut self, subject: &str, id: &str) -> PublishOutcome {
@@ -95,11 +99,9 @@ impl Case {
             ..Extras::default()
         };
         let record = Record {
-            topic: "S".into(),
             id: id.to_owned(),
             client_id: !id.is_empty(),
-            extras: extras.boxed(),
-            ..Record::default()
+            ..record("S", extras)
         };
         self.apply(vec![record]).outcomes[0]
     }
@@ -206,6 +208,23 @@ fn a_definition_needs_the_current_revision_and_free_subjects() {
 }
 
 #[test]
+fn a_new_stream_does_not_change_the_limits_of_a_topic_with_records() {
+    let (mut case, mut limited) = (Case::new(), definition(&[], 0));
+    if let StreamOp::Define { settings, .. } = &mut limited {
+        settings.max_records = Some(1);
+    }
+    case.apply(vec![record("audit", Extras::default()); 2]);
+    assert_eq!(
+        case.change("audit", limited).outcomes,
+        [PublishOutcome::Stream(StreamRefusal::TopicHasOtherLimits)]
+    );
+    assert_eq!(
+        case.change("audit", definition(&[], 0)).outcomes,
+        [PublishOutcome::TopicChanged { removed: 0 }]
+    );
+}
+
+#[test]
 fn a_rare_match_does_not_stall_behind_an_unacknowledged_message() {
     let mut case = Case::new();
     case.fill(&format!("a{}aa", "b".repeat(2_000)));
@@ -254,6 +273,77 @@ fn an_attempt_that_was_never_sent_does_not_count() {
     case.deliver();
     case.ack(1, Ack::Unsent(7));
     assert_eq!(case.deliver(), []);
+}
+
+#[test]
+fn a_consumer_without_acknowledgements_does_not_skip_an_unsent_message() {
+    let mut case = Case::new();
+    case.fill("aa");
+    let unacknowledged = ConsumerDefinition {
+        ack_policy: AckPolicy::None,
+        ..worker(&[])
+    };
+    case.define(unacknowledged, 0);
+    case.deliver();
+    case.ack(2, Ack::Unsent(1));
+    assert_eq!([case.deliver(), case.deliver()], [vec![(2, 1)], vec![]]);
+}
+
+#[test]
+fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
+    let mut case = Case::new();
+    for subject in 0..2_000 {
+        case.publish(&format!("s.{subject}"), "");
+    }
+    let roll_up = |case: &mut Case, subject: &str, setting| {
+        let change = Extras {
+            topic_op: Some(TopicOp::Set(vec![Setting::Discard(Discard::New), setting])),
+            ..Extras::default()
+        };
+        let message = Extras {
+            key: Some(subject.to_owned()),
+            stream_message: Some(StreamMessage {
+                rollup: Some(Rollup::Subject),
+                ..StreamMessage::default()
+            }),
+            ..Extras::default()
+        };
+        case.apply([change, message].map(|extras| record("S", extras)).into())
+            .outcomes[1]
+    };
+    let full = || Setting::MaxRecords(Some(2_000));
+    assert!(matches!(
+        roll_up(&mut case, "s.1", full()),
+        PublishOutcome::Published { .. }
+    ));
+    assert_eq!(
+        roll_up(&mut case, "s.new", full()),
+        PublishOutcome::Stream(StreamRefusal::MaxMessages)
+    );
+    assert_eq!(
+        roll_up(&mut case, "s.*", full()),
+        PublishOutcome::Stream(StreamRefusal::WideWildcard)
+    );
+    assert_eq!(
+        roll_up(&mut case, "s.1", Setting::DenyDelete(true)),
+        PublishOutcome::DeleteDenied
+    );
+}
+
+#[test]
+fn a_work_queue_has_no_record_that_it_cannot_delete() {
+    let (mut case, mut queue) = (Case::new(), definition(&[], 0));
+    if let StreamOp::Define { definition, .. } = &mut queue {
+        definition.is_work_queue = true;
+    }
+    let refused = [PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys)];
+    case.apply(vec![record("old", Extras::default())]);
+    assert_eq!(case.change("old", queue.clone()).outcomes, refused);
+    case.change("new", queue);
+    assert_eq!(
+        case.apply(vec![record("new", Extras::default())]).outcomes,
+        refused
+    );
 }
 
 #[test]

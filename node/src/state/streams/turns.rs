@@ -20,7 +20,7 @@ impl Turns {
         self.position(node).unwrap_or(0)
     }
 
-    /// Returns the number of nodes that want messages, if `node` is one of them.
+    /// Returns the number of nodes that want messages, including `node`.
     pub fn count_with(&self, node: &str) -> usize {
         self.0.len() + usize::from(self.position(node).is_none())
     }

@@ -14,7 +14,7 @@ pub struct Row {
     pub clock_ms: u64,
     /// The time to live, or 0 if the record has none.
     pub ttl_ms: u64,
-    /// The size of the body.
+    /// See [`wiber_protocol::record::Record::stored_bytes`].
     pub bytes: u32,
     pub key: Option<Arc<str>>,
     pub ends_key: bool,

@@ -189,3 +189,27 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
     let sequences: BTreeSet<_> = deliveries.iter().map(|(sequence, _)| sequence).collect();
     assert_eq!(sequences.len(), stored.len());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_majority_refuses_instead_of_keeping_silent() {
+    let mut cluster = start("lan");
+    create_orders(&connect(&cluster, 0).await).await;
+    // A busy machine can change the leader before the others are killed. The survivor must refuse in either role.
+    let survivor = cluster.wait_for_leader();
+    let context = connect(&cluster, survivor).await;
+    (0..3)
+        .filter(|at| *at != survivor)
+        .for_each(|at| cluster.kill(at));
+    let refusal = format!("{:?}", context.get_stream("ORDERS").await.unwrap_err());
+    assert!(refusal.contains("10008"), "{refusal}");
+    let refusal = format!(
+        "{:?}",
+        context
+            .publish("orders.eu", "".into())
+            .await
+            .unwrap()
+            .await
+            .unwrap_err()
+    );
+    assert!(refusal.contains("nothing was stored"), "{refusal}");
+}

@@ -81,6 +81,8 @@ impl LineError {
     pub const BATCH_TOO_LARGE: Self =
         Self::Usage("a batch has at most 2097152 bytes of messages, ids, keys and headers");
     pub const DELAY_IN_BATCH: Self = Self::Usage("a message in a batch cannot have --delay or --at");
+    pub const NEEDS_KEY: Self =
+        Self::Usage("this topic is a NATS work queue, so a message needs --key with its subject");
     pub const NOT_IN_BATCH: Self = Self::Usage("a batch contains only PUBLISH commands");
 
     /// Appends the reply line, with its line end.

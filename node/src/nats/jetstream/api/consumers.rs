@@ -108,6 +108,10 @@ impl Api<'_> {
             Some((old, _)) => {
                 require(action != Action::Create, (400, 10148), "consumer already exists")?;
                 config.check_update(old)?;
+                // A short `inactive_threshold` would delete the consumer.
+                if !old.durable_name.is_empty() && config.inactive_time() != old.inactive_time() {
+                    self.require(TopicRight::Manage, stream)?;
+                }
             }
             None => require(action != Action::Update, (400, 10149), "consumer does not exist")?,
         }

@@ -3,12 +3,7 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use wiber_protocol::{
-    pattern::Pattern,
-    record::Record,
-    rpc::PublishOutcome,
-    stream_op::{StreamOp, StreamRefusal},
-};
+use wiber_protocol::{pattern::Pattern, record::Record, stream_op::StreamOp};
 
 use super::{Answered, Api};
 use crate::{
@@ -70,7 +65,7 @@ impl Api<'_> {
                 _ => return Err(ApiError::BAD_REQUEST),
             };
             let offset = offset.ok_or(ApiError::NO_MESSAGE)?;
-            // If a newer value has just replaced the record, the key still has a value.
+            // If the record was deleted after the search, search again.
             if let Some(record) = self.replica.read_offset(stream, offset).await? {
                 return Ok((offset, record));
             }
@@ -141,11 +136,8 @@ impl Api<'_> {
     pub(super) async fn delete_message(&self, stream: &str) -> Answered {
         let (DeleteRequest { seq: offset, .. }, config) = self.deletion(stream)?;
         require(!config.deny_delete, (500, 10057), "message delete not permitted")?;
-        let unknown = self
-            .jetstream
-            .refusal(stream, PublishOutcome::Stream(StreamRefusal::NoSuchMessage));
         match self.change(stream, StreamOp::DeleteMessage { offset }).await {
-            Err(error) if error == unknown => {
+            Err(error) if error == ApiError::NO_SEQUENCE => {
                 Err(ApiError::new(400, 10043, format!("sequence {offset} not found")))
             }
             deleted => deleted.map(|_| json!({ "success": true })),

@@ -175,9 +175,8 @@ impl Api<'_> {
                 self.create_consumer(stream, name, &filter.join(".")).await
             }
             ["CONSUMER", "INFO", stream, name] => {
-                self.visible(stream)
-                    .map(|()| self.consumer_info(stream, name))?
-                    .await
+                self.visible(stream)?;
+                self.consumer_info(stream, name).await
             }
             ["CONSUMER", "DELETE", stream, name] => self.delete_consumer(stream, name).await,
             ["CONSUMER", "NAMES", stream] => self.list_consumers(stream, false).await,

@@ -109,7 +109,7 @@ impl Api<'_> {
             self.change(name, config.define(0)).await?;
         }
         let mut info = self.stream_info(name).await?;
-        // `nats-server` says so for a stream that existed, too.
+        // `nats-server` also sets `did_create` for a stream that existed.
         info["did_create"] = json!(true);
         Ok(info)
     }

@@ -18,6 +18,7 @@ use crate::nats::jetstream::error::{ApiError, require};
 const INVALID: (u16, u16) = (400, 10012);
 /// The highest `max_ack_pending`. A consumer without a limit of its own has this one.
 const MAX_ACK_PENDING: i64 = 65_536;
+const MAX_WAITING: i64 = 10_000;
 const MAX_FILTERS: usize = 256;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,9 +151,9 @@ impl ConsumerConfig {
         } else {
             or(&mut self.max_waiting, 512);
             require(
-                self.max_waiting > 0,
+                (1..=MAX_WAITING).contains(&self.max_waiting),
                 (400, 10087),
-                "consumer max waiting needs to be positive",
+                "consumer max waiting needs to be positive, and at most 10000",
             )?;
             require(
                 self.idle_heartbeat == 0,
@@ -290,13 +291,14 @@ impl ConsumerConfig {
         require(
             is_consistent,
             (400, 10094),
-            "opt_start_time (RFC 3339) and the deliver policy by_start_time need each other",
+            "the deliver policy by_start_time, and no other, needs an opt_start_time such as 2026-01-02T03:04:05Z",
         )
     }
 
     /// Fails if the consumer must not change from `old` to this configuration.
     pub(in crate::nats) fn check_update(&self, old: &Self) -> Result<(), ApiError> {
         let forbidden = [
+            (self.durable_name != old.durable_name, "durable name"),
             (self.deliver_policy != old.deliver_policy, "deliver policy"),
             (
                 self.mem_storage != old.mem_storage || self.is_local() != old.is_local(),

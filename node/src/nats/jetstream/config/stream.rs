@@ -111,14 +111,20 @@ impl StreamConfig {
     /// Returns the configuration with the current settings of its topic, which Wiber's own clients can change too.
     pub(in crate::nats) fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
+        let max_age = match settings.max_age_ms {
+            same if same == millis(self.max_age) => self.max_age,
+            other => number(other).max(0).saturating_mul(1_000_000),
+        };
         Self {
             max_msgs: number(settings.max_records),
             max_bytes: number(settings.max_bytes),
             max_msgs_per_subject: number(settings.keep_per_key),
             discard: settings.discard,
-            max_age: match settings.max_age_ms {
-                same if same == millis(self.max_age) => self.max_age,
-                other => number(other).max(0).saturating_mul(1_000_000),
+            max_age,
+            duplicate_window: if max_age > 0 {
+                self.duplicate_window.min(max_age)
+            } else {
+                self.duplicate_window
             },
             ..self
         }

@@ -199,8 +199,8 @@ impl Courier<'_> {
 
     async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
         let (served, (ahead, nodes)) = (self.served, round.turns);
-        let is_scarce = nodes > 1 && (round.grants.len() as u64) < demand.max(2);
-        if is_scarce {
+        // With enough messages for everybody, no node needs to wait.
+        if nodes > 1 && ((round.grants.len() as u64) < demand || round.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 sleep(
                     served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT
@@ -341,7 +341,7 @@ impl Courier<'_> {
             newest_below,
             ..Selector::of(&served.key.0, &definition.filters)
         };
-        // Clients take 0 for the end of the stream, so 0 must be exact, and so must "not 0".
+        // Clients take 0 for the end of the stream. So the old count is used only while a message is known to remain.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

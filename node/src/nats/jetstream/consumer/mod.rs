@@ -68,6 +68,8 @@ struct Inner {
     pulls: Pulls,
     /// When a client of this node last pulled or waited.
     used_at: Option<Instant>,
+    /// The earliest time for the next check whether the consumer is in use.
+    check_at: Instant,
     /// When the task of the timers wakes next.
     tick_at: Option<Instant>,
 }
@@ -184,13 +186,14 @@ impl JetStream {
                     local,
                     config: (Arc::default(), 0),
                     pulls: Pulls::default(),
+                    check_at: Instant::now(),
                     tick_at: None,
                 }),
                 has_demand: Notify::new(),
                 has_timers: Notify::new(),
                 ended: CancellationToken::new(),
             });
-            runtime::spawn(served.clone().run());
+            runtime::spawn(self.stop.clone().run_until_cancelled_owned(served.clone().run()));
             served
         });
         served.clone()
@@ -222,8 +225,14 @@ impl JetStream {
         }
     }
 
-    /// Reviews the consumers whenever one is defined or deleted. Runs forever.
-    pub(in crate::nats) async fn supervise(self: Arc<Self>) {
+    /// Reviews the consumers whenever one is defined or deleted, until the node stops.
+    pub(super) async fn supervise(self: Arc<Self>) {
+        self.stop.run_until_cancelled(self.review_at_changes()).await;
+        // The consumers refer back to this value, so they would keep it alive.
+        self.consumers.served.lock().clear();
+    }
+
+    async fn review_at_changes(self: &Arc<Self>) {
         let replica = self.clients.replica.filled().await;
         let (mut applied, mut reviewed) = (replica.watermarks.applied(), 0);
         loop {
@@ -340,7 +349,8 @@ impl Served {
     }
 
     fn add(&self, inner: &mut Inner, pull: Pull) {
-        let due = pull.due();
+        let check_at = inner.config.0.inactive_time().map(|_| inner.check_at);
+        let due = pull.due().into_iter().chain(check_at).min();
         if inner
             .tick_at
             .is_none_or(|tick_at| due.is_some_and(|due| due < tick_at))

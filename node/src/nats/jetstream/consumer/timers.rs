@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep_until};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 
 use super::{Inner, Served};
-use crate::{leadership::Leader, platform::runtime};
+use crate::{leadership::Leader, nats::jetstream::working_leader, platform::runtime};
 
 /// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
 const CHECKS: u32 = 4;
@@ -15,8 +15,7 @@ const SHORTEST_CHECK: Duration = Duration::from_millis(10);
 impl Served {
     /// Runs until the consumer is deleted or, if it is local, unused for too long.
     pub(super) async fn keep_timers(&self) {
-        let mut check_at = Instant::now();
-        while let Some(tick_at) = self.tick(&mut check_at) {
+        while let Some(tick_at) = self.tick() {
             tokio::select! {
                 biased;
                 () = self.has_timers.notified() => {}
@@ -26,9 +25,9 @@ impl Served {
     }
 
     /// Does what is due, and returns when to call it again. Returns `None` if the consumer has ended.
-    fn tick(&self, check_at: &mut Instant) -> Option<Instant> {
+    fn tick(&self) -> Option<Instant> {
         // A heartbeat says that the client has missed nothing. A node without a leader does not know that.
-        let is_informed = self.replica.leader() != Leader::Unknown;
+        let is_informed = working_leader(&self.replica) != Leader::Unknown;
         let (mut inner, now) = (self.inner.lock(), Instant::now());
         let was_bound = inner.pulls.len() > 0;
         let config = self.config(&mut inner)?;
@@ -39,14 +38,19 @@ impl Served {
             is_informed.then_some(delivered),
         );
         if let Some(inactive) = config.inactive_time() {
-            if *check_at <= now {
-                *check_at = now + (inactive / CHECKS).max(SHORTEST_CHECK);
+            // An unused replicated consumer needs no checks. Its next pull is reported at once.
+            let is_watched = self.is_local || inner.used_at.is_some() || inner.pulls.len() > 0;
+            if inner.check_at <= now && is_watched {
+                inner.check_at = now + (inactive / CHECKS).max(SHORTEST_CHECK);
                 self.check_use(&mut inner, now, inactive)?;
             }
-            next = next.into_iter().chain([*check_at]).min();
+            next = next
+                .into_iter()
+                .chain(Some(inner.check_at).filter(|at| *at > now))
+                .min();
         }
         if config.is_push() && inner.pulls.len() == 0 && was_bound {
-            // The other half of the task must wait for the next subscriber.
+            // `deliver` must wait for the next subscriber.
             self.has_demand.notify_one();
         }
         inner.tick_at = next;
