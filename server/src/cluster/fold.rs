@@ -20,7 +20,7 @@ use wiber_protocol::{
     config::NodeSpec,
     event::{TraceBatch, TraceEvent},
     ids::ClusterId,
-    status::{NodeStatus, Role},
+    status::{NodeStatus, Role, Standing},
 };
 
 pub(super) use self::liveness::SILENCE_TICK;
@@ -55,9 +55,9 @@ struct NodeFold {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Set once a cluster event has said why the node takes no part in the cluster: the process id, and whether the
-    /// reason was the node's own. A change of either is a new event.
-    explained: Option<(u32, bool)>,
+    /// Set once a cluster event has said why the node takes no part in the cluster: the process id, whether the
+    /// reason was the node's own, and the node's standing. A change of any of them is a new event.
+    explained: Option<(u32, bool, Standing)>,
 }
 
 impl NodeFold {

@@ -32,7 +32,10 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     wait_for("n1 has joined with its new data directory", TIMEOUT, || {
         let status = home.cluster.status(1)?;
         let members = status["members"].as_array()?;
-        let is_moved = |member: &Value| member["id"] == "n1" && member["port"] != home.nodes[0].1;
+        // A learner has not joined yet: if the first n1 starts again now, the learner never catches up.
+        let is_moved = |member: &Value| {
+            member["id"] == "n1" && member["port"] != home.nodes[0].1 && member["voter"] == true
+        };
         members.iter().any(is_moved).then_some(())
     });
     home.post("/api/nodes/n1/start", "");

@@ -98,7 +98,7 @@ impl Fold {
             let explained = text
                 .as_ref()
                 .and(fold.view.status.as_ref())
-                .map(|status| (status.pid, status.out_of_service.is_some()));
+                .map(|status| (status.pid, status.out_of_service.is_some(), standing));
             let was_explained = std::mem::replace(&mut fold.explained, explained) == explained;
             if let Some(text) = text.filter(|_| !was_explained) {
                 self.add_event(Some(node), at_ms, text);
