@@ -95,7 +95,7 @@ pub struct DeliveryRequest {
 }
 
 /// A change to a stream. A *revision* is the index of the log entry that last defined a stream or a consumer. A change
-/// that `replaces` another revision than the current one is refused. 0 stands for "does not exist".
+/// is refused unless its `replaces` is the current revision. A stream or consumer that does not exist has revision 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamOp {
     /// Creates or updates the stream. A new stream takes over an existing topic, or else begins at `first_offset`.

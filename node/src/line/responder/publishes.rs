@@ -6,8 +6,7 @@ use tokio::{sync::mpsc, time::timeout_at};
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
-    line::LineError,
-    line::Reply,
+    line::{LineError, Reply},
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
 };

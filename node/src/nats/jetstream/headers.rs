@@ -67,7 +67,7 @@ pub(super) fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
 }
 
 /// Returns the subject of a record. Wiber's own clients can put any text into a key, but white space would break the
-/// control line. So it is percent-encoded.
+/// control line. So this function percent-encodes white space.
 pub(super) fn subject_of(record: &Record) -> Cow<'_, str> {
     let subject = record.extras().key.as_deref().unwrap_or(&record.topic);
     if !subject.bytes().any(|byte| byte.is_ascii_whitespace()) {

@@ -41,7 +41,8 @@ struct ListRequest {
 }
 
 impl CreateRequest {
-    /// Checks the request against the parts of its subject, which may be empty, and puts the name into its configuration.
+    /// Parses a request, and puts the consumer's name into its configuration. `stream`, `name` and `filter` come from the
+    /// request's subject and must agree with its body. `name` and `filter` may be empty.
     fn parse(body: &[u8], stream: &str, name: &str, filter: &str) -> Result<Self, ApiError> {
         let mut request: Self = config::parse(body)?;
         let config = &mut request.config;

@@ -78,13 +78,17 @@ impl Served {
             counted: None,
             has_waited_turn: false,
         };
+        let mut last_error = None;
         loop {
             match courier.step().await {
                 Ok(()) => {}
                 Err(_) if !self.exists() => return,
                 Err(error) => {
                     let (stream, name) = &self.key;
-                    tracing::debug!(target: "nats", "cannot deliver for the consumer {name} of {stream}: {}", error.description);
+                    if last_error.as_ref() != Some(&error) {
+                        tracing::warn!(target: "nats", "cannot deliver for the consumer {name} of {stream}, trying again: {}", error.description);
+                    }
+                    last_error = Some(error);
                     sleep(RETRY_PAUSE).await;
                 }
             }
@@ -111,6 +115,10 @@ impl Served {
 impl Courier<'_> {
     /// Does one round, or waits until one may be possible.
     async fn step(&mut self) -> Result<(), ApiError> {
+        // A request whose result was unknown may have been committed. Its messages precede those of the next round.
+        if let Ok(late) = self.mailbox.results.try_recv() {
+            return self.send(late, BTreeMap::new()).await;
+        }
         let served = self.served;
         let subscribed = served.jetstream.hub.subscribed.notified();
         let mut changed = served.replica.watermarks.topic(&served.key.0);
