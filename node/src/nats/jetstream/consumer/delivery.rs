@@ -18,16 +18,14 @@ use wiber_protocol::{
 };
 
 use super::{
-    Served, acks,
+    Served,
+    outgoing::Outgoing,
     pulls::{Demand, Pull},
 };
 use crate::{
     deliveries::Mailbox,
     metrics::count,
-    nats::{
-        jetstream::{error::ApiError, headers, time_text},
-        op::Message,
-    },
+    nats::jetstream::{error::ApiError, time_text},
     publish::COMMIT_TIMEOUT,
     state::{Delivery, Grant, Plan, Selector},
 };
@@ -388,51 +386,5 @@ impl Courier<'_> {
             let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
             jetstream.answer(&subject, 0, advisory.to_string().as_bytes());
         }
-    }
-}
-
-/// A delivery as the client gets it.
-struct Outgoing<'a> {
-    subject: std::borrow::Cow<'a, str>,
-    reply: String,
-    header_bytes: usize,
-    body: std::borrow::Cow<'a, [u8]>,
-}
-
-impl<'a> Outgoing<'a> {
-    fn new(served: &Served, record: &'a Record, grant: Grant, remaining: u64, headers_only: bool) -> Self {
-        let size: headers::Added<'_> = &[("Nats-Msg-Size", &record.body.len())];
-        let mut block = headers::of_record(record, if headers_only { size } else { &[] });
-        let header_bytes = block.len();
-        let body = if block.is_empty() {
-            (*record.body).into()
-        } else {
-            block.extend_from_slice(if headers_only { &[] } else { &record.body });
-            block.into()
-        };
-        Self {
-            subject: headers::subject_of(record),
-            reply: acks::subject(
-                (&served.key.0, &served.key.1),
-                grant,
-                record.corrected_us,
-                remaining,
-            ),
-            header_bytes,
-            body,
-        }
-    }
-
-    fn message(&self) -> Message<'_> {
-        Message {
-            subject: &self.subject,
-            reply: &self.reply,
-            header_bytes: self.header_bytes,
-            body: &self.body,
-        }
-    }
-
-    fn size(&self) -> usize {
-        self.message().size_bytes()
     }
 }

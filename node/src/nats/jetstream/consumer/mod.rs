@@ -6,7 +6,9 @@
 
 pub(super) mod acks;
 mod delivery;
+mod outgoing;
 mod pulls;
+mod request;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -21,8 +23,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
-pub(super) use self::pulls::PullRequest;
 use self::pulls::{Pull, Pulls};
+pub(super) use self::request::PullRequest;
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
 use crate::{
     platform::runtime,
