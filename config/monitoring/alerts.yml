@@ -125,7 +125,7 @@ groups:
           severity: warning
         annotations:
           summary: "The group {{ $labels.group }} of {{ $labels.topic }} gave up on records."
-          description: "Read its dead-letter topic to see which records fail."
+          description: "Read its dead-letter topic to see which records fail. A NATS consumer names them in its MAX_DELIVERIES advisories."
 
       - alert: WiberClockNotSynchronised
         expr: wiber_clock_synchronised == 0

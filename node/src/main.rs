@@ -1,6 +1,6 @@
 //! `wiber-node`: one node of a Wiber cluster.
 
-use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc};
+use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc, time::Duration};
 
 use rand::Rng;
 use tokio::signal::unix::{SignalKind, signal};
@@ -176,6 +176,11 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
     Ok((start, ports, security, folder, console))
 }
 
+/// After SIGUSR2, NATS clients have this long to move to another node.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
+/// The time for sending the notice of a stop to the NATS clients.
+const NOTICE_TIME: Duration = Duration::from_millis(50);
+
 async fn run(
     start: Start,
     ports: Ports,
@@ -197,11 +202,28 @@ async fn run(
             hangup.recv().await;
         }
     };
+    let lame_duck = start.nats.as_ref().map(|info| info.lame_duck.clone());
+    let mut drain = signal(SignalKind::user_defined2())?;
     tokio::spawn(async move {
-        tokio::select! {
-            () = hung_up => {}
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+        let mut signalled = std::pin::pin!(async {
+            tokio::select! {
+                () = hung_up => {}
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+        });
+        let drains = tokio::select! {
+            () = &mut signalled => false,
+            _ = drain.recv() => true,
+        };
+        if let Some(lame_duck) = lame_duck {
+            lame_duck.cancel();
+            if drains {
+                tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
+                // Another signal ends the wait.
+                drop(tokio::time::timeout(DRAIN_TIME, signalled).await);
+            }
+            tokio::time::sleep(NOTICE_TIME).await;
         }
         stopping.cancel();
     });

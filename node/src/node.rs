@@ -424,6 +424,7 @@ impl Node {
         spawn_until(ended, crate::log_format::run(replica()));
         spawn_until(ended, crate::cleaning::run(replica()));
         spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));
+        spawn_until(ended, nats::summarise_consumers(replica()));
         if self.nats.is_some() {
             let (hub, transport) = (self.server.nats.clone(), self.machine.transport.clone());
             spawn_until(ended, nats::mesh::connect_all(hub, replica(), transport));

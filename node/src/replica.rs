@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use tokio::{sync::watch, time::Instant};
-use wiber_protocol::{ids::RaftId, membership::Member};
+use wiber_protocol::{ids::RaftId, line::GroupLine, membership::Member};
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
@@ -37,6 +37,8 @@ pub struct Replica {
     pub state: Arc<RwLock<State>>,
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
+    /// A recent summary of each replicated NATS consumer, with the offset of its first undelivered message.
+    pub nats_consumers: Mutex<Vec<(GroupLine, u64)>>,
     pub rates: Arc<Rates>,
     pub publisher: Publisher,
     pub links: Arc<Links>,

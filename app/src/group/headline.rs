@@ -2,7 +2,7 @@
 
 use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
 
-use super::{Groups, events, parts::text_if, track::pending_count};
+use super::{Groups, events, nats, parts::text_if, track::pending_count};
 use crate::words::{counted, grouped};
 
 pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
@@ -56,6 +56,9 @@ pub(super) fn normal_state(topic: &TopicGroups, group: &GroupReport) -> String {
 }
 
 pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
+    if let Some(consumer) = &group.nats {
+        return nats::explanation(&group.summary, consumer);
+    }
     let (summary, pending) = (&group.summary, pending_count(group));
     let state = match summary.members {
         None => {

@@ -38,11 +38,11 @@ fn held(group: &GroupReport, member: u64) -> Vec<&PendingRecords> {
         .collect()
 }
 
-fn count(runs: &[&PendingRecords]) -> u64 {
+pub(super) fn count(runs: &[&PendingRecords]) -> u64 {
     runs.iter().map(|run| run.offsets.count()).sum()
 }
 
-fn named(runs: &[&PendingRecords]) -> String {
+pub(super) fn named(runs: &[&PendingRecords]) -> String {
     offsets(
         &runs.iter().map(|run| run.offsets.clone()).collect::<Vec<_>>(),
         count(runs),
@@ -50,7 +50,7 @@ fn named(runs: &[&PendingRecords]) -> String {
 }
 
 /// Draws a column for each step in which a member received messages that it still holds.
-fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> String {
+pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> String {
     let step_of = |run: &PendingRecords| {
         (timeout_ms.saturating_sub(run.remaining_ms) * STEPS / timeout_ms.max(1)).min(STEPS - 1)
     };

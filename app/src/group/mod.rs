@@ -5,6 +5,7 @@ mod events;
 mod headline;
 mod members;
 mod moving;
+mod nats;
 pub mod page;
 pub(crate) mod parts;
 mod readers;
@@ -17,10 +18,11 @@ mod track;
 mod trend;
 
 use leptos::prelude::*;
-use wiber_protocol::group_report::{GroupReport, TopicGroups};
+use wiber_protocol::group_report::{GroupReport, TopicGroups, nats_consumer};
 
 pub use self::{
     headline::trouble,
+    nats::stream_note,
     page::GroupPage,
     readers::readers,
     states::{squares, states},
@@ -49,7 +51,10 @@ impl Groups {
             if topic.is_empty() || only.as_deref() == Some("") {
                 return String::new();
             }
-            let query = only.map(|name| format!("?group={}", encoded(&name)));
+            let query = only.map(|name| match nats_consumer(&name) {
+                Some(consumer) => format!("?consumer={}", encoded(consumer)),
+                None => format!("?group={}", encoded(&name)),
+            });
             format!(
                 "/api/topics/{}/groups{}",
                 encoded(&topic),
@@ -104,6 +109,10 @@ impl Group {
         read: impl Fn(&TopicGroups, &GroupReport) -> String + Send + Sync + 'static,
     ) -> Memo<String> {
         memo(move || self.read(&read))
+    }
+
+    fn is_nats(self) -> bool {
+        nats_consumer(&self.name.get()).is_some()
     }
 
     fn href(self) -> Memo<String> {

@@ -86,7 +86,7 @@ fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> String {
 pub(super) fn position(group: Group) -> AnyView {
     let (typed, moving) = (RwSignal::new(String::new()), Operation::default());
     let (mut rows, mut form) = (vec![readers::row(group)], None);
-    if may(UserRole::Operate) {
+    if may(UserRole::Operate) && !group.is_nats() {
         let submit = move |event: SubmitEvent| {
             event.prevent_default();
             if let Some(next_offset) = group.all.read(|topic| target(topic, &typed.get())) {

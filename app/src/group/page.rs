@@ -11,6 +11,7 @@ use super::{
     headline,
     members::members,
     moving::position,
+    nats,
     parts::{Operation, link, paragraph, parameter, span, stale_note},
     settings::{deletion, settings},
     trend::trend,
@@ -66,6 +67,11 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
                 "deleted",
                 "The topic’s messages stay. A member that joins under this name creates a new group.",
             )
+        } else if group.is_nats() {
+            (
+                "no such consumer",
+                "A NATS client has deleted it, it was inactive for too long, or it never existed.",
+            )
         } else {
             (
                 "no such group",
@@ -101,11 +107,27 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
 }
 
 fn figures(group: Group, deleting: Operation) -> AnyView {
+    let (left, right) = if group.is_nats() {
+        (
+            vec![nats::pending(group), nats::settings(group)],
+            vec![trend(group)],
+        )
+    } else {
+        (
+            vec![members(group), events(group)],
+            vec![
+                dead_letters(group),
+                trend(group),
+                settings(group),
+                deletion(group, deleting),
+            ],
+        )
+    };
     view! {
         {position(group)}
         <div class="two">
-            <div>{vec![members(group), events(group)]}</div>
-            <div>{vec![dead_letters(group), trend(group), settings(group), deletion(group, deleting)]}</div>
+            <div>{left}</div>
+            <div>{right}</div>
         </div>
     }
     .into_any()

@@ -131,12 +131,16 @@ pub(super) fn row(group: Group) -> AnyView {
             _ => track::age_of(topic, group.summary.next_offset.max(topic.log_start_offset)),
         }),
         figure("num", "in flight", |topic, group| {
-            let held = group.pending.iter().filter(|run| !run.has_failed);
+            let failed = group.pending.iter().filter(|run| run.has_failed);
+            let failed: u64 = failed.map(|run| run.offsets.count()).sum();
             topic
                 .is_detailed
-                .then(|| count_or_none(held.map(|run| run.offsets.count()).sum()))
+                .then(|| count_or_none(track::pending_count(group) - failed))
         }),
-        figure("num", "members", |_, group| group.summary.members.map(grouped)),
+        figure("num", "members", |_, group| match group.nats {
+            Some(_) => Some(NONE.to_owned()),
+            None => group.summary.members.map(grouped),
+        }),
         figure("num", "redelivered", |_, group| {
             Some(count_or_none(group.summary.redelivered))
         }),

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::{
-    Groups,
+    Groups, nats,
     parts::{link, span, text_if},
 };
 use crate::{
@@ -24,27 +24,32 @@ pub(super) enum State {
     Waiting,
     Undelivered,
     Dead,
+    /// The filter of a NATS consumer leaves the message out.
+    Filtered,
     /// The nodes tell no details.
     Unknown,
 }
 
 impl State {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Done,
         Self::InFlight,
         Self::Waiting,
         Self::Undelivered,
         Self::Dead,
+        Self::Filtered,
         Self::Unknown,
     ];
 
-    pub(super) fn of(topic: &TopicGroups, group: &GroupReport, offset: u64) -> Self {
+    pub(super) fn of(topic: &TopicGroups, group: &GroupReport, offset: u64, key: Option<&str>) -> Self {
         match group.pending.iter().find(|run| run.offsets.contains(offset)) {
             Some(run) if run.has_failed => Self::Waiting,
             Some(_) => Self::InFlight,
+            None if nats::leaves_out(group, key) => Self::Filtered,
             // The message is newer than the report.
             None if offset > topic.high_watermark => Self::Unknown,
             None if offset >= group.undelivered_from => Self::Undelivered,
+            None if nats::may_be_unlisted(group, offset) => Self::Unknown,
             None if group.dead.iter().flatten().any(|letter| letter.offset == offset) => Self::Dead,
             None if topic.is_detailed || offset < group.summary.next_offset => Self::Done,
             None => Self::Unknown,
@@ -58,6 +63,7 @@ impl State {
             Self::Waiting => "to be delivered again",
             Self::Undelivered => "not delivered yet",
             Self::Dead => "dead letter",
+            Self::Filtered => "left out by the filter",
             Self::Unknown => "not known",
         }
     }
@@ -69,6 +75,7 @@ impl State {
             Self::Waiting => "waiting",
             Self::Undelivered => "undelivered",
             Self::Dead => "dead",
+            Self::Filtered => "filtered",
             Self::Unknown => "unknown",
         };
         format!(r#"<i class="is-{name}"></i>"#)
@@ -76,11 +83,11 @@ impl State {
 }
 
 /// Returns each square of a message, with the groups that it stands for.
-pub(super) fn summary(topic: &TopicGroups, offset: u64) -> Vec<(State, String)> {
+pub(super) fn summary(topic: &TopicGroups, offset: u64, key: Option<&str>) -> Vec<(State, String)> {
     let states: Vec<_> = topic
         .groups
         .iter()
-        .map(|group| State::of(topic, group, offset))
+        .map(|group| State::of(topic, group, offset, key))
         .collect();
     if states.len() <= MAX_SQUARES {
         return states
@@ -96,8 +103,13 @@ pub(super) fn summary(topic: &TopicGroups, offset: u64) -> Vec<(State, String)> 
 }
 
 /// Shows a square for each group.
-pub fn squares(groups: Groups, offset: u64) -> AnyView {
-    let all = move || groups.read(|topic| summary(topic, offset)).into_iter();
+pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
+    let key = StoredValue::new(key);
+    let all = move || {
+        groups
+            .read(|topic| summary(topic, offset, key.read_value().as_deref()))
+            .into_iter()
+    };
     let label = memo(move || {
         all()
             .map(|(state, who)| format!("{who}: {}", state.words()))
@@ -115,12 +127,16 @@ pub fn squares(groups: Groups, offset: u64) -> AnyView {
 }
 
 /// Lists the state of a message in each group.
-pub fn states(groups: Groups, offset: u64) -> AnyView {
+pub fn states(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
+    let key = StoredValue::new(key);
+    let state = move |topic: &TopicGroups, group: &GroupReport| {
+        State::of(topic, group, offset, key.read_value().as_deref())
+    };
     let lines = each_name(memo(move || groups.names()), move |name| {
         let group = groups.group(name);
-        let square = group.text(move |topic, group| State::of(topic, group, offset).square());
+        let square = group.text(move |topic, group| state(topic, group).square());
         let words = group.text(move |topic, group| {
-            let words = State::of(topic, group, offset).words();
+            let words = state(topic, group).words();
             let run = group.pending.iter().find(|run| run.offsets.contains(offset));
             match run.and_then(|run| Some((run.member?, run.delivery))) {
                 Some((member, delivery)) => format!("{words} at member {member}, delivery {delivery}"),

@@ -1,4 +1,4 @@
-use wiber_protocol::group_report::{DeadLetter, OffsetRange, PendingRecords};
+use wiber_protocol::group_report::{DeadLetter, NatsConsumer, OffsetRange, PendingRecords};
 
 use super::{
     GroupReport, TopicGroups, events, moving,
@@ -35,16 +35,40 @@ fn topic(groups: usize) -> TopicGroups {
 fn a_message_has_a_state_only_where_the_report_tells_it() {
     use State::{Dead, Done, InFlight, Undelivered, Unknown};
     let mut topic = topic(1);
-    let states = [1, 2, 4, 6, 7, 11].map(|offset| summary(&topic, offset)[0].0);
+    let states = [1, 2, 4, 6, 7, 11].map(|offset| summary(&topic, offset, None)[0].0);
     assert_eq!(states, [Done, Dead, InFlight, Done, Undelivered, Unknown]);
     topic.is_detailed = false;
-    assert_eq!(summary(&topic, 6)[0].0, Unknown);
+    assert_eq!(summary(&topic, 6, None)[0].0, Unknown);
+}
+
+#[test]
+fn a_nats_consumer_has_no_state_for_messages_outside_its_filter_or_its_report() {
+    let mut topic = topic(1);
+    topic.groups[0].summary.topic = "ORDERS".to_owned();
+    topic.groups[0].nats = Some(NatsConsumer {
+        filters: vec!["orders.eu.*".to_owned()],
+        pending: 3,
+        ..NatsConsumer::default()
+    });
+    let state = |offset, key| summary(&topic, offset, key)[0].0;
+    let wanted = [3, 4, 6, 7].map(|offset| state(offset, Some("orders.eu.tea")));
+    assert_eq!(
+        wanted,
+        [State::Done, State::InFlight, State::Unknown, State::Undelivered]
+    );
+    assert_eq!(
+        [state(1, Some("orders.us.tea")), state(8, None)],
+        [State::Filtered; 2]
+    );
 }
 
 #[test]
 fn more_than_six_groups_share_their_squares() {
-    assert_eq!(summary(&topic(6), 1).len(), 6);
-    assert_eq!(summary(&topic(7), 1), [(State::Done, "7\u{a0}groups".to_owned())]);
+    assert_eq!(summary(&topic(6), 1, None).len(), 6);
+    assert_eq!(
+        summary(&topic(7), 1, None),
+        [(State::Done, "7\u{a0}groups".to_owned())]
+    );
 }
 
 #[test]

@@ -46,7 +46,10 @@ pub(super) fn axis(topic: &TopicGroups) -> String {
 
 /// Returns the number of messages that were delivered and are not acknowledged.
 pub(super) fn pending_count(group: &GroupReport) -> u64 {
-    group.pending.iter().map(|run| run.offsets.count()).sum()
+    match &group.nats {
+        Some(consumer) => consumer.pending,
+        None => group.pending.iter().map(|run| run.offsets.count()).sum(),
+    }
 }
 
 pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> String {

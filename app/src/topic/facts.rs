@@ -41,7 +41,10 @@ pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
         "stored",
         ("in ", explained(Word::Entry, "log entry"), " ", entry).into_any(),
     ));
-    facts.push(fact("groups", group::states(topic.groups, record.offset)));
+    facts.push(fact(
+        "groups",
+        group::states(topic.groups, record.offset, record.key.clone()),
+    ));
     facts.push(fact("id", code(record.id.clone().into())));
     view! { <dl class="topic-facts">{facts}</dl> }.into_any()
 }

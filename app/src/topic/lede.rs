@@ -38,7 +38,7 @@ pub(super) fn lede(topic: Topic) -> AnyView {
     });
     let gloss = text(move || match (problem(topic), &*topic.details.read()) {
         (Some((_, explanation)), _) => explanation,
-        (None, Some(details)) => contents(details),
+        (None, Some(details)) => contents(details) + &group::stream_note(topic.groups),
         (None, None) => only_if(
             topic.is_unknown(),
             "It was deleted, or never had a message. The first message creates it.",

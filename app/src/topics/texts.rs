@@ -1,7 +1,7 @@
 //! The words and the small drawings of the list of topics.
 
 use wiber_protocol::{
-    group_report::Health,
+    group_report::{Health, nats_consumer},
     line::check_topic,
     overview::{Overview, TopicFamily, TopicOrder, TopicRow, TopicTotals},
     pattern::Pattern,
@@ -66,7 +66,7 @@ pub(super) fn remarks(overview: &Overview) -> String {
         .flat_map(|row| &row.groups);
     [
         text_if(
-            groups.any(|group| group.members.is_none()),
+            groups.any(|group| group.members.is_none() && nats_consumer(&group.group).is_none()),
             "No leader answers, so the groups receive nothing. ",
         ),
         text_if(

@@ -94,7 +94,9 @@ fn row(group: &GroupLine) -> Vec<Cell> {
         number(group.redelivered),
         number(group.dead_letters),
         Cell::new(units::whole_span(group.ack_timeout_ms)),
-        number(u64::from(group.max_deliveries)),
+        Cell::known(Some(group.max_deliveries).filter(|max| *max > 0), |max| {
+            max.to_string()
+        }),
     ]
 }
 

@@ -12,6 +12,19 @@ const BEHIND_RECORDS: u64 = 100;
 /// …and the topic needs more than this many seconds to receive as many.
 const BEHIND_SECONDS: f64 = 10.0;
 
+/// Ends the name under which a NATS consumer is listed as a group. No group has such a name, because of the space.
+const NATS_SUFFIX: &str = " (NATS)";
+
+/// Returns the name under which a NATS consumer is listed as a group.
+pub fn nats_group(consumer: &str) -> String {
+    [consumer, NATS_SUFFIX].concat()
+}
+
+/// Returns the name of the NATS consumer that is listed as `group`, or `None` for a consumer group.
+pub fn nats_consumer(group: &str) -> Option<&str> {
+    group.strip_suffix(NATS_SUFFIX)
+}
+
 /// The consumer groups of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -22,6 +35,8 @@ pub struct TopicGroups {
     pub log_start_offset: u64,
     pub high_watermark: u64,
     pub records_per_s: f64,
+    /// If the topic is a NATS stream, the subjects that it stores.
+    pub nats_subjects: Option<Vec<String>>,
     /// When some records were published: those at round distances from the newest, and the groups' oldest open ones.
     pub times: Vec<RecordTime>,
     /// The number of groups, including those that are left out.
@@ -54,6 +69,22 @@ pub struct GroupReport {
     pub dead_topic: String,
     /// The newest stored dead letters, oldest first. The gateway adds them. `null` if they were not read.
     pub dead: Option<Vec<DeadLetter>>,
+    /// Only for a NATS consumer, which has no members, events or dead-letter topic.
+    pub nats: Option<NatsConsumer>,
+}
+
+/// The details of a NATS consumer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NatsConsumer {
+    /// The subjects that the consumer delivers. An empty list stands for all subjects.
+    pub filters: Vec<String>,
+    /// Whether messages go to a subscription instead of waiting for pulls.
+    pub is_push: bool,
+    /// The number of records that wait for an acknowledgement. The report may list only the oldest of them.
+    pub pending: u64,
+    /// No new record is delivered while this many wait. `null` if records need no acknowledgement.
+    pub max_pending: Option<u64>,
 }
 
 /// Consecutive offsets, both ends included.

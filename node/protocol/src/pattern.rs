@@ -16,6 +16,12 @@ pub struct MisplacedRest;
 const ANY_PART: &str = "*";
 const REST: &str = ">";
 
+impl std::fmt::Display for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl Pattern {
     /// Parses a topic name or a topic pattern.
     pub fn new(text: &str) -> Result<Self, MisplacedRest> {

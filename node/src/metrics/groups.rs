@@ -28,14 +28,19 @@ const FIGURES: [(Kind, &str, &str, Figure); 4] = [
     (
         Kind::Counter,
         "wiber_group_dead_letters_total",
-        "Records moved to the dead-letter topic.",
+        "Records moved to the dead-letter topic, or given up by a NATS consumer.",
         |group| group.dead_letters,
     ),
 ];
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     let count = status.group_count;
-    page.single(Kind::Gauge, "wiber_groups", "Number of consumer groups.", count);
+    page.single(
+        Kind::Gauge,
+        "wiber_groups",
+        "Number of consumer groups and NATS consumers.",
+        count,
+    );
     for (kind, name, help, figure) in FIGURES {
         page.head(kind, name, help);
         for group in &status.groups {

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 use wiber_protocol::{config::ConfigFile, ids::RaftId};
 
+pub(crate) use self::jetstream::summarise_consumers;
 use self::{
     jetstream::JetStream,
     router::{ConnectionId, Router},
@@ -65,12 +66,16 @@ impl Drop for Registered<'_> {
     }
 }
 
-/// The fields of `INFO` that are the same for all clients.
+/// What `INFO` tells all clients.
 #[derive(Clone)]
-pub struct Info(Value);
+pub struct Info {
+    fields: Value,
+    /// Cancelled when the node is about to stop. The port then accepts no more clients, and tells the connected ones.
+    pub lame_duck: CancellationToken,
+}
 
 impl Info {
-    /// Returns the fields for the node `name`. `None` if that node has no NATS port.
+    /// Returns the `INFO` of the node `name`. `None` if that node has no NATS port.
     pub fn of(file: &ConfigFile, name: &str, id: RaftId) -> Option<Self> {
         let own = file.nodes.iter().find(|node| node.id == name)?;
         let others = file.nodes.iter().filter(|node| node.id != name);
@@ -82,7 +87,7 @@ impl Info {
                 format!("{host}:{port}")
             })
         });
-        Some(Self(json!({
+        let fields = json!({
             "server_id": id.to_string(),
             "server_name": name,
             "version": VERSION,
@@ -94,7 +99,9 @@ impl Info {
             "max_payload": file.cluster().limits.max_message_bytes,
             "cluster": "wiber",
             "connect_urls": addresses.collect::<Vec<_>>(),
-        })))
+        });
+        let lame_duck = CancellationToken::new();
+        Some(Self { fields, lame_duck })
     }
 }
 
@@ -106,12 +113,15 @@ pub struct Port {
     pub info: Info,
 }
 
-/// Accepts NATS clients until `stop` is cancelled.
+/// Accepts NATS clients until the lame duck mode begins, and serves them until `stop` is cancelled.
 pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
     let jetstream = JetStream::start(port.hub.clone(), port.clients.clone(), stop.clone());
     let port = Arc::new(port);
-    while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
+    let lame_duck = &port.info.lame_duck;
+    while let Some(Some(Accepted { stream, peer, slot })) =
+        lame_duck.run_until_cancelled(acceptor.next()).await
+    {
         let (port, jetstream, stop) = (port.clone(), jetstream.clone(), stop.clone());
         runtime::spawn(async move {
             let open = &port.clients.counters.nats_connections_open;
@@ -145,7 +155,7 @@ impl Port {
         let address = socket.peer_addr()?;
         let (id, outbox) = self.hub.router.lock().add_client();
         let client = Registered { hub: &self.hub, id };
-        let (Info(mut info), demands) = (self.info.clone(), self.gate.demands(address.ip()));
+        let (mut info, demands) = (self.info.fields.clone(), self.gate.demands(address.ip()));
         info["client_id"] = json!(id);
         info["client_ip"] = json!(address.ip().to_canonical());
         info["tls_available"] = json!(demands.offers_tls);
@@ -163,7 +173,16 @@ impl Port {
                 jetstream,
             )
         };
-        self.gate.admit(socket, serve).await;
-        Ok(())
+        let announce_stop = async {
+            self.info.lame_duck.cancelled().await;
+            info["ldm"] = json!(true);
+            outbox.push(&format!("INFO {info}\r\n"));
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            _ = self.gate.admit(socket, serve) => Ok(()),
+            never = announce_stop => never,
+        }
     }
 }

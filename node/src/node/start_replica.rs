@@ -166,10 +166,9 @@ impl Node {
         runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
         store.note_applied(state.read().applied);
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
-        let timings = self.local.timings;
+        let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
         let candidacy = network.candidacy.clone();
-        let own = self.local.identity.raft_id();
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
         let backups = watch::Sender::new(0);
         let purging = retention::purge(raft.clone(), histories.clone(), cuts, backups.subscribe());
@@ -205,6 +204,7 @@ impl Node {
             state,
             watermarks,
             deliveries,
+            nats_consumers: Mutex::default(),
             rates,
             publisher,
             links: self.links.clone(),

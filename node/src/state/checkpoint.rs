@@ -13,7 +13,7 @@ use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups, streams::S
 
 const VERSION: u8 = 4;
 /// The version from the first stream on. It ends with the streams.
-const VERSION_WITH_STREAMS: u8 = 5;
+const VERSION_WITH_STREAMS: u8 = 6;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
 

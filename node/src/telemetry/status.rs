@@ -26,7 +26,7 @@ use wiber_protocol::{
     },
 };
 
-use self::topics::{all_topics, lagging_groups, recent_topics};
+use self::topics::{all_topics, groups_by_lag, recent_topics};
 use crate::{
     backup,
     clock::FaultError,
@@ -126,7 +126,7 @@ impl StatusBoard {
             status.flushed_index = index(log.flushed_index());
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
             status.tail = replica.log.tail();
-            Self::with_topics(status, &applied);
+            Self::with_topics(status, replica, &applied);
             status.audit = Some(Audit {
                 commit_index: status.commit_index,
                 voters_settled: state.is_membership_committed() && state.next_voters().is_none(),
@@ -180,7 +180,7 @@ impl StatusBoard {
         }
     }
 
-    fn with_topics(status: &mut NodeStatus, state: &State) {
+    fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         status.record_count = state.record_count;
         status.topic_count = state.topics.len() as u64;
@@ -192,8 +192,9 @@ impl StatusBoard {
             dead_bytes: usage.dead_bytes,
             copied_bytes: state.copied_bytes,
         });
-        status.group_count = state.groups.len() as u64;
-        status.groups = lagging_groups(state, STATUS_GROUPS);
+        status.groups = groups_by_lag(replica, state);
+        status.group_count = status.groups.len() as u64;
+        status.groups.truncate(STATUS_GROUPS);
     }
 
     fn peers(&self, state: RaftState<'_>) -> Vec<PeerStatus> {
@@ -276,7 +277,7 @@ impl StatusSource for StatusBoard {
         if let Some(replica) = self.replica.get() {
             let state = replica.state.read();
             status.topics = all_topics(&state);
-            status.groups = lagging_groups(&state, usize::MAX);
+            status.groups = groups_by_lag(&replica, &state);
         }
         status
     }

@@ -1,5 +1,6 @@
 //! Tests the NATS port over several nodes.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
@@ -181,4 +182,20 @@ fn a_violation_of_the_protocol_gets_its_error_and_ends_the_connection() {
         Client::of(&cluster, 0).sync("SUB a..b 1"),
         ["-ERR 'Invalid Subject'"]
     );
+}
+
+#[test]
+fn a_stopping_node_tells_its_clients_first() {
+    let mut cluster = start();
+    let [mut stopped, mut drained] = [0, 1].map(|at| Client::of(&cluster, at));
+    cluster.stop(0);
+    assert!(stopped.line().contains(r#""ldm":true"#));
+    stopped.conn.expect_end();
+
+    cluster.signal(1, Signal::USR2);
+    assert!(drained.line().contains(r#""ldm":true"#));
+    assert_eq!(drained.sync("SUB a 1\nPUB a 2\nhi"), ["MSG a 1 2", "hi"]);
+    assert!(Conn::connect(cluster.nats_address(1)).is_err());
+    cluster.signal(1, Signal::TERM);
+    assert!(cluster.wait_for_exit(1).success());
 }

@@ -23,7 +23,7 @@ pub(super) fn message(
     needle: Memo<Needle>,
     tab_index: Signal<String>,
 ) -> AnyView {
-    let offset = preview.offset;
+    let (offset, key) = (preview.offset, preview.key.clone());
     view! {
         <li data-offset=offset.to_string()>
             <a
@@ -34,7 +34,7 @@ pub(super) fn message(
                 data-noscroll
                 inner_html=derived(move || html(&preview, &needle.read(), topic.zone.get()))
             ></a>
-            {group::squares(topic.groups, offset)}
+            {group::squares(topic.groups, offset, key)}
         </li>
     }
     .into_any()

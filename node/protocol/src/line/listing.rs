@@ -42,20 +42,23 @@ fn to_hundredths<S: Serializer>(per_s: &f64, serializer: S) -> Result<S::Ok, S::
 )]
 pub struct GroupLine {
     pub topic: String,
+    /// The name of a NATS consumer is followed by ` (NATS)`.
     pub group: String,
     /// The lowest offset that is not acknowledged.
     pub next_offset: u64,
-    /// The number of delivered records at or after `next_offset`, including acknowledged ones.
+    /// The number of delivered records at or after `next_offset`, including acknowledged ones unless this is a NATS consumer.
     pub outstanding: u64,
     /// The number of records that are not acknowledged.
     pub lag: u64,
     /// The total number of redeliveries.
     pub redelivered: u64,
-    /// The number of records that were moved to the dead-letter topic.
+    /// The number of records that were moved to the dead-letter topic, or that a NATS consumer gave up.
     pub dead_letters: u64,
     pub ack_timeout_ms: u64,
+    /// 0 if a NATS consumer has no limit.
     pub max_deliveries: u32,
-    /// The number of connected members. Only the leader knows this number, so other nodes report `null`.
+    /// The number of connected members. Only the leader knows this number, so other nodes report `null`. It is always
+    /// `null` for a NATS consumer.
     pub members: Option<u64>,
 }
 

@@ -178,13 +178,15 @@ impl Responder {
         let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
         let is_requested = |topic: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(topic));
         let mut lines = replica.state.read().group_lines(is_requested);
-        lines.retain(|line| self.rights.lists(&line.topic));
         if matches!(replica.leader(), Leader::Own { .. }) {
             for line in &mut lines {
                 let members = self.clients.coordinators.members(&line.topic, &line.group);
                 line.members = Some(members as u64);
             }
         }
+        lines.extend(replica.consumer_lines(is_requested));
+        lines.retain(|line| self.rights.lists(&line.topic));
+        lines.sort_by(|a, b| a.topic.cmp(&b.topic));
         for line in &lines {
             line.write(&mut self.out);
         }

@@ -10,6 +10,7 @@ mod consumer;
 mod error;
 mod headers;
 mod ingress;
+mod listing;
 mod lookup;
 mod pipeline;
 mod publish;
@@ -32,6 +33,7 @@ use wiber_protocol::{
 };
 
 pub(super) use self::ingress::Ingress;
+pub(crate) use self::listing::summarise_consumers;
 use self::{consumer::Consumers, error::ApiError, ingress::Routes};
 use super::{Hub, op::Message};
 use crate::{

@@ -8,7 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use wiber_protocol::stream_op::{Ack, AckPolicy, ConsumerDefinition, ConsumerStart};
+use wiber_protocol::{
+    group_report::{OffsetRange, PendingRecords},
+    stream_op::{Ack, AckPolicy, ConsumerDefinition, ConsumerStart},
+};
 
 use super::{Selector, turns::Turns};
 use crate::state::Topic;
@@ -37,6 +40,10 @@ pub struct Consumer {
     pub delivered: (u64, u64),
     /// The number of a delivery and an offset, up to which no message is pending.
     pub ack_floor: (u64, u64),
+    /// The number of deliveries after a message's first.
+    pub redeliveries: u64,
+    /// The number of messages whose last attempt was not acknowledged.
+    pub exhausted: u64,
     /// The cluster times of the last delivery and of the last acknowledgement. They decide nothing.
     pub delivered_us: Option<i64>,
     pub acknowledged_us: Option<i64>,
@@ -107,6 +114,8 @@ impl Consumer {
             next,
             delivered: (0, next - 1),
             ack_floor: (0, next - 1),
+            redeliveries: 0,
+            exhausted: 0,
             delivered_us: None,
             acknowledged_us: None,
             active_ms: 0,
@@ -126,6 +135,33 @@ impl Consumer {
 
     pub fn pending_count(&self) -> u64 {
         self.pending.len() as u64
+    }
+
+    pub fn oldest_pending(&self) -> Option<u64> {
+        self.pending.keys().next().copied()
+    }
+
+    /// Describes the oldest pending messages, in at most `max` ranges.
+    pub fn pending_ranges(&self, now_ms: u64, max: usize) -> Vec<PendingRecords> {
+        let (mut ranges, mut previous) = (Vec::<PendingRecords>::new(), None);
+        for (&offset, pending) in &self.pending {
+            let continues = previous == Some((offset - 1, pending.attempts, pending.due_ms));
+            previous = Some((offset, pending.attempts, pending.due_ms));
+            if let Some(range) = ranges.last_mut().filter(|_| continues) {
+                range.offsets.last = offset;
+            } else if ranges.len() == max {
+                break;
+            } else {
+                ranges.push(PendingRecords {
+                    offsets: OffsetRange::single(offset),
+                    delivery: pending.attempts.try_into().unwrap_or(u32::MAX),
+                    member: None,
+                    remaining_ms: pending.due_ms.saturating_sub(now_ms),
+                    has_failed: pending.due_ms <= now_ms,
+                });
+            }
+        }
+        ranges
     }
 
     /// Counts the pending messages that were delivered more than once.
@@ -211,9 +247,10 @@ impl Consumer {
     /// Carries out a plan that was made for the current state.
     pub(super) fn deliver(&mut self, plan: &Plan, now_ms: u64) -> Delivery {
         let exhausted = plan.abandoned.iter().filter(|offset| self.is_exhausted(**offset));
-        let exhausted = exhausted
+        let exhausted: Vec<_> = exhausted
             .map(|offset| (*offset, self.attempts(*offset)))
             .collect();
+        self.exhausted += exhausted.len() as u64;
         for offset in &plan.abandoned {
             self.finish(*offset);
         }
@@ -236,6 +273,7 @@ impl Consumer {
         let (sequence, attempt) = (self.delivered.0 + 1, self.attempts(offset) + 1);
         self.delivered = (sequence, self.delivered.1.max(offset));
         self.next = self.next.max(offset + 1);
+        self.redeliveries += u64::from(attempt > 1);
         if self.definition.ack_policy == AckPolicy::None {
             self.finish(offset);
             self.ack_floor = self.delivered;

@@ -5,8 +5,8 @@
 //! stream   = name bytes · id · revision · created_us · definition · last_id bytes · last_us option
 //!          · count · { consumer }*
 //! consumer = name bytes · definition · id · revision · created_us · newest_below · next · delivered (2) · ack_floor (2)
-//!          · active_ms · count · { node bytes · missed turns }* · delivered_us option · acknowledged_us option
-//!          · count · { offset · attempts · sequence · due_ms }*
+//!          · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
+//!          · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
 //! ```
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -89,6 +89,7 @@ fn put_consumer(out: &mut BytesMut, consumer: &Consumer) {
     put_varints(out, &[consumer.newest_below, consumer.next]);
     put_varints(out, &<[u64; 2]>::from(consumer.delivered));
     put_varints(out, &<[u64; 2]>::from(consumer.ack_floor));
+    put_varints(out, &[consumer.redeliveries, consumer.exhausted]);
     put_varints(out, &[consumer.active_ms, consumer.turns.0.len() as u64]);
     for (node, missed) in &consumer.turns.0 {
         put_bytes(out, node.as_bytes());
@@ -118,6 +119,7 @@ fn read_consumer(reader: &mut Reader) -> Result<Consumer, DecodeError> {
     consumer.revision = revision;
     consumer.delivered = (number()?, number()?);
     consumer.ack_floor = (number()?, number()?);
+    (consumer.redeliveries, consumer.exhausted) = (number()?, number()?);
     consumer.active_ms = number()?;
     consumer.turns.0 = reader.list("consumer nodes", |reader| {
         Ok((

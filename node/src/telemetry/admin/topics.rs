@@ -10,6 +10,7 @@ use axum::{
 use serde::Deserialize;
 use wiber_protocol::{
     group_report::{RecordTime, TopicGroups, keep_most_lagging},
+    line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
 };
 
@@ -48,6 +49,12 @@ pub(super) async fn overview(
             .map_or(0, Topic::records);
         line.dead_letters = line.dead_letters.min(stored);
     }
+    let consumers = replica.consumer_lines(|_| true).into_iter();
+    // The count of a NATS consumer never falls, so the consumer would need attention for ever.
+    groups.extend(consumers.map(|line| GroupLine {
+        dead_letters: 0,
+        ..line
+    }));
     let (mut scan, mut after) = (Scan::new(query, groups), None);
     while let Some(last) = scan_some(&replica, &mut scan, after.as_deref()) {
         after = Some(last);
@@ -93,22 +100,30 @@ pub(super) async fn groups(
 ) -> Result<Json<TopicGroups>, Refusal> {
     let replica = serving(&admin)?;
     let mut lines = replica.state.read().group_lines(|name| name == topic);
+    lines.extend(replica.consumer_lines(|name| name == topic));
     let group_count = lines.len() as u64;
     lines.retain(|line| group.as_ref().is_none_or(|name| *name == line.group));
     keep_most_lagging(&mut lines);
     let mut groups = Vec::new();
     for line in lines {
-        if let Some(mut report) = admin.coordinators.report(&replica, &topic, &line.group).await {
+        if let Some(report) = replica.consumer_report(&topic, &line.group) {
+            groups.push(report);
+        } else if let Some(mut report) = admin.coordinators.report(&replica, &topic, &line.group).await {
             if group.is_none() {
                 (report.members, report.events) = (Vec::new(), Vec::new());
             }
             groups.push(report);
         }
     }
-    let (log_start_offset, high_watermark) = {
+    let (log_start_offset, high_watermark, nats_subjects) = {
         let state = replica.state.read();
         let offsets = state.offsets(&topic);
-        (offsets.log_start_offset, offsets.high_watermark)
+        let subjects = state
+            .streams
+            .get(&topic)
+            .map(|stream| &stream.definition.subjects);
+        let subjects = subjects.map(|all| all.iter().map(ToString::to_string).collect());
+        (offsets.log_start_offset, offsets.high_watermark, subjects)
     };
     let mut report = TopicGroups {
         at_ms: replica.cluster_clock.moment().corrected_us / 1_000,
@@ -116,6 +131,7 @@ pub(super) async fn groups(
         log_start_offset,
         high_watermark,
         records_per_s: replica.rates.of([topic.as_str()])[0].records_per_s,
+        nats_subjects,
         times: Vec::new(),
         group_count,
         groups,

@@ -4,7 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap, ops::Bound};
 
 use wiber_protocol::status::{GroupStatus, STATUS_TOPICS, TopicStatus};
 
-use crate::state::{GroupState, State, Topic};
+use crate::{
+    replica::Replica,
+    state::{State, Topic},
+};
 
 /// Maximum number of topics in `/metrics?topics=all`.
 const ALL_TOPICS: usize = 10_000;
@@ -40,24 +43,20 @@ fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit:
     shown.collect()
 }
 
-/// Returns the `limit` consumer groups with the largest lag, sorted from the largest lag down.
-pub(super) fn lagging_groups(state: &State, limit: usize) -> Vec<GroupStatus> {
-    let lag = |topic: &str, group: &GroupState| group.lag(state.offsets(topic));
-    let all = state.groups.iter();
-    let mut groups: Vec<_> = all.map(|of| (std::cmp::Reverse(lag(of.0, of.2)), of)).collect();
+/// Returns the consumer groups and the NATS consumers, sorted from the largest lag down.
+pub(super) fn groups_by_lag(replica: &Replica, state: &State) -> Vec<GroupStatus> {
+    let mut lines = state.group_lines(|_| true);
+    lines.extend(replica.consumer_lines(|_| true));
     // The sort is stable, so groups with the same lag remain sorted by name.
-    groups.sort_by_key(|(lag, _)| *lag);
-    groups.truncate(limit);
-    let shown = groups
-        .into_iter()
-        .map(|(lag, (topic, group, state))| GroupStatus {
-            topic: topic.to_owned(),
-            group: group.to_owned(),
-            next_offset: state.next_offset(),
-            lag: lag.0,
-            outstanding: state.outstanding(),
-            redelivered: state.redelivered(),
-            dead_letters: state.dead_letters(),
-        });
-    shown.collect()
+    lines.sort_by_key(|line| Reverse(line.lag));
+    let groups = lines.into_iter().map(|line| GroupStatus {
+        topic: line.topic,
+        group: line.group,
+        next_offset: line.next_offset,
+        lag: line.lag,
+        outstanding: line.outstanding,
+        redelivered: line.redelivered,
+        dead_letters: line.dead_letters,
+    });
+    groups.collect()
 }

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_testkit::node_id;
 
-use super::{connect, create_consumer, create_orders, next, start};
+use super::{attempts, connect, create_consumer, create_orders, next, publish, start};
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
 /// A client gives up on an answer after this time, and tries again.
@@ -212,4 +212,29 @@ async fn a_leader_without_a_majority_refuses_instead_of_keeping_silent() {
             .unwrap_err()
     );
     assert!(refusal.contains("nothing was stored"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
+    let cluster = start("wan");
+    let context = connect(&cluster, 0).await;
+    create_orders(&context).await;
+    publish(&context, "orders.eu", "tea").await;
+    let config = pull::Config {
+        ack_wait: Duration::from_mins(10),
+        ..Default::default()
+    };
+    let consumer = create_consumer(&context, config).await;
+    let slow_disks = |ms: u32| {
+        for at in 0..3 {
+            let fault = json!({"kind": "disk", "node": node_id(at), "amount": ms}).to_string();
+            assert_eq!(cluster.post(at, "/faults/set", &fault).expect("an answer").0, 200);
+        }
+    };
+    slow_disks(5_000);
+    let batch = consumer.batch().max_messages(1).expires(2 * TIMEOUT);
+    let mut messages = batch.messages().await.unwrap();
+    cluster.await_log_line(0, "cannot deliver for the consumer worker");
+    slow_disks(0);
+    assert_eq!(attempts(&[next(&mut messages).await]), [(1, 1)]);
 }

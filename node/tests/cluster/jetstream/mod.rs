@@ -1,6 +1,7 @@
 //! Tests streams, consumers and key-value buckets with the client library `async-nats`, over three nodes.
 
 mod failures;
+mod listing;
 
 use std::{collections::BTreeMap, time::Duration};
 

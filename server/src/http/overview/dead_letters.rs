@@ -6,7 +6,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use tokio::time::timeout;
 use wiber_client::{Consistency, GroupLine, Publish, PublishOptions, Read, ReadFrom, RecordLine};
-use wiber_protocol::group_report::{DeadLetter, GroupReport};
+use wiber_protocol::group_report::{DeadLetter, GroupReport, nats_consumer};
 
 use super::Reports;
 use crate::{
@@ -35,7 +35,7 @@ const ADDED_HEADERS: [&str; 5] = [
 /// Returns the newest dead letters of a group, or `None` if they cannot be read.
 pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec<DeadLetter>> {
     let summary = &group.summary;
-    if summary.dead_letters == 0 {
+    if summary.dead_letters == 0 || nats_consumer(&summary.group).is_some() {
         return Some(Vec::new());
     }
     let key = format!("{} {} {}", summary.topic, summary.group, summary.dead_letters);

@@ -7,14 +7,14 @@ use futures_util::future::join_all;
 use schemars::JsonSchema;
 use wiber_app::rest::encoded;
 use wiber_protocol::{
-    group_report::{GroupReport, TopicGroups, keep_most_lagging},
+    group_report::{GroupReport, TopicGroups, keep_most_lagging, nats_group},
     line::{check_group, check_topic},
 };
 
 use super::{Reports, ask, dead_letters};
 use crate::{
     cluster::now_ms,
-    openapi::schemas::GroupName,
+    openapi::schemas::{GroupName, TopicName},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
 };
 
@@ -26,14 +26,18 @@ pub(super) struct ReportQuery {
     /// Reports only this group, with its members and events.
     #[schemars(with = "Option<GroupName>")]
     group: Option<String>,
+    /// Reports only this NATS consumer. Ignored together with `group`.
+    #[schemars(with = "Option<TopicName>")]
+    consumer: Option<String>,
 }
 
 impl FromParams for ReportQuery {
-    const NAMES: &'static [&'static str] = &["group"];
+    const NAMES: &'static [&'static str] = &["group", "consumer"];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         Ok(Self {
             group: params.checked("group", check_group)?,
+            consumer: params.checked("consumer", check_topic)?,
         })
     }
 }
@@ -41,9 +45,10 @@ impl FromParams for ReportQuery {
 pub(super) async fn report(
     State(reports): State<Reports>,
     PathOf(topic): PathOf<String>,
-    QueryOf(ReportQuery { group }): QueryOf<ReportQuery>,
+    QueryOf(ReportQuery { group, consumer }): QueryOf<ReportQuery>,
 ) -> Result<Json<TopicGroups>, ApiError> {
     check_topic(&topic)?;
+    let group = group.or(consumer.as_deref().map(nats_group));
     let only = group.as_ref().map(|group| format!("&group={}", encoded(group)));
     let path = format!("/groups?topic={}{}", encoded(&topic), only.unwrap_or_default());
     let mut report = match ask(&reports.gateway, &path, REPORT_TIMEOUT).await? {

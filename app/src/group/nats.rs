@@ -1,0 +1,157 @@
+//! What the pages say about NATS streams and their consumers. The nodes list a consumer as a group without members.
+
+use leptos::prelude::*;
+use wiber_protocol::{
+    group_report::{GroupReport, NatsConsumer},
+    line::GroupLine,
+    pattern::Pattern,
+};
+
+use super::{
+    Group, Groups,
+    headline::messages,
+    members::{columns, count, named},
+    parts::{drawing, paragraph, section, setting_ms, span, text_if},
+};
+use crate::words::{counted, grouped, list};
+
+/// A sentence names this many subjects, and counts the rest.
+const MAX_NAMED_SUBJECTS: usize = 4;
+
+fn subjects(all: &[String]) -> String {
+    let (named, rest) = all.split_at(all.len().min(MAX_NAMED_SUBJECTS));
+    let mut parts = named.to_vec();
+    parts.extend((!rest.is_empty()).then(|| format!("{} more", rest.len())));
+    format!(
+        "{} {}",
+        if all.len() == 1 { "subject" } else { "subjects" },
+        list(&parts)
+    )
+}
+
+/// Returns a sentence that begins with a space if the topic is a stream, and otherwise nothing.
+pub fn stream_note(groups: Groups) -> String {
+    groups.read(|topic| match &topic.nats_subjects {
+        Some(all) => format!(" It is a NATS stream for the {}.", subjects(all)),
+        None => String::new(),
+    })
+}
+
+/// Returns whether the group is a consumer whose filters exclude a message with this key.
+pub(super) fn leaves_out(group: &GroupReport, key: Option<&str>) -> bool {
+    let subject = key.unwrap_or(&group.summary.topic);
+    let matches = |filter: &String| Pattern::new(filter).is_ok_and(|filter| filter.matches(subject));
+    let filters = group.nats.as_ref().map_or(&[][..], |consumer| &consumer.filters);
+    !filters.is_empty() && !filters.iter().any(matches)
+}
+
+/// Returns the number of pending messages that the report does not list.
+fn unlisted(group: &GroupReport) -> u64 {
+    let listed: u64 = group.pending.iter().map(|run| run.offsets.count()).sum();
+    let pending = group.nats.as_ref().map_or(0, |consumer| consumer.pending);
+    pending.saturating_sub(listed)
+}
+
+/// Returns whether the message at `offset` may be pending although the report does not list it.
+pub(super) fn may_be_unlisted(group: &GroupReport, offset: u64) -> bool {
+    group
+        .pending
+        .last()
+        .is_some_and(|last| offset > last.offsets.last)
+        && unlisted(group) > 0
+}
+
+pub(super) fn explanation(summary: &GroupLine, consumer: &NatsConsumer) -> String {
+    let kind = if consumer.is_push { "push" } else { "pull" };
+    let wanted = match &consumer.filters[..] {
+        [] => "all subjects".to_owned(),
+        filters => format!("the {}", subjects(filters)),
+    };
+    let is_blocked = consumer.max_pending.is_some_and(|max| consumer.pending >= max);
+    [
+        format!("A NATS {kind} consumer of {wanted}."),
+        text_if(
+            is_blocked,
+            " It has reached max_ack_pending, so it delivers no new message until a client acknowledges one.",
+        ),
+        text_if(
+            summary.dead_letters > 0,
+            format!(
+                " It gave up on {} after the last attempt, and counts them as done.",
+                messages(summary.dead_letters)
+            ),
+        ),
+    ]
+    .concat()
+}
+
+fn pending_text(group: &GroupReport) -> String {
+    let (failed, held): (Vec<_>, Vec<_>) = group.pending.iter().partition(|run| run.has_failed);
+    let most = group.pending.iter().map(|run| run.delivery).max().unwrap_or(0);
+    [
+        text_if(
+            group.pending.is_empty(),
+            "No message waits for an acknowledgement.",
+        ),
+        text_if(count(&held) > 0, format!("In flight: {}. ", named(&held))),
+        text_if(
+            count(&failed) > 0,
+            format!("To be delivered again: {}. ", named(&failed)),
+        ),
+        text_if(
+            most > 1,
+            format!("Delivered up to {} times. ", grouped(most.into())),
+        ),
+        text_if(
+            unlisted(group) > 0,
+            format!("Not shown: {}.", messages(unlisted(group))),
+        ),
+    ]
+    .concat()
+}
+
+pub(super) fn pending(group: Group) -> AnyView {
+    let timeout = group.text(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
+    let columns = group.text(|_, group| {
+        let held: Vec<_> = group.pending.iter().filter(|run| !run.has_failed).collect();
+        columns(&held, group.summary.ack_timeout_ms)
+    });
+    let content = view! {
+        <div class="set padded">
+            <div class="hold-axis small q">"delivered "{span("alarm", timeout)}</div>
+            {drawing("hold-track", columns)}
+            {paragraph("small q", group.text(|_, group| pending_text(group)))}
+        </div>
+    };
+    let hint = "Messages move right until a client acknowledges them.";
+    section(
+        "group-members",
+        "What its clients hold",
+        hint.into_any(),
+        vec![content.into_any()],
+    )
+}
+
+pub(super) fn settings(group: Group) -> AnyView {
+    let text = group.text(|_, group| {
+        let Some(max_pending) = group.nats.as_ref().and_then(|consumer| consumer.max_pending) else {
+            return "Messages need no acknowledgement.".to_owned();
+        };
+        let attempts = match group.summary.max_deliveries {
+            0 => "until it is acknowledged".to_owned(),
+            max => format!("at most {}", counted(max.into(), "time", "times")),
+        };
+        format!(
+            "A client must acknowledge within {}. A message is delivered {attempts}. At most {} can wait for an acknowledgement.",
+            setting_ms(group.summary.ack_timeout_ms),
+            messages(max_pending)
+        )
+    });
+    let hint = "Only NATS clients can change or delete this consumer.";
+    section(
+        "",
+        "Settings",
+        hint.into_any(),
+        vec![paragraph("set small padded", text)],
+    )
+}
