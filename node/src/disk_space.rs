@@ -1,4 +1,5 @@
-//! Spends the log's reserved space on entries that can free a full disk: changes that delete records, and cleaning.
+//! Spends the log's reserved space on entries that can free a full disk: changes that delete records, consuming a work
+//! queue, and cleaning.
 //!
 //! A log has no gaps, so a full follower needs all earlier records before such an entry. It can afford them only if no
 //! new ones follow. So a leader whose commits stall asks the followers for their space. If it has no majority with space,
@@ -26,6 +27,8 @@ const UNLIMITED: u64 = u64::MAX;
 /// A use of the reserved space. Each purpose leaves space for the more urgent ones below it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
+    /// The deliveries and acknowledgements of a work queue.
+    Consuming,
     Copies,
     Expiry,
     TopicChange,
@@ -36,6 +39,7 @@ pub(crate) enum Purpose {
 impl Purpose {
     fn kept_bytes(self) -> u64 {
         match self {
+            Self::Consuming => 8 << 20,
             Self::Copies => 4 << 20,
             Self::Expiry => 3 << 20,
             Self::TopicChange => 2 << 20,

@@ -19,6 +19,7 @@ use wiber_protocol::{
     membership::Member,
     record::{Batch, Record},
     rpc::PublishOutcome,
+    stream_op::{ConsumerOp, StreamOp},
     topic_op::TopicOp,
 };
 
@@ -104,6 +105,20 @@ impl Submission {
                 extras.topic_op,
                 None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })
             ) || extras.stream_op.as_ref().is_some_and(|op| op.may_free_space())
+        })
+    }
+
+    /// Returns whether all records are deliveries or acknowledgements of streams that `is_wanted` accepts.
+    fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.records.iter().all(|record| {
+            let consumes = matches!(
+                record.extras().stream_op.as_deref(),
+                Some(StreamOp::Consumer(
+                    _,
+                    ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_)
+                ))
+            );
+            consumes && is_wanted(&record.topic)
         })
     }
 

@@ -184,7 +184,7 @@ pub enum StreamRefusal {
 }
 
 impl StreamOp {
-    /// Returns whether the change may delete something. A full disk accepts only such changes.
+    /// Returns whether the change may delete something, so that a full disk must accept it.
     pub fn may_free_space(&self) -> bool {
         match self {
             Self::Define { replaces, .. } => *replaces > 0,

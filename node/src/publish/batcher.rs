@@ -73,6 +73,13 @@ impl Intake {
 }
 
 impl Batcher {
+    /// Returns whether the submission may use the reserve of a full disk.
+    fn helps_full_disk(&self, submission: &Submission) -> bool {
+        let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
+        submission.may_free_space()
+            || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(is_work_queue))
+    }
+
     pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {
         let mut intake = Intake {
             own,
@@ -95,7 +102,7 @@ impl Batcher {
             let mut batch = PendingBatch::default();
             let is_disk_full = self.disk_space.is_full();
             let add = |batch: &mut PendingBatch, submission: Submission| {
-                if is_disk_full && !submission.may_free_space() {
+                if is_disk_full && !self.helps_full_disk(&submission) {
                     submission.finish(PublishResult::NoRoom);
                 } else {
                     batch.add(submission);

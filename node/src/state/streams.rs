@@ -71,6 +71,11 @@ impl Streams {
         self.get(stream)?.consumers.get(name)
     }
 
+    pub fn is_work_queue(&self, name: &str) -> bool {
+        self.get(name)
+            .is_some_and(|stream| stream.definition.is_work_queue)
+    }
+
     /// Returns the streams, sorted by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Stream)> {
         self.by_name.iter()

@@ -4,9 +4,10 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use crate::support::{NODE, TIMEOUT, cluster::Cluster, wait_for};
 
-/// Fills the disks with the topic `big`, sends `command`, and checks that all nodes take messages again.
-fn check_freed_by(command: &str, disks_mib: &[u32]) {
+/// Starts a node on each disk. The nodes have NATS ports.
+pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
     let mut cluster = Cluster::of(disks_mib.len());
+    cluster.open_nats_ports();
     fs::create_dir(cluster.data_root()).expect("a folder");
     for (at, mib) in disks_mib.iter().enumerate() {
         // The sixth argument of a node is its data root.
@@ -21,6 +22,12 @@ fn check_freed_by(command: &str, disks_mib: &[u32]) {
         cluster.use_binary(path);
         cluster.start_node(at);
     }
+    cluster
+}
+
+/// Fills the disks with the topic `big`, sends `command`, and checks that all nodes take messages again.
+fn check_freed_by(command: &str, disks_mib: &[u32]) {
+    let cluster = start_on_disks(disks_mib);
     let text = "x".repeat(500_000);
     cluster.await_answer(0, &format!("PUB kept --id 1 {text}"), "OK ");
     wait_for("a majority of the disks is full", 2 * TIMEOUT, || {

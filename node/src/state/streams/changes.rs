@@ -316,10 +316,7 @@ impl State {
     }
 
     fn acknowledge(&mut self, stream: &Arc<str>, consumer: &mut Consumer, acks: &[(u64, Ack)]) {
-        let is_work_queue = self
-            .streams
-            .get(stream)
-            .is_some_and(|stream| stream.definition.is_work_queue);
+        let is_work_queue = self.streams.is_work_queue(stream);
         for &(offset, ack) in acks {
             if consumer.acknowledge(offset, ack, self.clock_ms)
                 && is_work_queue

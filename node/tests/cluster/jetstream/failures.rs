@@ -238,3 +238,43 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     slow_disks(0);
     assert_eq!(attempts(&[next(&mut messages).await]), [(1, 1)]);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mount namespaces: cargo test --test contract_cluster full_disk -- --ignored"]
+async fn consuming_a_work_queue_frees_full_disks() {
+    let cluster = crate::full_disk::start_on_disks(&[120; 3]);
+    let context = connect(&cluster, cluster.follower()).await;
+    let queue = async_nats::jetstream::stream::Config {
+        name: "ORDERS".to_owned(),
+        retention: async_nats::jetstream::stream::RetentionPolicy::WorkQueue,
+        ..Default::default()
+    };
+    context.create_stream(queue).await.unwrap();
+    let consumer = create_consumer(&context, pull::Config::default()).await;
+    let store = async || context.publish("ORDERS", vec![0; 300_000].into()).await?.await;
+    let is_full = |at| {
+        cluster
+            .status(at)
+            .is_some_and(|status| status["storage"]["is_full"] == true)
+    };
+    let mut stored = 0;
+    let filled_and_freed = async {
+        while !(0..3).all(is_full) {
+            stored = store().await.map_or(stored, |ack| ack.sequence);
+        }
+        let mut messages = consumer
+            .stream()
+            .max_messages_per_batch(5)
+            .messages()
+            .await
+            .unwrap();
+        for _ in 0..stored {
+            next(&mut messages).await.double_ack().await.unwrap();
+        }
+        while store().await.is_err() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(4 * TIMEOUT, filled_and_freed).await.unwrap();
+}
