@@ -125,7 +125,7 @@ groups:
           severity: warning
         annotations:
           summary: "The group {{ $labels.group }} of {{ $labels.topic }} gave up on records."
-          description: "Read its dead-letter topic to see which records fail. A NATS consumer names them in its MAX_DELIVERIES advisories."
+          description: "Read its dead-letter topic to see which records fail. For a NATS consumer, subscribe to its MAX_DELIVERIES advisories to see the next ones."
 
       - alert: WiberClockNotSynchronised
         expr: wiber_clock_synchronised == 0

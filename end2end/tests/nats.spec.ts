@@ -41,7 +41,7 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   const held = await pull(4);
 
   await dashboard.open('/topics/ORDERS');
-  await expect(page.locator('.gloss').first()).toContainText('It is a NATS stream for the subject orders.>.');
+  await expect(page.locator('.gloss').first()).toContainText('It is a NATS stream for the subject “orders.>”.');
   const squares = (offset: number) => page.locator(`li[data-offset="${offset}"] .group-squares`);
   await expect(squares(300)).toHaveAccessibleName('europe (NATS): left out by the filter, export (NATS): not delivered yet');
   await expect(squares(299)).toHaveAccessibleName(/europe \(NATS\): not delivered yet/);
@@ -49,7 +49,7 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   await expectGoodLooks(page, 'stream');
 
   await page.getByRole('link', { name: 'europe (NATS)' }).click();
-  await expect(page.locator('.gloss')).toContainText('A NATS pull consumer of the subject orders.eu. It has reached max_ack_pending');
+  await expect(page.locator('.gloss')).toContainText('A NATS pull consumer of the subject “orders.eu”. It has reached max_ack_pending');
   await expect(page.getByRole('region', { name: 'What its clients hold' })).toContainText('offsets 149, 179, 209 and 239');
   await expect(page.getByLabel('move to')).toHaveCount(0);
   await expectGoodLooks(page, 'consumer');

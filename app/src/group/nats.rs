@@ -20,7 +20,7 @@ const MAX_NAMED_SUBJECTS: usize = 4;
 
 fn subjects(all: &[String]) -> String {
     let (named, rest) = all.split_at(all.len().min(MAX_NAMED_SUBJECTS));
-    let mut parts = named.to_vec();
+    let mut parts: Vec<_> = named.iter().map(|subject| format!("“{subject}”")).collect();
     parts.extend((!rest.is_empty()).then(|| format!("{} more", rest.len())));
     format!(
         "{} {}",

@@ -199,3 +199,19 @@ fn a_stopping_node_tells_its_clients_first() {
     cluster.signal(1, Signal::TERM);
     assert!(cluster.wait_for_exit(1).success());
 }
+
+#[test]
+fn a_purge_spares_the_message_that_its_client_sends_next() {
+    let cluster = start();
+    let mut client = Client::of(&cluster, cluster.follower());
+    let ask = |verb: &str, body: &str| format!("PUB $JS.API.STREAM.{verb}.S r {}\r\n{body}\r\n", body.len());
+    client.sync("SUB r 1");
+    client.conn.send(ask("CREATE", r#"{"name":"S"}"#));
+    assert!(client.message()[1].contains("did_create"));
+    client.conn.send(format!(
+        "PUB S 3\r\nold\r\n{}PUB S r 3\r\nnew\r\n",
+        ask("PURGE", "")
+    ));
+    assert!(client.message()[1].contains(r#""purged":1"#));
+    assert!(client.message()[1].contains(r#""seq":2"#));
+}

@@ -113,7 +113,7 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
     cluster.secure(STRICT);
     cluster.edit_config(
         r#"publish: ["orders.*"]"#,
-        r#"publish: ["orders.*"], subscribe: ["_INBOX.>"]"#,
+        r#"publish: ["orders.*", "R"], subscribe: ["_INBOX.>"]"#,
     );
     cluster.edit_config("name: ops,", r#"name: ops, subscribe: ["_INBOX.>"],"#);
     cluster.start_node(0);
@@ -121,8 +121,14 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
     let ask = async |user: &str, subject: &str, body: &str| {
         let password = cluster.text_of(&format!("certs/user-{user}.password"));
         let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
+        // A body that begins like a block of headers is one.
+        let header_bytes = if body.starts_with("NATS/1.0") {
+            body.len()
+        } else {
+            0
+        };
         let request = format!(
-            "CONNECT {connect}\nSUB _INBOX.a 1\nPUB {subject} _INBOX.a {}\n{body}\n",
+            "CONNECT {connect}\nSUB _INBOX.a 1\nHPUB {subject} _INBOX.a {header_bytes} {}\n{body}\n",
             body.len()
         );
         let mut stream = BufReader::new(with_tls(&cluster).await);
@@ -189,4 +195,15 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
             .await
             .contains(r#""streams":[]"#)
     );
+
+    let config = r#"{"name":"R","allow_rollup_hdrs":true}"#;
+    assert!(
+        ask("admin", "$JS.API.STREAM.CREATE.R", config)
+            .await
+            .contains("did_create")
+    );
+    for (kind, expected) in [("sub", r#""seq":1"#), ("all", "`manage` for R")] {
+        let answer = ask("shop", "R", &format!("NATS/1.0\r\nNats-Rollup: {kind}\r\n\r\n")).await;
+        assert!(answer.contains(expected), "{answer}");
+    }
 }

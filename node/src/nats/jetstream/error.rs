@@ -40,7 +40,7 @@ impl ApiError {
     pub(super) const OUTDATED: Self = fixed(
         503,
         10008,
-        "another client changed it at the same time: try again",
+        "another client changed the stream or consumer at the same time: try again",
     );
     pub(super) const UNKNOWN_RESULT: Self = fixed(
         503,

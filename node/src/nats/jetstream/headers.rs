@@ -16,10 +16,22 @@ const FIRST_LINE: &str = "NATS/1.0";
 pub(super) type Added<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the keys and values of a block. Skips lines of another form.
-pub(super) fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
-    let lines = block.split(|byte| *byte == b'\n').skip(1);
-    let pairs = lines.filter_map(|line| std::str::from_utf8(line).ok()?.split_once(':'));
-    pairs.map(|(key, value)| (key, value.trim_ascii()))
+fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    block.split(|byte| *byte == b'\n').skip(1).filter_map(|line| {
+        let colon = line.iter().position(|byte| *byte == b':')?;
+        Some((&line[..colon], line[colon + 1..].trim_ascii()))
+    })
+}
+
+/// Returns the first value of the header `name`, unless it is empty.
+pub(super) fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let (_, value) = fields(block).find(|(key, _)| *key == name.as_bytes())?;
+    Some(value).filter(|value| !value.is_empty())
+}
+
+/// Returns the keys and values that are UTF-8.
+fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    fields(block).filter_map(|(key, value)| str::from_utf8(key).ok().zip(str::from_utf8(value).ok()))
 }
 
 /// Returns the headers of a block that a record can have, and the block itself unless they restore it exactly.

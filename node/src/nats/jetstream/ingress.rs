@@ -12,7 +12,6 @@ use super::{
     api::Call,
     config::StreamConfig,
     consumer::acks::AckSubject,
-    error::ApiError,
     pipeline::{self, Answer, Batch, Step},
     publish::Target,
 };
@@ -159,14 +158,16 @@ impl Ingress {
         };
         let stamper = &self.jetstream.clients.stamper;
         let reply = if target.config.no_ack { "" } else { message.reply };
-        let allowed = rights
-            .check_topic(TopicRight::Publish, &target.name)
-            .map_err(ApiError::forbidden);
         let (block, body) = message.body.split_at(message.header_bytes);
         let moment = moment.get_or_insert_with(|| stamper.moment());
-        match allowed
-            .and_then(|()| target.record(message.subject, block, self.bodies.copy(body), stamper, moment))
-        {
+        match target.record(
+            message.subject,
+            block,
+            self.bodies.copy(body),
+            rights,
+            stamper,
+            moment,
+        ) {
             Ok(record) => {
                 self.batch.bytes += record.size_bytes();
                 self.batch.records.push(record);

@@ -21,8 +21,10 @@ use crate::{
 };
 
 /// The shortest pause between two summaries.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The pause is at least this many times as long as the last summary took.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause. A summary seems slow if the process was suspended meanwhile.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Within these limits, the pause is this many times as long as the last summary took.
 const PAUSE_FACTOR: u32 = 20;
 /// Maximum number of ranges of pending messages in the report of a consumer.
 const MAX_RANGES: usize = 1_024;
@@ -56,7 +58,7 @@ pub(crate) async fn summarise_consumers(replica: Arc<Replica>) {
             }
         }
         *replica.nats_consumers.lock() = lines;
-        sleep(PAUSE.max(began.elapsed() * PAUSE_FACTOR)).await;
+        sleep((began.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         if applied.changed().await.is_err() {
             return;
         }
@@ -74,7 +76,7 @@ fn consumer_names(replica: &Replica) -> Vec<Key> {
     .collect()
 }
 
-/// Returns `None` if the consumer is deleted. Searches only if something has changed since the count in `known`.
+/// Returns `None` if the consumer is deleted. Reuses `known` if neither the stream nor the consumer has changed.
 async fn summarise(replica: &Replica, key: &Key, known: Backlog) -> Option<(GroupLine, Backlog)> {
     let (mut line, mut backlog, definition, newest_below) = {
         let state = replica.state.read();
@@ -94,7 +96,10 @@ async fn summarise(replica: &Replica, key: &Key, known: Backlog) -> Option<(Grou
         let first = replica.next_wanted(selector, backlog.first).await;
         backlog.first = first.unwrap_or(backlog.first.max(backlog.stream.0 + 1));
         backlog.count = replica.count_wanted(selector, backlog.first).await.0;
-        yield_now().await;
+        // Counting without a filter is quick.
+        if !selector.wants_all_from(backlog.first) {
+            yield_now().await;
+        }
     }
     line.lag += backlog.count;
     line.next_offset = line.next_offset.min(backlog.first);

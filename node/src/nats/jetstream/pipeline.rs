@@ -1,5 +1,5 @@
 //! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements.
+//! effect of the client's earlier messages and acknowledgements, and a purge deletes none of its later messages.
 //!
 //! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
@@ -69,7 +69,8 @@ impl Step {
 /// A step that waits for its answer.
 enum Started {
     Batch(Batch, oneshot::Receiver<PublishResult>, Instant),
-    Call(Call),
+    /// The sender is dropped when the call is answered. Later steps wait for that.
+    Call(Call, Option<oneshot::Sender<()>>),
 }
 
 /// Starts the task. It ends when the returned sender is dropped and all steps are answered.
@@ -87,26 +88,36 @@ pub(super) fn start(jetstream: Arc<JetStream>) -> mpsc::Sender<Step> {
 
 async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, started: mpsc::Sender<Started>) {
     // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
-    let mut deadline = None;
+    let mut missed_deadline = None;
     while let Some(step) = steps.recv().await {
-        let step = match step {
+        let (step, answered) = match step {
             Step::Batch(mut batch) => {
-                let (records, now) = (std::mem::take(&mut batch.records), Instant::now());
-                let until = deadline
-                    .take()
-                    .filter(|until| *until <= now)
-                    .unwrap_or(now + LEADER_TIMEOUT);
+                let records = std::mem::take(&mut batch.records);
+                let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
                 let result = jetstream.submit(records, batch.memory.take(), until).await;
-                deadline = Some(until).filter(|until| *until <= Instant::now() && !steps.is_empty());
-                Started::Batch(batch, result, Instant::now() + COMMIT_TIMEOUT)
+                missed_deadline = Some(until).filter(|until| *until <= Instant::now());
+                (
+                    Some(Started::Batch(batch, result, Instant::now() + COMMIT_TIMEOUT)),
+                    None,
+                )
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
-            Step::Call(call) if call.pulls_early(jetstream) => continue,
-            Step::Call(call) => Started::Call(call),
+            Step::Call(call) if call.try_pull_early(jetstream) => (None, None),
+            Step::Call(call) => {
+                let (done, answered) = call.changes_stream().then(oneshot::channel).unzip();
+                (Some(Started::Call(call, done)), answered)
+            }
         };
-        if started.send(step).await.is_err() {
+        if let Some(step) = step
+            && started.send(step).await.is_err()
+        {
             return;
         }
+        if let Some(answered) = answered {
+            // The sender is dropped without a value.
+            drop(answered.await);
+        }
+        missed_deadline = missed_deadline.filter(|_| !steps.is_empty());
     }
 }
 
@@ -120,7 +131,7 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
                 answer_batch(jetstream, &batch, result.unwrap_or(PublishResult::Unknown));
                 current_at = None;
             }
-            Started::Call(call) => {
+            Started::Call(call, _done) => {
                 let known = jetstream
                     .clients
                     .replica

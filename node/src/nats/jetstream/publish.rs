@@ -16,7 +16,11 @@ use super::{
     error::{ApiError, require},
     headers,
 };
-use crate::{clock::Moment, publish::Stamper};
+use crate::{
+    clock::Moment,
+    publish::Stamper,
+    security::{Rights, TopicRight},
+};
 
 /// What the publishers of a stream need to know about it.
 pub(super) struct Target {
@@ -42,14 +46,14 @@ impl Target {
         subject: &str,
         block: &[u8],
         body: Bytes,
+        rights: &Rights,
         stamper: &Stamper,
         moment: &Moment,
     ) -> Result<Record, ApiError> {
-        let value = |name: &str| {
-            let found = headers::parse(block).find(|(key, _)| *key == name);
-            found.map(|(_, value)| value).filter(|value| !value.is_empty())
-        };
-        let is_expected = value("Nats-Expected-Stream").is_none_or(|name| *name == *self.name);
+        let value = |name: &str| headers::value(block, name).map(String::from_utf8_lossy);
+        let id = |name: &str| headers::value(block, name).map(record_id);
+        self.allow(rights, TopicRight::Publish)?;
+        let is_expected = value("Nats-Expected-Stream").is_none_or(|name| name == *self.name);
         require(is_expected, (400, 10060), "expected stream does not match")?;
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()
@@ -75,28 +79,14 @@ impl Target {
                 ));
             }
         }
-        let rollup = match value("Nats-Rollup") {
-            None => None,
-            Some(kind) if kind.eq_ignore_ascii_case("sub") => Some(Rollup::Subject),
-            Some(kind) if kind.eq_ignore_ascii_case("all") => Some(Rollup::All),
-            Some(kind) => {
-                return Err(ApiError::new(
-                    500,
-                    10111,
-                    format!("rollup value invalid: {kind:?}"),
-                ));
-            }
-        };
-        require(
-            rollup.is_none() || self.config.allow_rollup_hdrs,
-            (500, 10111),
-            "rollup not permitted",
-        )?;
+        let rollup = value("Nats-Rollup")
+            .map(|kind| self.rollup(&kind, subject, rights))
+            .transpose()?;
         // A sequence that is no number matches no stream.
         let sequence = |name| value(name).map(|text| text.parse().unwrap_or(u64::MAX));
         let expect_subject = sequence("Nats-Expected-Last-Subject-Sequence").map(|offset| {
-            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(subject);
-            let subject = Pattern::new(subject)
+            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(subject.into());
+            let subject = Pattern::new(&subject)
                 .ok()
                 .filter(|_| subject.len() <= MAX_KEY_BYTES);
             subject
@@ -108,20 +98,48 @@ impl Target {
             key: Some(subject.to_owned()),
             stream_message: Some(StreamMessage {
                 header_block,
-                expect_id: value("Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned()),
+                expect_id: id("Nats-Expected-Last-Msg-Id").map(Cow::into_owned),
                 expect_subject: expect_subject.transpose()?,
                 rollup,
             }),
             ..Extras::default()
         };
-        let id = value("Nats-Msg-Id").map(record_id);
         Ok(Record {
             headers,
             binary_safe: true,
             expect: sequence("Nats-Expected-Last-Sequence"),
             extras: Some(Box::new(extras)),
-            ..stamper.record(moment, self.name.clone(), id.as_deref(), body)
+            ..stamper.record(moment, self.name.clone(), id("Nats-Msg-Id").as_deref(), body)
         })
+    }
+
+    /// Returns what the header `Nats-Rollup` of a message to `subject` deletes.
+    fn rollup(&self, kind: &str, subject: &str, rights: &Rights) -> Result<Rollup, ApiError> {
+        let rollup = match kind.to_ascii_lowercase().as_str() {
+            "sub" => Rollup::Subject,
+            "all" => Rollup::All,
+            _ => {
+                return Err(ApiError::new(
+                    500,
+                    10111,
+                    format!("rollup value invalid: {kind:?}"),
+                ));
+            }
+        };
+        require(
+            self.config.allow_rollup_hdrs,
+            (500, 10111),
+            "rollup not permitted",
+        )?;
+        // Deleting the messages of other subjects is a purge.
+        if rollup == Rollup::All || !Pattern::new(subject).is_ok_and(|subject| subject.is_literal()) {
+            self.allow(rights, TopicRight::Manage)?;
+        }
+        Ok(rollup)
+    }
+
+    fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
+        rights.check_topic(right, &self.name).map_err(ApiError::forbidden)
     }
 
     /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.
@@ -136,10 +154,26 @@ impl Target {
     }
 }
 
-/// Returns the id of a record for a `Nats-Msg-Id`. A hash replaces an id that is too long or contains white space.
-fn record_id(id: &str) -> Cow<'_, str> {
-    match check_id(id) {
-        Ok(()) => id.into(),
-        Err(_) => blake3::hash(id.as_bytes()).to_string().into(),
+/// Returns the id of a record for a `Nats-Msg-Id`. A hash replaces an id that a record cannot have.
+fn record_id(id: &[u8]) -> Cow<'_, str> {
+    match str::from_utf8(id) {
+        Ok(id) if check_id(id).is_ok() => id.into(),
+        _ => blake3::hash(id).to_string().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_that_are_not_text_stay_distinct() {
+        let id = |byte| {
+            let block = [b"NATS/1.0\r\nNats-Msg-Id: ", &[byte][..], b"\r\n\r\n"].concat();
+            record_id(headers::value(&block, "Nats-Msg-Id").unwrap()).into_owned()
+        };
+        assert_eq!(id(b'a'), "a");
+        assert_ne!(id(0xfe), id(0xff));
+        assert!(check_id(&id(0xff)).is_ok());
     }
 }

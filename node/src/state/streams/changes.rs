@@ -110,7 +110,13 @@ impl State {
             return Ok(());
         };
         // A stream that has the name of a topic by accident must not delete the topic's records.
-        let limits = |of: &TopicSettings| [of.max_age_ms, of.max_bytes, of.max_records, of.keep_per_key];
+        let limits = |of: &TopicSettings| {
+            let discard = of.max_bytes.or(of.max_records).map(|_| of.discard);
+            (
+                [of.max_age_ms, of.max_bytes, of.max_records, of.keep_per_key],
+                discard,
+            )
+        };
         let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
         require(
             !is_takeover || limits(settings) == limits(topic.bounds()),

@@ -12,6 +12,8 @@ use crate::state::{State, Topic, admission::Claims};
 
 /// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
 const WILDCARD_KEYS: usize = 1_024;
+/// The marker that purges a key is at most this large. A full bucket must take it.
+const MARKER_BYTES: u64 = 384;
 
 impl State {
     /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
@@ -70,18 +72,18 @@ impl State {
             .zip(topic.table())
             .map_or(0, |(key, table)| table.version_count(key));
         // A full stream takes a rollup that replaces messages.
-        let may_be_full = bounds.discard == Discard::New
+        let replaces_messages = bounds.discard == Discard::New
             && message
                 .rollup
                 .is_some_and(|rollup| rollup == Rollup::All || stored > 0);
         if rules.refuses_full_subjects
-            && !may_be_full
+            && !replaces_messages
             && bounds.keep_per_key.is_some_and(|keep| stored >= keep)
         {
             return refused(StreamRefusal::MaxMessagesOfSubject);
         }
         match self.exceeded_limit(record, Some(topic), &mut Claims::default())? {
-            PublishOutcome::TopicFull if may_be_full => None,
+            PublishOutcome::TopicFull if replaces_messages && rollup_fits(record, message, topic) => None,
             PublishOutcome::TopicFull if is_at_max_records(topic) => refused(StreamRefusal::MaxMessages),
             PublishOutcome::TopicFull => refused(StreamRefusal::MaxBytes),
             other => Some(other),
@@ -118,6 +120,21 @@ impl State {
                 (Rollup::Subject, None) => {}
             });
     }
+}
+
+/// Returns whether a rollup keeps its topic within `max_bytes`, or at least does not make it much larger.
+fn rollup_fits(record: &Record, message: &StreamMessage, topic: &Topic) -> bool {
+    let (bytes, key) = (record.stored_bytes() as u64, record.extras().key.as_deref());
+    let newest = key
+        .zip(topic.table())
+        .and_then(|(key, table)| table.versions_in(key, 0..u64::MAX).next_back());
+    let replaced = newest.and_then(|offset| topic.size_of(offset)).unwrap_or(0);
+    message.rollup == Some(Rollup::All)
+        || bytes <= replaced.max(MARKER_BYTES)
+        || topic
+            .bounds()
+            .max_bytes
+            .is_none_or(|max| topic.bytes() - replaced + bytes <= max)
 }
 
 fn is_at_max_records(topic: &Topic) -> bool {

@@ -56,9 +56,8 @@ impl<'a> Selector<'a> {
 
     /// Counts the wanted records of one matching key, from the offset `from` on.
     pub fn count_of(&self, versions: &Versions, from: u64) -> u64 {
-        let newest = versions
-            .within(from.min(self.newest_below)..self.newest_below)
-            .next_back();
-        u64::from(newest.is_some()) + versions.count_from(from.max(self.newest_below))
+        let has_newest =
+            from < self.newest_below && versions.within(from..self.newest_below).next().is_some();
+        u64::from(has_newest) + versions.count_from(from.max(self.newest_below))
     }
 }

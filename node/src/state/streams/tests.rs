@@ -308,8 +308,11 @@ fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
             }),
             ..Extras::default()
         };
-        case.apply([change, message].map(|extras| record("S", extras)).into())
-            .outcomes[1]
+        let message = Record {
+            body: vec![0; if subject == "s.7" { 1_000 } else { 0 }].into(),
+            ..record("S", message)
+        };
+        case.apply(vec![record("S", change), message]).outcomes[1]
     };
     let full = || Setting::MaxRecords(Some(2_000));
     assert!(matches!(
@@ -324,6 +327,11 @@ fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
         roll_up(&mut case, "s.*", full()),
         PublishOutcome::Stream(StreamRefusal::WideWildcard)
     );
+    let bytes = case.state.topics.get("S").unwrap().bytes();
+    let [small, large] =
+        ["s.1", "s.7"].map(|subject| roll_up(&mut case, subject, Setting::MaxBytes(Some(bytes))));
+    assert!(matches!(small, PublishOutcome::Published { .. }));
+    assert!(matches!(large, PublishOutcome::Stream(_)), "{large:?}");
     assert_eq!(
         roll_up(&mut case, "s.1", Setting::DenyDelete(true)),
         PublishOutcome::DeleteDenied

@@ -60,8 +60,15 @@ impl Call {
         self.name.len() + self.reply.len() + self.body.len()
     }
 
-    /// Handles the call if it is a pull that can do without a current state: it waits, and its consumer is known.
-    pub(super) fn pulls_early(&self, jetstream: &Arc<JetStream>) -> bool {
+    /// Returns whether the call changes a stream, so that the client's later messages must wait for it.
+    pub(super) fn changes_stream(&self) -> bool {
+        let verbs = ["CREATE.", "UPDATE.", "DELETE.", "PURGE.", "MSG.DELETE."];
+        let rest = self.name.strip_prefix("STREAM.");
+        rest.is_some_and(|rest| verbs.iter().any(|verb| rest.starts_with(verb)))
+    }
+
+    /// Handles a pull at once if its consumer is known and it has no `no_wait`. Returns whether it did.
+    pub(super) fn try_pull_early(&self, jetstream: &Arc<JetStream>) -> bool {
         self.pull(jetstream, false)
     }
 

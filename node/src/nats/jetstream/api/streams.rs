@@ -18,7 +18,7 @@ use crate::{
     state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic},
 };
 
-/// Maximum number of subjects, and of deleted sequences, in one description.
+/// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;
 
 #[derive(Default, Deserialize)]
