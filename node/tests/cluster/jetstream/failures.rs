@@ -251,28 +251,25 @@ async fn consuming_a_work_queue_frees_full_disks() {
         ..Default::default()
     };
     context.create_stream(queue).await.unwrap();
-    let consumer = create_consumer(&context, pull::Config::default()).await;
-    let store = async || context.publish("ORDERS", vec![0; 300_000].into()).await?.await;
+    let config = pull::Config {
+        ack_wait: Duration::from_secs(2),
+        ..Default::default()
+    };
+    let consumer = create_consumer(&context, config).await;
+    // Full leaders hand leadership over, so some attempts get no answer.
+    let is_stored = async || {
+        let attempt = async { context.publish("ORDERS", vec![0; 100_000].into()).await?.await };
+        matches!(timeout(ATTEMPT, attempt).await, Ok(Ok(_)))
+    };
     let is_full = |at| {
         cluster
             .status(at)
             .is_some_and(|status| status["storage"]["is_full"] == true)
     };
-    let mut stored = 0;
     let filled_and_freed = async {
-        while !(0..3).all(is_full) {
-            stored = store().await.map_or(stored, |ack| ack.sequence);
-        }
-        let mut messages = consumer
-            .stream()
-            .max_messages_per_batch(5)
-            .messages()
-            .await
-            .unwrap();
-        for _ in 0..stored {
-            next(&mut messages).await.double_ack().await.unwrap();
-        }
-        while store().await.is_err() {
+        while is_stored().await || !(0..3).all(is_full) {}
+        tokio::spawn(consume(consumer, Shared::default()));
+        while !is_stored().await {
             sleep(Duration::from_millis(50)).await;
         }
     };
