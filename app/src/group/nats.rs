@@ -103,6 +103,10 @@ fn pending_text(group: &GroupReport) -> String {
             format!("Delivered up to {} times. ", grouped(most.into())),
         ),
         text_if(
+            most > 0 && most == group.summary.max_deliveries,
+            "A message whose last attempt has timed out is given up at the next pull. ",
+        ),
+        text_if(
             unlisted(group) > 0,
             format!("Not shown: {}.", messages(unlisted(group))),
         ),

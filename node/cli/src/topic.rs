@@ -26,9 +26,6 @@ pub(crate) fn pattern(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn group(text: &str) -> Result<String, String> {
-    if wiber_protocol::group_report::nats_consumer(text).is_some() {
-        return Err("this is a NATS consumer: use or change it with a NATS client".to_owned());
-    }
     check_group(text).map_err(in_words)?;
     Ok(text.to_owned())
 }

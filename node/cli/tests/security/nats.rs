@@ -113,7 +113,7 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
     cluster.secure(STRICT);
     cluster.edit_config(
         r#"publish: ["orders.*"]"#,
-        r#"publish: ["orders.*", "R"], subscribe: ["_INBOX.>"]"#,
+        r#"publish: ["orders.*", "R"], subscribe: ["_INBOX.>", "R"]"#,
     );
     cluster.edit_config("name: ops,", r#"name: ops, subscribe: ["_INBOX.>"],"#);
     cluster.start_node(0);
@@ -196,6 +196,9 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
             .contains(r#""streams":[]"#)
     );
 
+    let durable = |filter| {
+        json!({"stream_name": "R", "config": {"durable_name": "d", "filter_subject": filter}}).to_string()
+    };
     let config = r#"{"name":"R","allow_rollup_hdrs":true}"#;
     assert!(
         ask("admin", "$JS.API.STREAM.CREATE.R", config)
@@ -204,6 +207,10 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
     );
     for (kind, expected) in [("sub", r#""seq":1"#), ("all", "`manage` for R")] {
         let answer = ask("shop", "R", &format!("NATS/1.0\r\nNats-Rollup: {kind}\r\n\r\n")).await;
+        assert!(answer.contains(expected), "{answer}");
+    }
+    for (filter, expected) in [("", "ack_floor"), ("R", "`manage` for R")] {
+        let answer = ask("shop", "$JS.API.CONSUMER.DURABLE.CREATE.R.d", &durable(filter)).await;
         assert!(answer.contains(expected), "{answer}");
     }
 }

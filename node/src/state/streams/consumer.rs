@@ -157,7 +157,7 @@ impl Consumer {
                     delivery: pending.attempts.try_into().unwrap_or(u32::MAX),
                     member: None,
                     remaining_ms: pending.due_ms.saturating_sub(now_ms),
-                    has_failed: pending.due_ms <= now_ms,
+                    has_failed: pending.due_ms <= now_ms && !self.is_exhausted(offset),
                 });
             }
         }

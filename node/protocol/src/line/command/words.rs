@@ -16,6 +16,8 @@ const BAD_ID: LineError =
     LineError::Usage("an id has 1 to 256 bytes and no white space or control characters");
 const BAD_GROUP: LineError =
     LineError::Usage("a group has 1 to 64 bytes and no white space or control characters");
+const NATS_CONSUMER: LineError =
+    LineError::Usage("this is a NATS consumer: use or change it with a NATS client");
 const BAD_KEY: LineError = LineError::Usage("a key has 1 to 256 bytes");
 const BAD_ENCODING: LineError =
     LineError::Usage("keys and descriptions are UTF-8 with %20 for a space and %25 for %");
@@ -197,6 +199,7 @@ pub fn check_key(key: &str) -> Result<(), LineError> {
 
 /// Checks that `group` is a valid consumer-group name.
 pub fn check_group(group: &str) -> Result<(), LineError> {
+    check(crate::group_report::nats_consumer(group).is_none(), NATS_CONSUMER)?;
     check(is_word(group, MAX_GROUP_BYTES), BAD_GROUP)
 }
 

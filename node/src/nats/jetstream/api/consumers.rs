@@ -109,8 +109,10 @@ impl Api<'_> {
             Some((old, _)) => {
                 require(action != Action::Create, (400, 10148), "consumer already exists")?;
                 config.check_update(old)?;
-                // A short `inactive_threshold` would delete the consumer.
-                if !old.durable_name.is_empty() && config.inactive_time() != old.inactive_time() {
+                // A short `inactive_threshold` would delete the consumer, and another filter would skip messages.
+                let may_lose =
+                    config.inactive_time() != old.inactive_time() || config.subjects().ne(old.subjects());
+                if may_lose && !old.durable_name.is_empty() {
                     self.require(TopicRight::Manage, stream)?;
                 }
             }

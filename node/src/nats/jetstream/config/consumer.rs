@@ -318,7 +318,7 @@ impl ConsumerConfig {
         }
     }
 
-    fn subjects(&self) -> impl Iterator<Item = &str> {
+    pub(in crate::nats) fn subjects(&self) -> impl Iterator<Item = &str> {
         let single = Some(&self.filter_subject).filter(|subject| !subject.is_empty());
         single
             .into_iter()
