@@ -106,8 +106,7 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
     );
 }
 
-#[tokio::test]
-async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
+fn start_for_streams() -> Cluster {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
     cluster.secure(STRICT);
@@ -118,34 +117,42 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
     cluster.edit_config("name: ops,", r#"name: ops, subscribe: ["_INBOX.>"],"#);
     cluster.start_node(0);
     cluster.wait_until_ready();
-    let ask = async |user: &str, subject: &str, body: &str| {
-        let password = cluster.text_of(&format!("certs/user-{user}.password"));
-        let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
-        // A body that begins like a block of headers is one.
-        let header_bytes = if body.starts_with("NATS/1.0") {
-            body.len()
-        } else {
-            0
-        };
-        let request = format!(
-            "CONNECT {connect}\nSUB _INBOX.a 1\nHPUB {subject} _INBOX.a {header_bytes} {}\n{body}\n",
-            body.len()
-        );
-        let mut stream = BufReader::new(with_tls(&cluster).await);
-        stream
-            .write_all(request.as_bytes())
-            .await
-            .expect("an open connection");
-        stream.flush().await.expect("an open connection");
-        let mut lines = stream.lines();
-        let answer = async { lines.next_line().await.and(lines.next_line().await) };
-        timeout(TIMEOUT, answer)
-            .await
-            .expect("an answer in time")
-            .expect("a line")
-            .expect("no end")
-    };
+    cluster
+}
 
+/// Sends a request as `user`, and returns the first line of the answer.
+async fn request(cluster: &Cluster, user: &str, subject: &str, body: &str) -> String {
+    let password = cluster.text_of(&format!("certs/user-{user}.password"));
+    let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
+    // A body that begins like a block of headers is one.
+    let header_bytes = if body.starts_with("NATS/1.0") {
+        body.len()
+    } else {
+        0
+    };
+    let request = format!(
+        "CONNECT {connect}\nSUB _INBOX.a 1\nHPUB {subject} _INBOX.a {header_bytes} {}\n{body}\n",
+        body.len()
+    );
+    let mut stream = BufReader::new(with_tls(cluster).await);
+    stream
+        .write_all(request.as_bytes())
+        .await
+        .expect("an open connection");
+    stream.flush().await.expect("an open connection");
+    let mut lines = stream.lines();
+    let answer = async { lines.next_line().await.and(lines.next_line().await) };
+    timeout(TIMEOUT, answer)
+        .await
+        .expect("an answer in time")
+        .expect("a line")
+        .expect("no end")
+}
+
+#[tokio::test]
+async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
+    let cluster = start_for_streams();
+    let ask = async |user, subject, body: &str| request(&cluster, user, subject, body).await;
     let (create, config) = (
         "$JS.API.STREAM.CREATE.ORDERS",
         r#"{"name":"ORDERS","subjects":["orders.*"],"allow_direct":true}"#,
@@ -195,7 +202,12 @@ async fn a_stream_needs_the_rights_for_its_topic_and_for_its_subjects() {
             .await
             .contains(r#""streams":[]"#)
     );
+}
 
+#[tokio::test]
+async fn deleting_or_skipping_the_messages_of_others_needs_the_right_manage() {
+    let cluster = start_for_streams();
+    let ask = async |user, subject, body: &str| request(&cluster, user, subject, body).await;
     let durable = |filter| {
         json!({"stream_name": "R", "config": {"durable_name": "d", "filter_subject": filter}}).to_string()
     };
