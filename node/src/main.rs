@@ -178,7 +178,7 @@ fn prepare(args: &Args) -> anyhow::Result<Prepared> {
 
 /// After SIGUSR2, NATS clients have this long to move to another node.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
-/// The time for sending the notice of a stop to the NATS clients.
+/// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
 const NOTICE_TIME: Duration = Duration::from_millis(50);
 
 async fn run(
@@ -220,7 +220,7 @@ async fn run(
             lame_duck.cancel();
             if drains {
                 tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
-                // Another signal ends the wait.
+                // SIGTERM, SIGINT or SIGHUP ends the wait early.
                 drop(tokio::time::timeout(DRAIN_TIME, signalled).await);
             }
             tokio::time::sleep(NOTICE_TIME).await;

@@ -108,7 +108,7 @@ impl Submission {
         })
     }
 
-    /// Returns whether all records are deliveries or acknowledgements of streams that `is_wanted` accepts.
+    /// Returns whether every record is a delivery or an acknowledgement, and `is_wanted` is true for its stream.
     fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         self.records.iter().all(|record| {
             let consumes = matches!(

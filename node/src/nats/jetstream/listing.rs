@@ -22,7 +22,7 @@ use crate::{
 
 /// The shortest pause between two summaries.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause. A summary seems slow if the process was suspended meanwhile.
+/// The longest pause. Without this limit, suspending the process during a summary would cause a very long pause.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Within these limits, the pause is this many times as long as the last summary took.
 const PAUSE_FACTOR: u32 = 20;
@@ -76,7 +76,8 @@ fn consumer_names(replica: &Replica) -> Vec<Key> {
     .collect()
 }
 
-/// Returns `None` if the consumer is deleted. Reuses `known` if neither the stream nor the consumer has changed.
+/// Describes a consumer and counts its backlog. Returns `None` if the consumer is deleted. Reuses `known` if neither the
+/// stream nor the consumer has changed.
 async fn summarise(replica: &Replica, key: &Key, known: Backlog) -> Option<(GroupLine, Backlog)> {
     let (mut line, mut backlog, definition, newest_below) = {
         let state = replica.state.read();

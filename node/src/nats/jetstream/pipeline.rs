@@ -1,5 +1,6 @@
 //! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements, and a purge deletes none of its later messages.
+//! effect of the client's earlier messages and acknowledgements. The client's later messages wait for a request
+//! that changes a stream, so a purge does not delete them.
 //!
 //! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
@@ -114,7 +115,7 @@ async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, sta
             return;
         }
         if let Some(answered) = answered {
-            // The sender is dropped without a value.
+            // Waits until `answer` has handled the call and dropped the sender.
             drop(answered.await);
         }
         missed_deadline = missed_deadline.filter(|_| !steps.is_empty());

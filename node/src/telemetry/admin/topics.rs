@@ -50,7 +50,7 @@ pub(super) async fn overview(
         line.dead_letters = line.dead_letters.min(stored);
     }
     let consumers = replica.consumer_lines(|_| true).into_iter();
-    // The count of a NATS consumer never falls, so the consumer would need attention for ever.
+    // Nobody can purge the dead letters of a NATS consumer, so the overview would list it as trouble for ever.
     groups.extend(consumers.map(|line| GroupLine {
         dead_letters: 0,
         ..line

@@ -17,7 +17,7 @@ pub(in crate::nats) struct PullRequest {
 }
 
 impl PullRequest {
-    /// Fails with the status for the client.
+    /// Parses a request. The error is the status that the client gets.
     pub(in crate::nats) fn parse(body: &[u8]) -> Result<Self, String> {
         let body = body.trim_ascii();
         if !body.starts_with(b"{") {
@@ -35,7 +35,7 @@ impl PullRequest {
         Ok(request)
     }
 
-    /// Fails with the status for the client if the consumer does not allow the request.
+    /// Checks the request against the consumer's limits. The error is the status that the client gets.
     pub(super) fn check(&self, config: &ConsumerConfig) -> Result<(), String> {
         let exceeds = |asked: u64, max: i64| u64::try_from(max).is_ok_and(|max| max > 0 && asked > max);
         Err(if config.is_push() {

@@ -38,7 +38,7 @@ impl Served {
             is_informed.then_some(delivered),
         );
         if let Some(inactive) = config.inactive_time() {
-            // An unused replicated consumer needs no checks. Its next pull is reported at once.
+            // An unused replicated consumer needs no timer. Its next pull wakes this task, which marks it as used.
             let is_watched = self.is_local || inner.used_at.is_some() || inner.pulls.len() > 0;
             if inner.check_at <= now && is_watched {
                 inner.check_at = now + (inactive / CHECKS).max(SHORTEST_CHECK);
