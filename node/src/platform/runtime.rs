@@ -13,6 +13,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use futures_util::future::BoxFuture;
 use rand::TryRng;
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -35,6 +36,11 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    spawn_boxed(Box::pin(future))
+}
+
+/// Tokio's code for a task is compiled again for each type of future. Boxed futures have one type for each output.
+fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
     match PROCESS.try_with(Arc::clone) {
         Ok(process) => spawn_in(&process, future),
         Err(_) => tokio::spawn(future),
@@ -70,6 +76,7 @@ where
     if PROCESS.try_with(|_| ()).is_ok() {
         return Ok(work());
     }
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
