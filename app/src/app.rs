@@ -11,12 +11,13 @@ use leptos_router::{
 use crate::{
     cluster::ClusterPage,
     conversation::ConversationPage,
+    foot::Foot,
     head::Head,
     keys::{KeyBoard, provide_keys},
     lazy::{self, page},
-    live::{provide_live, use_live},
+    live::provide_live,
     prefix::{prefixed, share_prefix},
-    reactive::{derived, memo},
+    reactive::derived,
     rest::share_answers,
     role::{RoleNote, share_role},
     theme::BEFORE_PAINT,
@@ -150,42 +151,6 @@ fn NotFound() -> impl IntoView {
                 "Choose a page from the navigation above, or go back to "<a href=prefixed("/")>"the cluster"</a>"."
             </p>
         </div>
-    }
-    .into_any()
-}
-
-/// Shortens an id of more than nine characters to its first four and last four characters.
-fn shortened(id: &str) -> String {
-    match (id.get(..4), id.get(id.len().saturating_sub(4)..)) {
-        (Some(head), Some(tail)) if id.len() > 9 => format!("{head}…{tail}"),
-        _ => id.to_owned(),
-    }
-}
-
-/// The page footer. It also shows how many RPCs are missing from the trace, because the nodes record only a sample.
-#[component]
-fn Foot() -> impl IntoView {
-    let live = use_live();
-    let cluster = memo(move || {
-        live.nodes()
-            .iter()
-            .find_map(|node| node.status.as_ref()?.cluster_id.map(|id| id.to_string()))
-    });
-    let left_out = memo(move || live.nodes().iter().map(|node| node.rpcs_left_out).sum::<u64>());
-    view! {
-        <footer class="foot">
-            <p>
-                <span>"All figures come from the nodes’ own events."</span>
-                <span hidden=move || cluster.get().is_none()>
-                    "cluster "
-                    <code title=move || cluster.get()>{derived(move || cluster.get().map(|id| shortened(&id)))}</code>
-                </span>
-                <span hidden=move || left_out.get() == 0>
-                    <code>{derived(move || crate::words::grouped(left_out.get()))}</code>
-                    " RPCs between nodes omitted from the trace by sampling"
-                </span>
-            </p>
-        </footer>
     }
     .into_any()
 }

@@ -1,5 +1,5 @@
 //! The parts of the app that the browser downloads when it first shows them. With the feature `split`, each module name
-//! below becomes a wasm file of its own (`server/build/wasm.rs`).
+//! below becomes a wasm file of its own (`server/page/build/wasm.rs`).
 //!
 //! This uses the splitter behind Leptos' `#[lazy_route]`, but not that macro, which panics if a download fails.
 

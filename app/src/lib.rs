@@ -21,6 +21,7 @@ pub mod election;
 pub mod faults;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub mod foot;
 pub mod group;
 pub mod head;
 pub mod injected;

@@ -2,7 +2,7 @@
 import { codeBytes, setHidden, watchSockets } from '../fixtures/cost.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-test('the first page has at most 450 KB of code, compressed and immutable @size', async ({ cluster, dashboard, page }) => {
+test('the first page has at most 450 KB of code, compressed and immutable', async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   const served = ['.wasm', '.js'].map((end) => page.waitForResponse((response) => response.url().endsWith(end)));
   await dashboard.open();

@@ -1,5 +1,8 @@
 // General properties of the pages: they work without wasm and with the keyboard alone, they are accessible, they fit a
 // narrow screen.
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
+import { BINARIES } from '../fixtures/cluster.ts';
 import { Dashboard } from '../fixtures/dashboard.ts';
 import { expectGoodLooks, expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -18,6 +21,18 @@ const PLACES = [
   '/nodes/n1',
   '/terminals',
 ];
+
+test('the footer names the commit that the three programs name', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await dashboard.open();
+  await expect(dashboard.headline).toContainText('3 of 3 alive');
+  const footer = page.getByRole('contentinfo');
+  const [, version] = /Wiber (\S+ \(([0-9a-f]{8}|unknown)\))/.exec(await footer.innerText()) ?? [];
+  for (const program of ['wiber', 'wiber-node', 'wiber-gateway']) {
+    expect(execFileSync(join(BINARIES, program), ['--version'], { encoding: 'utf8' })).toBe(`${program} ${version}\n`);
+  }
+  await expect(footer).not.toContainText(' runs ');
+});
 
 test.describe('without JavaScript', () => {
   test.use({ javaScriptEnabled: false });

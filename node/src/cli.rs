@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::{
-    Parser,
+    CommandFactory as _, FromArgMatches as _, Parser,
     builder::{PossibleValuesParser, TypedValueParser},
     error::ErrorKind,
 };
@@ -24,12 +24,12 @@ use crate::telemetry::logging::{self, ConsoleError};
 
 /// The exit code when the node cannot start. If the cause is the command line or the configuration, nothing on disk has
 /// changed.
-pub const REFUSED: u8 = 2;
+pub(crate) const REFUSED: u8 = 2;
 
 /// One node of a Wiber cluster.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "wiber-node", version)]
-pub struct Args {
+#[command(name = "wiber-node")]
+pub(crate) struct Args {
     /// The node to run: an id from the configuration file
     #[arg(long)]
     pub id: String,
@@ -87,7 +87,7 @@ fn started_by() -> impl TypedValueParser<Value = StartedBy> {
 
 impl Args {
     /// Returns the clock fault to inject when the node starts, from `--clock-skew-ms` and `--clock-drift-ppm`.
-    pub fn clock_fault(&self) -> ClockFault {
+    pub(crate) fn clock_fault(&self) -> ClockFault {
         ClockFault {
             skew_ms: Some(self.clock_skew_ms),
             drift_ppm: Some(self.clock_drift_ppm),
@@ -97,7 +97,7 @@ impl Args {
 
 /// Why a node cannot start with the given command line and configuration, in one line.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     #[error("{0}")]
     Usage(String),
     #[error("cannot read the configuration {}: {source}", path.display())]
@@ -123,13 +123,17 @@ pub enum StartError {
 
 /// Parses the command line. Returns an exit code if the process must end: after `--help` and `--version`, or after a
 /// usage error, which is printed in one line.
-pub fn parse() -> Result<Args, ExitCode> {
+pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
+    let command = Args::command().version(wiber_protocol::version_line(commit));
     // For `./dev package`.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
-        let written = clap_mangen::generate_to(<Args as clap::CommandFactory>::command(), ".");
+        let written = clap_mangen::generate_to(command, ".");
         return Err(written.map_or_else(start_error, |()| ExitCode::SUCCESS));
     }
-    Args::try_parse().map_err(|error| match error.kind() {
+    let parsed = command
+        .try_get_matches()
+        .and_then(|matches| Args::from_arg_matches(&matches));
+    parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
@@ -139,7 +143,7 @@ pub fn parse() -> Result<Args, ExitCode> {
 }
 
 /// Prints the reason for a failed start in exactly one line to stderr, and returns the exit code.
-pub fn start_error(reason: impl Display) -> ExitCode {
+pub(crate) fn start_error(reason: impl Display) -> ExitCode {
     let line = format!("wiber-node: {}\n", one_line(&reason.to_string()));
     // If this write fails, the error is ignored, because the exit code also reports the failed start.
     let _ = std::io::stderr().write_all(line.as_bytes());
@@ -148,7 +152,7 @@ pub fn start_error(reason: impl Display) -> ExitCode {
 
 /// Reads the cluster configuration and finds this node in it. All options are checked here, before anything on disk
 /// changes.
-pub fn read_config(args: &Args) -> Result<(ConfigFile, NodeEntry), StartError> {
+pub(crate) fn read_config(args: &Args) -> Result<(ConfigFile, NodeEntry), StartError> {
     args.log.as_deref().map(logging::check_filter).transpose()?;
     args.clock_fault().check().map_err(StartError::Clock)?;
     let path = &args.config;

@@ -7,7 +7,7 @@
 
 pub mod backup;
 mod cleaning;
-pub mod cli;
+mod cli;
 pub mod clock;
 mod consumer_groups;
 mod deliveries;
@@ -27,6 +27,7 @@ pub mod node;
 pub mod origin;
 pub mod peer;
 pub mod platform;
+mod program;
 mod publish;
 mod raft;
 mod rates;
@@ -45,3 +46,5 @@ mod timers;
 pub mod timings;
 mod trace;
 mod watermark;
+
+pub use program::main;

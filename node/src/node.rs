@@ -65,6 +65,8 @@ use crate::{
 
 /// Everything that a node needs to start. The caller must hold the lock of the data folder.
 pub struct Start {
+    /// The commit that the program was built from, for `/status`.
+    pub commit: &'static str,
     pub machine: Machine,
     pub config: ClusterConfig,
     /// The limits that this node gives the cluster while it leads.
@@ -182,6 +184,7 @@ impl Node {
         let formation = Arc::new(Mutex::new(first_formation(&local)));
         let refused = Arc::default();
         let board = Arc::new(StatusBoard {
+            commit: start.commit,
             warnings: start.warnings,
             faults: start.machine.faults.clone(),
             configured: configured.clone(),

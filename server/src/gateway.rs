@@ -34,6 +34,8 @@ pub type NodesStarted = Result<Vec<NodeSpec>, String>;
 /// The options of a gateway.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
+    /// The commit that the program was built from.
+    pub commit: &'static str,
     /// The configuration file of the cluster.
     pub config: PathBuf,
     /// The directory that contains the data directory of each node.
@@ -84,6 +86,7 @@ fn port_hint(error: &io::Error) -> &'static str {
 
 /// A gateway with a valid configuration and an open port, ready to [run](Self::run).
 pub struct Gateway {
+    commit: &'static str,
     listener: TcpListener,
     address: SocketAddr,
     tls: Option<TlsAcceptor>,
@@ -98,6 +101,7 @@ impl Gateway {
     /// Reads the configuration, binds the port and creates missing tokens. Starts no task and no node.
     pub async fn bind(options: GatewayOptions) -> Result<Self, StartError> {
         let GatewayOptions {
+            commit,
             config: path,
             data_root,
             port,
@@ -147,6 +151,7 @@ impl Gateway {
             Err(error) => return Err(error.into()),
         };
         Ok(Self {
+            commit,
             listener,
             address,
             tls,
@@ -206,6 +211,7 @@ impl Gateway {
             messages: messages.clone(),
         });
         let state = request::GatewayState {
+            commit: self.commit,
             player: player.clone(),
             service,
             cluster,

@@ -3,6 +3,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`program`] | the command line |
 //! | [`lifetime`] | runs the gateway until a signal ends it |
 //! | [`gateway`] | starts and shuts down everything below |
 //! | [`supervisor`] | starts, stops and finds the node processes |
@@ -39,6 +40,7 @@ mod messages;
 mod node_events;
 mod node_login;
 mod openapi;
+mod program;
 pub mod reach;
 mod request;
 mod service;
@@ -46,3 +48,5 @@ mod supervisor;
 mod tail;
 mod trace;
 mod ws;
+
+pub use program::main;

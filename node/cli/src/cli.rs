@@ -5,7 +5,7 @@ mod words;
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 
 use wiber_bench::{bench::BenchOptions, suite::SuiteOptions};
 pub(crate) use wiber_bench::{
@@ -119,14 +119,16 @@ pub(crate) enum Command {
 
 /// Parses the command line. Returns an exit code if there is nothing left to do: after `--help`, `--version` or an
 /// error, which is printed as one line.
-pub(crate) fn parse() -> Result<Args, ExitCode> {
+pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
+    let command = Args::command().version(wiber_protocol::version_line(commit));
     // For `./dev package`.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
-        let written = clap_mangen::generate_to(Args::command(), ".");
+        let written = clap_mangen::generate_to(command, ".");
         return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
     }
     let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
-    let parsed = Args::try_parse_from(&words).or_else(|error| as_listing(words, &error).ok_or(error));
+    let parsed = (command.try_get_matches_from(&words)).and_then(|matches| Args::from_arg_matches(&matches));
+    let parsed = parsed.or_else(|error| as_listing(words, &error).ok_or(error));
     parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,

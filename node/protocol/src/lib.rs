@@ -30,3 +30,11 @@ pub mod stream_op;
 pub mod text;
 pub mod topic_op;
 pub mod upkeep;
+
+/// The version of Wiber. Releases with the same version differ in their commit.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Returns what `--version` prints after the name of a program, such as `0.1.0 (df23b53e)`.
+pub fn version_line(commit: &str) -> String {
+    format!("{VERSION} ({commit})")
+}

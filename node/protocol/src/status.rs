@@ -105,6 +105,10 @@ pub struct NodeStatus {
     /// The id of the node's cluster, or `null` before it belongs to one.
     pub cluster_id: Option<ClusterId>,
     pub formation: Formation,
+    /// The version of the node's program. Like `commit`, it is `null` for nodes of older versions.
+    pub version: Option<String>,
+    /// The first eight digits of the commit that the node's program was built from, or `unknown`.
+    pub commit: Option<String>,
     pub pid: u32,
     /// The creation time of this document by the node's own clock, in microseconds since the Unix epoch.
     pub at_us: i64,

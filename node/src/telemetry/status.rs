@@ -50,6 +50,7 @@ const FLUSH_AGE: Duration = Duration::from_mins(1);
 
 /// The parts of the node from which the `/status` document is built.
 pub struct StatusBoard {
+    pub commit: &'static str,
     /// Warnings from the start of the process.
     pub warnings: Vec<String>,
     pub faults: Option<Faults>,
@@ -245,6 +246,8 @@ impl StatusSource for StatusBoard {
             raft_id,
             cluster_id,
             formation: self.formation.lock().clone(),
+            version: Some(wiber_protocol::VERSION.to_owned()),
+            commit: Some(self.commit.to_owned()),
             pid: std::process::id(),
             activity: Some(local.counters.activity()),
             at_us: local.clock.wall_us(),

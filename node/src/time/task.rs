@@ -200,7 +200,7 @@ impl Task {
         }
     }
 
-    /// Logs a clock measurement as test data for `node/time/tests/recorded.rs`. The last value is the real offset
+    /// Logs a clock measurement as test data for `node/time/tests/time/recorded.rs`. The last value is the real offset
     /// between the two clocks, which is known only if both nodes run on the same machine.
     fn log_sample(&self, peer: usize, now: &Now) {
         let sample = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {

@@ -20,7 +20,7 @@ use leptos::{
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
-use wiber_app::{App, rest::Answers, service::ClusterService, shell};
+use wiber_app::{App, foot::GatewayCommit, rest::Answers, service::ClusterService, shell};
 
 use super::{
     access::provide_service, headers::page_policy, prefix::provide_prefix, rest::no_such_path, site,
@@ -42,12 +42,12 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
     let options = gateway.leptos.clone();
     let files = gateway.page_files.clone();
     let no_file = Router::new().fallback(not_found).with_state(gateway.clone());
-    let service = Arc::clone(&gateway.service);
+    let (service, commit) = (Arc::clone(&gateway.service), gateway.commit);
     Router::new()
         .leptos_routes_with_context(
             gateway,
             generate_route_list(App),
-            move || provide_page_contexts(&service),
+            move || provide_page_contexts(&service, commit),
             move || shell(options.clone(), &files),
         )
         .route_layer(from_fn_with_state(api, super::page_data::complete))
@@ -55,7 +55,8 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
 }
 
 /// Gives the app's components and server functions access to `service`, and sets the page's content security policy.
-fn provide_page_contexts(service: &Arc<dyn ClusterService>) {
+fn provide_page_contexts(service: &Arc<dyn ClusterService>, commit: &'static str) {
+    provide_context(GatewayCommit(commit));
     provide_service(service);
     provide_prefix();
     if let Some(answers) = use_context().and_then(|mut parts: Parts| parts.extensions.remove::<Answers>()) {
@@ -77,10 +78,10 @@ async fn not_found(State(gateway): State<GatewayState>, request: Request) -> Res
     if request.method() != Method::GET || !accepts.is_some_and(|accept| accept.contains("text/html")) {
         return no_such_path(request.uri().path()).into_response();
     }
-    let service = Arc::clone(&gateway.service);
+    let (service, commit) = (Arc::clone(&gateway.service), gateway.commit);
     let options = gateway.leptos.clone();
     let render = render_app_to_stream_with_context(
-        move || provide_page_contexts(&service),
+        move || provide_page_contexts(&service, commit),
         move || shell(options.clone(), &gateway.page_files),
     );
     let mut response = render(request).await;

@@ -23,6 +23,8 @@ use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Su
 /// The state that the handlers of all routes share.
 #[derive(Clone)]
 pub(crate) struct GatewayState {
+    /// The commit that the gateway was built from.
+    pub(crate) commit: &'static str,
     pub(crate) service: Arc<dyn ClusterService>,
     pub(crate) cluster: Cluster,
     pub(crate) supervisor: Supervisor,

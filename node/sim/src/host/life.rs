@@ -87,6 +87,7 @@ impl Host {
         }
         self.network.update_ports(&mut config);
         let node = Node::new(Start {
+            commit: "simulated",
             machine,
             own: node::member(&config.nodes[self.index]),
             host_names: Vec::new(),

@@ -1,4 +1,4 @@
-//! Serves the files that the build script (`server/build/`) has put into the executable.
+//! Serves the files that `wiber_page` has put into the executable.
 
 use axum::{
     extract::Request,
@@ -6,19 +6,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
-
-struct EmbeddedFile {
-    /// The URL path, such as `/favicon.svg`.
-    path: &'static str,
-    content_type: &'static str,
-    /// A hash of `plain`.
-    hash: &'static str,
-    plain: &'static [u8],
-    /// The compressed forms with their `Content-Encoding`, the preferred one first.
-    compressed: &'static [(&'static str, &'static [u8])],
-}
-
-static FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/site.rs"));
+use wiber_page::{EmbeddedFile, FILES};
 
 pub(super) fn paths() -> impl Iterator<Item = &'static str> {
     FILES.iter().map(|file| file.path)
@@ -28,35 +16,33 @@ pub(super) fn paths() -> impl Iterator<Item = &'static str> {
 pub(super) async fn serve(request: Request, next: Next) -> Response {
     match FILES.iter().find(|file| file.path == request.uri().path()) {
         Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
-            file.answer(request.headers())
+            answer(file, request.headers())
         }
         _ => next.run(request).await,
     }
 }
 
-impl EmbeddedFile {
-    fn answer(&self, asked: &HeaderMap) -> Response {
-        // The tag is weak, because it is the same for all encodings.
-        let tag = format!("W/\"{}\"", self.hash);
-        let caching = [(header::ETAG, tag.as_str()), (header::VARY, "accept-encoding")];
-        if list(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {
-            return (StatusCode::NOT_MODIFIED, caching).into_response();
-        }
-        let content_type = [(header::CONTENT_TYPE, self.content_type)];
-        match self
-            .compressed
-            .iter()
-            .find(|(encoding, _)| accepts(asked, encoding))
-        {
-            Some(&(encoding, bytes)) => (
-                caching,
-                content_type,
-                [(header::CONTENT_ENCODING, encoding)],
-                bytes,
-            )
-                .into_response(),
-            None => (caching, content_type, self.plain).into_response(),
-        }
+fn answer(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
+    // The tag is weak, because it is the same for all encodings.
+    let tag = format!("W/\"{}\"", file.hash);
+    let caching = [(header::ETAG, tag.as_str()), (header::VARY, "accept-encoding")];
+    if list(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {
+        return (StatusCode::NOT_MODIFIED, caching).into_response();
+    }
+    let content_type = [(header::CONTENT_TYPE, file.content_type)];
+    match file
+        .compressed
+        .iter()
+        .find(|(encoding, _)| accepts(asked, encoding))
+    {
+        Some(&(encoding, bytes)) => (
+            caching,
+            content_type,
+            [(header::CONTENT_ENCODING, encoding)],
+            bytes,
+        )
+            .into_response(),
+        None => (caching, content_type, file.plain).into_response(),
     }
 }
 

@@ -107,7 +107,7 @@ fn add_target() -> anyhow::Result<()> {
 fn target_dir(out_dir: &Path) -> PathBuf {
     let outer = out_dir
         .ancestors()
-        .find(|folder| folder.join(".rustc_info.json").is_file());
+        .find(|folder| folder.join("CACHEDIR.TAG").is_file());
     outer.unwrap_or(out_dir).join("page")
 }
 

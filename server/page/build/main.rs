@@ -1,6 +1,6 @@
-//! The gateway's build script: builds the web page, so that `cargo build` and `cargo install` need no other tool.
+//! Builds the web page, so that `cargo build` and `cargo install` need no other tool.
 //!
-//! The result is `$OUT_DIR/site.rs`, a table of the page's files, which `src/http/site/embedded.rs` includes.
+//! The result is `$OUT_DIR/site.rs`, a table of the page's files, which `src/lib.rs` includes.
 
 mod style;
 mod table;
@@ -17,17 +17,20 @@ use crate::table::Table;
 
 fn main() -> anyhow::Result<()> {
     let package = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?);
-    let workspace = package.parent().context("the package is not in a workspace")?;
+    let workspace = package
+        .ancestors()
+        .nth(2)
+        .context("the package is not in a workspace")?;
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let mut table = Table::new(&out_dir);
 
-    println!("cargo::rerun-if-changed=../style");
+    println!("cargo::rerun-if-changed=../../style");
     add_folder(&mut table, &workspace.join("style/public"), "")?;
     table.add_hashed("css", style::bundle(&workspace.join("style"))?.as_bytes())?;
 
     if wants_wasm()? {
         for source in wasm::SOURCES {
-            println!("cargo::rerun-if-changed=../{source}");
+            println!("cargo::rerun-if-changed=../../{source}");
         }
         table.add_hashed_folder(&wasm::build(workspace, &out_dir)?)?;
     }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use brotli::enc::BrotliEncoderParams;
 use flate2::{Compression, write::GzEncoder};
 
-/// The table of the page's files. Each row is an `EmbeddedFile` of `src/http/site/embedded.rs`.
+/// The table of the page's files. Each row is an `EmbeddedFile` of `src/lib.rs`.
 pub(crate) struct Table {
     out_dir: PathBuf,
     rows: Vec<String>,
@@ -83,7 +83,7 @@ fn content_type(url: &str) -> anyhow::Result<&'static str> {
         Some("txt") => "text/plain; charset=utf-8",
         Some("wasm") => "application/wasm",
         Some("woff2") => "font/woff2",
-        _ => bail!("the content type of {url} is unknown: add it to server/build/table.rs"),
+        _ => bail!("the content type of {url} is unknown: add it to server/page/build/table.rs"),
     })
 }
 

@@ -1,0 +1,106 @@
+//! The footer of every page.
+
+use leptos::prelude::*;
+
+use crate::{
+    live::use_live,
+    reactive::{derived, memo},
+    view::NodeView,
+};
+
+/// The context with which the gateway names its commit. The wasm does not contain the commit, so that it need not be
+/// built again for each one.
+#[derive(Clone, Copy)]
+pub struct GatewayCommit(pub &'static str);
+
+/// Names each node that was built from another commit than the gateway.
+fn other_commits(nodes: &[NodeView], own: &str) -> String {
+    let others = nodes.iter().filter_map(|node| {
+        let commit = node
+            .status
+            .as_ref()?
+            .commit
+            .as_deref()
+            .unwrap_or("an older version");
+        (commit != own).then(|| format!("{} runs {commit}", node.id))
+    });
+    others.collect::<Vec<_>>().join(", ")
+}
+
+/// Shortens an id of more than nine characters to its first four and last four characters.
+fn shortened(id: &str) -> String {
+    match (id.get(..4), id.get(id.len().saturating_sub(4)..)) {
+        (Some(head), Some(tail)) if id.len() > 9 => format!("{head}…{tail}"),
+        _ => id.to_owned(),
+    }
+}
+
+/// The page footer. It also shows how many RPCs are missing from the trace, because the nodes record only a sample.
+#[component]
+pub fn Foot() -> impl IntoView {
+    let live = use_live();
+    let cluster = memo(move || {
+        live.nodes()
+            .iter()
+            .find_map(|node| node.status.as_ref()?.cluster_id.map(|id| id.to_string()))
+    });
+    let left_out = memo(move || live.nodes().iter().map(|node| node.rpcs_left_out).sum::<u64>());
+    // A function pointer lets this call share its wasm code with the one in `share_prefix`.
+    let commit: fn() -> String = || {
+        use_context()
+            .map_or("", |GatewayCommit(commit)| commit)
+            .to_owned()
+    };
+    let commit = SharedValue::new_str(commit).into_inner();
+    let version = wiber_protocol::version_line(&commit);
+    let others = memo(move || other_commits(&live.nodes(), &commit));
+    view! {
+        <footer class="foot">
+            <p>
+                <span>"All figures come from the nodes’ own events."</span>
+                <span hidden=move || cluster.get().is_none()>
+                    "cluster "
+                    <code title=move || cluster.get()>{derived(move || cluster.get().map(|id| shortened(&id)))}</code>
+                </span>
+                <span hidden=move || left_out.get() == 0>
+                    <code>{derived(move || crate::words::grouped(left_out.get()))}</code>
+                    " RPCs between nodes omitted from the trace by sampling"
+                </span>
+                <span>"Wiber "<code>{version}</code></span>
+                <span hidden=move || others.get().is_empty()>{derived(move || others.get())}</span>
+            </p>
+        </footer>
+    }
+    .into_any()
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::status::NodeStatus;
+
+    use super::*;
+
+    #[test]
+    fn only_nodes_of_other_commits_are_named() {
+        let node = |id: &str, commit: Option<&str>| NodeView {
+            id: id.to_owned(),
+            status: Some(NodeStatus {
+                commit: commit.map(str::to_owned),
+                ..NodeStatus::default()
+            }),
+            ..NodeView::default()
+        };
+        let never_seen = NodeView::default();
+        let nodes = [
+            node("n1", Some("aaaa")),
+            node("n2", Some("bbbb")),
+            node("n3", None),
+            never_seen,
+        ];
+        assert_eq!(
+            other_commits(&nodes, "aaaa"),
+            "n2 runs bbbb, n3 runs an older version"
+        );
+        assert_eq!(other_commits(&nodes[..1], "aaaa"), "");
+    }
+}

@@ -1,0 +1,66 @@
+//! `wiber`, the command-line client of a Wiber cluster.
+//!
+//! Each command has a module of its own. A command prints its result on stdout and errors on stderr, one line each. The
+//! exit code is 0 for success, 1 for a failure, 2 for a wrong command line or configuration, and 130 if Ctrl-C
+//! interrupted the command. Commands that run until Ctrl-C, such as `sub`, then exit with 0.
+
+mod backup;
+mod board;
+mod certs;
+mod cli;
+mod clock;
+mod completions;
+mod end;
+mod format;
+mod grid;
+mod groups;
+mod history;
+mod listing;
+mod members;
+mod output;
+mod publish;
+mod reply;
+mod request;
+mod restore;
+mod screen;
+mod status;
+mod sub;
+mod topic;
+mod topics;
+mod units;
+mod up;
+mod watch;
+mod when;
+
+use std::process::ExitCode;
+
+use wiber_bench::{bench, suite};
+
+/// Runs the program, which was built from `commit`.
+pub fn main(commit: &str) -> ExitCode {
+    let args = match cli::parse(commit) {
+        Ok(args) => args,
+        Err(code) => return code,
+    };
+    match args.command {
+        cli::Command::Up(options) => up::run(&options),
+        cli::Command::Pub(options) => publish::run(&options),
+        cli::Command::Batch(options) => publish::batch::run(&options),
+        cli::Command::Cancel(options) => topics::cancel::run(&options),
+        cli::Command::Sub(options) => sub::run(&options),
+        cli::Command::History(options) => history::run(&options),
+        cli::Command::Status(options) => status::run(&options),
+        cli::Command::Topics(options) => topics::run(&options),
+        cli::Command::Groups(options) => groups::run(&options),
+        cli::Command::Members(options) => members::run(&options),
+        cli::Command::Request(options) => request::run(&options),
+        cli::Command::Reply(options) => reply::run(&options),
+        cli::Command::Backup(options) => backup::run(&options),
+        cli::Command::Restore(options) => restore::run(&options),
+        cli::Command::Certs(options) => certs::run(&options),
+        cli::Command::Bench(options) => bench::run(&options),
+        cli::Command::Clock(options) => clock::run(&options),
+        cli::Command::Completions(options) => completions::run(&options),
+        cli::Command::BenchSuite(options) => suite::run(&options),
+    }
+}

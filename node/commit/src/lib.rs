@@ -1,0 +1,80 @@
+//! Finds the commit that a program is built from.
+//!
+//! Only the `main.rs` of a program calls the macro. A build script would make cargo compile the program's library again
+//! after every commit.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use proc_macro::TokenStream;
+
+/// The number of hexadecimal digits that name a commit.
+const DIGITS: usize = 8;
+/// `git archive` writes the commit into this file.
+const ARCHIVED: &str = "node/commit/archived";
+
+/// Expands to the start of the commit's hash, or to `"unknown"` if the source is neither a clone nor made by
+/// `git archive`. Uncommitted changes do not alter the result.
+///
+/// # Panics
+///
+/// If the path of the source cannot be written as a Rust string.
+#[proc_macro]
+pub fn commit(_: TokenStream) -> TokenStream {
+    // The folder of the calling package. Cargo keeps this macro compiled when a clone is moved or copied.
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+    let root = package.ancestors().find(|folder| folder.join(ARCHIVED).is_file());
+    let root = root.unwrap_or(&package);
+    let commit = commit_of(root).unwrap_or_else(|| "unknown".to_owned());
+    // Cargo compiles the caller again when an included file changes.
+    let includes: Vec<String> = (head_files(root).iter())
+        .filter_map(|file| file.to_str())
+        .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
+        .collect();
+    let code = format!("{{ {} {commit:?} }}", includes.concat());
+    code.parse().expect("a block of string literals")
+}
+
+fn commit_of(root: &Path) -> Option<String> {
+    let read = |path: &str| fs::read_to_string(root.join(path)).ok();
+    let short = |hash: String| {
+        let digits = hash.get(..DIGITS)?;
+        (digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| digits.to_owned())
+    };
+    // `cargo install --git` works without the program `git`. Its clones keep the branch in a file.
+    let without_git = || {
+        let head = read(".git/HEAD")?;
+        match head.trim_end().strip_prefix("ref: ") {
+            Some(branch) => read(&format!(".git/{branch}")),
+            None => Some(head),
+        }
+    };
+    (read(ARCHIVED).and_then(short))
+        .or_else(|| rev_parse(root, &["HEAD"]).or_else(without_git).and_then(short))
+}
+
+/// Returns the files that change when `HEAD` moves to another commit.
+fn head_files(root: &Path) -> Vec<PathBuf> {
+    // A branch has a file unless it is packed, and `logs/HEAD` covers that case.
+    let branch = rev_parse(root, &["--symbolic-full-name", "HEAD"]);
+    let names = ["HEAD", "logs/HEAD", "reftable/tables.list"];
+    (names.into_iter().chain(branch.as_deref()))
+        .filter_map(|name| Some(root.join(rev_parse(root, &["--git-path", name])?)))
+        .filter(|file| file.is_file())
+        .collect()
+}
+
+/// Returns what `git rev-parse` prints, or `None` if it fails. Never uses the repository of a folder above `root`.
+fn rev_parse(root: &Path, arguments: &[&str]) -> Option<String> {
+    let mut git = Command::new("git");
+    git.current_dir(root).args(["--git-dir=.git", "rev-parse"]);
+    let output = git.args(arguments).output().ok()?;
+    let printed = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| printed.trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests;
