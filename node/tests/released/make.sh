@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a data folder of one release, for the test `contract_released`: make.sh WIBER-NODE SAMPLE ARCHIVE
+# Makes a data folder of one release, for the test `released`: make.sh WIBER-NODE SAMPLE ARCHIVE
 #
 #   WIBER-NODE  the node's executable, built from the release
 #   SAMPLE      messages, cut or groups: see README.md

@@ -1,0 +1,20 @@
+//! Tests the `wiber` command and the client library, with real nodes.
+
+mod backup;
+mod bench;
+mod clock;
+mod cluster;
+mod follow;
+mod library;
+mod live;
+mod live_groups;
+mod lost_nodes;
+mod member;
+mod members;
+mod messages;
+mod outside;
+mod retention;
+mod security;
+mod status;
+mod terminal;
+mod up;

@@ -1,0 +1,44 @@
+//! Builds a program with the library.
+
+use std::{fs, path::Path, process::Command};
+
+use crate::cluster::{Cluster, code_and_output};
+
+/// Outside the workspace, no other crate turns on features that the library forgot, and `.cargo/config.toml` is missing.
+#[test]
+fn the_example_of_the_manual_works_outside_the_workspace() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let example = fs::read_to_string(root.join("node/client/examples/hello.rs")).unwrap();
+    assert!(
+        fs::read_to_string(root.join("docs/library.md"))
+            .unwrap()
+            .contains(&example)
+    );
+
+    let project = tempfile::tempdir().unwrap();
+    let manifest = format!(
+        "[package]\nname = 'hello'\nedition = '2021'\n[workspace]\n[profile.dev]\ndebug = false\nincremental = false\n\
+         [dependencies]\nwiber-client.path = '{}'\ntokio = {{ version = '1', features = ['macros', 'rt'] }}\n",
+        root.join("node/client").display()
+    );
+    fs::create_dir(project.path().join("src")).unwrap();
+    fs::write(project.path().join("src/main.rs"), example).unwrap();
+    fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
+    // The versions of the workspace are downloaded already.
+    fs::copy(root.join("Cargo.lock"), project.path().join("Cargo.lock")).unwrap();
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside");
+    // The build must not take the processors from the tests that run beside it.
+    let mut build = Command::new("nice");
+    build
+        .args(["-n", "10", env!("CARGO"), "build", "--offline", "--target-dir"])
+        .arg(&target);
+    let (code, _, errors) = code_and_output(&build.current_dir(&project).output().unwrap());
+    assert_eq!(code, Some(0), "{errors}");
+
+    let cluster = Cluster::start(1);
+    let output = Command::new(target.join("debug/hello"))
+        .arg(cluster.address(0).to_string())
+        .output();
+    let (_, out, errors) = code_and_output(&output.unwrap());
+    assert_eq!(out, "1: hello\n", "{errors}");
+}

@@ -1,0 +1,84 @@
+//! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/security.md`.
+
+mod certificates;
+mod clients;
+mod nats;
+mod table;
+
+use std::fs;
+
+use wiber_client::{Connector, Credentials};
+
+use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
+
+const DOCUMENT: &str = include_str!("../../../../docs/security.md");
+/// With this setting, the tests are strangers although they run on the nodes' machine.
+const STRICT: &str = ", trust_loopback: false";
+
+impl Cluster {
+    /// Makes certificates and the users of the document. `switches` are further keys of `tls`.
+    fn secure(&self, switches: &str) {
+        self.stdout_of(&["certs"]);
+        let users = DOCUMENT.lines().filter_map(|line| {
+            let (name, _) = line.strip_prefix("  - { name: ")?.split_once(',')?;
+            let entry = self.stdout_of(&["certs", "--user", name]);
+            let hash = entry
+                .split_whitespace()
+                .find(|word| word.starts_with("sha256:"))?;
+            Some(line.replace("sha256:…", hash) + "\n")
+        });
+        self.configure(&format!(
+            "tls: {{ dir: certs{switches} }}\nusers:\n{}",
+            users.collect::<String>()
+        ));
+    }
+
+    fn start_secure(count: usize, switches: &str) -> Self {
+        let mut cluster = Self::of(count);
+        cluster.secure(switches);
+        (0..count).for_each(|at| cluster.start_node(at));
+        cluster.wait_until_ready();
+        cluster
+    }
+
+    fn wait_until_ready(&self) {
+        for at in self.running() {
+            wait_for("a ready node", TIMEOUT, || {
+                self.get(at, "/readyz").filter(|(code, _)| *code == 200)
+            });
+        }
+    }
+
+    fn text_of(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).expect("a file")
+    }
+
+    fn edit_config(&self, old: &str, new: &str) {
+        fs::write(self.config(), self.text_of("cluster.yaml").replace(old, new)).expect("a configuration");
+    }
+
+    fn stranger(&self) -> Connector {
+        Connector::tls(self.path("certs/ca.pem")).expect("a CA")
+    }
+
+    fn credentials(&self, user: &str) -> Credentials {
+        Credentials::new(user, &self.text_of(&format!("certs/user-{user}.password"))).expect("a password")
+    }
+
+    /// Runs `wiber` with the words of `line`. It must end by itself with `code`, and print `expected`.
+    #[track_caller]
+    fn fails(&self, line: &str, code: i32, expected: &str) {
+        let log = fs::File::create(self.path("output")).expect("a file");
+        let mut command = self.command(&line.split(' ').collect::<Vec<_>>());
+        command
+            .current_dir(self.path(""))
+            .stdout(log.try_clone().expect("a file"))
+            .stderr(log);
+        let status = Process::spawn(&mut command).wait();
+        let output = self.text_of("output");
+        assert!(
+            status.code() == Some(code) && output.contains(expected),
+            "{line}: {status}: {output}"
+        );
+    }
+}

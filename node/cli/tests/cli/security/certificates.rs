@@ -1,0 +1,119 @@
+//! `wiber certs`, wrong certificates, and a running cluster that turns TLS on.
+
+use std::{fs, os::unix::fs::PermissionsExt as _};
+
+use super::{Cluster, STRICT, TIMEOUT, wait_for};
+
+#[test]
+fn keys_are_private_and_a_later_node_gets_a_certificate_of_the_same_ca() {
+    let mut cluster = Cluster::of(1);
+    cluster.ok("certs");
+    let kept =
+        ["certs/ca.pem", "certs/node-n1.key", "certs/time.key"].map(|file| (file, cluster.text_of(file)));
+    cluster.configure_nodes(2);
+    cluster.configure(&format!(
+        "tls: {{ dir: certs }}\nusers:\n{}",
+        cluster.ok("certs --user 007")
+    ));
+    cluster.ok("certs");
+    assert!(kept.iter().all(|(file, text)| cluster.text_of(file) == *text));
+    for secret in ["ca.key", "time.key", "node-n2.key", "user-007.password"] {
+        let mode = cluster
+            .path("certs")
+            .join(secret)
+            .metadata()
+            .unwrap()
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600, "{secret}");
+    }
+    cluster.start();
+    cluster.configure_nodes(3);
+    fs::remove_file(cluster.path("certs/ca.key")).unwrap();
+    cluster.fails("certs", 1, "ca.key is missing");
+    cluster.fails("certs --user ../x", 2, "a user's name");
+}
+
+#[test]
+fn a_node_names_what_is_wrong_with_its_certificate_and_the_command_repairs_it() {
+    let mut cluster = Cluster::of(1);
+    cluster.configure("tls: { dir: certs }\n");
+    let refuses = |cluster: &mut Cluster, expected: &str| {
+        cluster.start_node(0);
+        assert_eq!(cluster.wait_for_exit(0).code(), Some(2));
+        assert!(cluster.text_of("n1.stderr").contains(expected), "{expected}");
+        cluster.ok("certs");
+    };
+    refuses(&mut cluster, "ca.pem is missing; run `wiber certs`");
+    fs::copy(cluster.path("certs/ca.key"), cluster.path("certs/node-n1.key")).unwrap();
+    refuses(&mut cluster, "this key does not belong");
+    let mut expired = rcgen::CertificateParams::default();
+    expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let key = rcgen::KeyPair::from_pem(&cluster.text_of("certs/node-n1.key")).unwrap();
+    fs::write(
+        cluster.path("certs/node-n1.pem"),
+        expired.self_signed(&key).unwrap().pem(),
+    )
+    .unwrap();
+    refuses(&mut cluster, "has expired");
+    cluster.move_node_to_host(0, [127, 0, 0, 2].into());
+    refuses(&mut cluster, "not for the host 127.0.0.2");
+    cluster.start();
+}
+
+#[test]
+fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
+    let mut cluster = Cluster::of(2);
+    cluster.configure("tls: { dir: first }\n");
+    cluster.ok("certs --days 5");
+    cluster.start_node(0);
+    let warns = |cluster: &Cluster, at, text: &str| {
+        wait_for(text, TIMEOUT, || {
+            cluster.status(at)?["warnings"]
+                .to_string()
+                .contains(text)
+                .then_some(())
+        });
+    };
+    warns(&cluster, 0, "expires within 5 days");
+    cluster.edit_config("first", "second");
+    cluster.ok("certs");
+    cluster.fails("pub t x", 1, "signed by another CA");
+    // n2 trusts n1, so n1 must be the one that refuses n2's connection.
+    fs::write(
+        cluster.path("second/ca.pem"),
+        cluster.text_of("second/ca.pem") + &cluster.text_of("first/ca.pem"),
+    )
+    .unwrap();
+    cluster.start_node(1);
+    warns(
+        &cluster,
+        0,
+        "n2: untrusted: the node's certificate is signed by another CA",
+    );
+    warns(&cluster, 1, "n1: untrusted: the other side ended the handshake");
+}
+
+#[test]
+fn a_running_cluster_turns_tls_on_node_by_node() {
+    const OPTIONAL: &str = ", optional: true";
+    let mut cluster = Cluster::start(3);
+    cluster.secure(STRICT);
+    cluster.fails("pub t x --user admin", 1, "does not offer TLS");
+    for (old, new) in [(STRICT, OPTIONAL), (OPTIONAL, "")] {
+        cluster.edit_config(old, new);
+        for at in 0..3 {
+            cluster.stop(at);
+            cluster.start_node(at);
+            cluster.wait_until_ready();
+            cluster.ok("pub t x --user admin");
+            wait_for("answers to the time probes", TIMEOUT, || {
+                let status = cluster.status(at)?;
+                let peers = status["clock"]["peers"].as_array()?.iter();
+                (peers.filter(|peer| peer["offset_ms"].is_number()).count() == 2).then_some(())
+            });
+        }
+    }
+    assert_eq!(cluster.ok("history t --user admin").lines().count(), 6);
+    cluster.ok("members remove n3 --user ops");
+}

@@ -1,0 +1,222 @@
+//! The commands, the library and the gateway as users of a cluster.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    process::Command,
+};
+
+use wiber_client::{Client, ConnectError, Connector, GroupOptions, Publish, PublishError, RecordLine};
+use wiber_testkit::PortBlock;
+
+use super::STRICT;
+use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, node_binary, wait_for};
+
+#[test]
+fn every_command_works_with_a_password_and_says_why_it_fails_without() {
+    let cluster = Cluster::start_secure(3, STRICT);
+    std::fs::write(cluster.path("lines"), "a\nb\n").unwrap();
+    cluster.ok("pub orders.eu hello --user shop");
+    for line in [
+        "history orders.eu",
+        "sub orders.* --from-start --count 1",
+        "sub orders.eu --group g --from-start --count 1",
+    ] {
+        assert!(cluster.ok(&format!("{line} --user billing")).contains("hello"));
+    }
+    let backup = format!("backup {}", cluster.path("backup").display());
+    for line in [
+        "status",
+        "members",
+        "topics",
+        "groups",
+        "bench --count 50 --size 100000",
+        &backup,
+    ] {
+        cluster.ok(&format!("{line} --user admin"));
+    }
+    for line in [
+        "pub wages x",
+        "pub wages --file lines",
+        "history wages",
+        "sub wages",
+        "sub wages --group g",
+        "request wages x",
+        "status",
+        "clock",
+        "members",
+        "members remove n3",
+        "backup other",
+        "bench",
+    ] {
+        cluster.fails(line, 1, "unauthorized: this node requires a user");
+        cluster.fails(
+            &format!("{line} --user admin --password-file certs/user-shop.password"),
+            1,
+            "unauthorized: wrong",
+        );
+        cluster.fails(&format!("{line} --user shop"), 1, "forbidden: the user shop");
+    }
+    cluster.fails("topics --user nobody", 2, "needs a password");
+    cluster.fails("topics --tls-ca lines", 2, "expected a certificate");
+}
+
+#[tokio::test]
+async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
+    let cluster = Cluster::start_secure(1, STRICT);
+    let connect = |connector| Client::connect_secure(cluster.address(0).to_string(), connector);
+    let as_user = |user| connect(cluster.stranger().login(cluster.credentials(user)));
+    let (shop, admin) = (as_user("shop").await.unwrap(), as_user("admin").await.unwrap());
+    let options = GroupOptions::new().start(wiber_client::SubscribeStart::Beginning);
+    let echo = async |request: RecordLine| Some(request.text);
+    tokio::spawn(async move { admin.serve("orders.eu", "echo", options, echo).await });
+    let reply = shop
+        .request("orders.eu", "x".repeat(1 << 20), TIMEOUT)
+        .await
+        .unwrap();
+    assert!(reply.topic.starts_with("_inbox.shop.") && reply.text.len() == 1 << 20);
+    assert!(matches!(
+        shop.send(&Publish::new("wages", "x")).await,
+        Err(PublishError::Rejected(_))
+    ));
+    let error = connect(Connector::default()).await.unwrap_err();
+    assert!(
+        matches!(&error, ConnectError::Denied(text) if text.contains("requires TLS")),
+        "{error}"
+    );
+}
+
+#[test]
+fn idle_strangers_do_not_lock_users_out() {
+    let mut cluster = Cluster::of(1);
+    cluster.secure(STRICT);
+    cluster.limit_open_files(256);
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    let mut idle = Vec::new();
+    // The admin port has 16 connections.
+    for _ in 0..40 {
+        idle.push(TcpStream::connect(("127.0.0.1", cluster.port(0) + 100)).unwrap());
+        assert_eq!(cluster.get(0, "/healthz").unwrap().0, 200);
+    }
+    cluster.ok("members --user metrics");
+}
+
+#[test]
+fn the_gateway_is_a_user_of_the_nodes() {
+    let mut cluster = Cluster::of(1);
+    cluster.secure(STRICT);
+    cluster.edit_config("monitor: true", "monitor: true, publish: [lobby]");
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    let ports = PortBlock::claim();
+    let port = ports.ports().next().unwrap();
+    let mut gateway = Command::new(node_binary().with_file_name("wiber-gateway"));
+    gateway.current_dir(cluster.path("")).args([
+        "--config",
+        "cluster.yaml",
+        "--data-root",
+        "data",
+        "--bind",
+        "127.0.0.1",
+        "--port",
+        &port.to_string(),
+    ]);
+    assert_eq!(Process::spawn(&mut gateway).wait().code(), Some(2));
+    let expect = |request: &str, body: &str, expected: &str| {
+        let head = "HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json";
+        wait_for(expected, TIMEOUT, || {
+            let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
+            write!(
+                stream,
+                "{request} {head}\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .ok()?;
+            stream.read_to_string(&mut answer).ok()?;
+            answer.contains(expected).then_some(())
+        });
+    };
+    let mut refused = Process::spawn(gateway.env("WIBER_USER", "shop"));
+    expect("GET /", "", "The nodes refuse the gateway");
+    refused.kill();
+    refused.wait();
+    let _gateway = Process::spawn(gateway.env("WIBER_USER", "metrics"));
+    expect("GET /api/cluster", "", r#""role":"leader""#);
+    expect("POST /dm/lobby", r#"{"message":"x"}"#, "OK published");
+    expect("POST /dm/wages", r#"{"message":"x"}"#, "403 Forbidden");
+    expect("GET /api/topics/wages/records", "", "403 Forbidden");
+}
+
+/// Runs in namespaces of its own, so the node ends with the script.
+const TWO_ADDRESSES: &str = r#"
+    set -e
+    ip link set lo up
+    ip address add 10.61.0.1/32 dev lo
+    "$0-node" --id n1 --config cluster.yaml >node.log 2>&1 &
+    "$0" pub t x --timeout 30s --addr "127.0.0.1:$1"
+    export WIBER_ADDR="10.61.0.1:$1"
+    "$0" pub t x && exit 1
+    export WIBER_USER=admin WIBER_PASSWORD="$(cat certs/user-admin.password)"
+    "$0" pub t x && exit 1
+    WIBER_TLS_CA=certs/ca.pem "$0" pub t x
+"#;
+
+#[test]
+fn only_a_loopback_address_is_trusted() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "--pid", "--kill-child"]);
+        command
+    };
+    if !unshare()
+        .args(["ip", "link"])
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
+        assert_ne!(
+            std::env::var("CI").as_deref(),
+            Ok("true"),
+            "this test needs root and iproute2"
+        );
+        return eprintln!("skipped: this test needs root and iproute2");
+    }
+    let cluster = Cluster::of(1);
+    cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");
+    cluster.secure("");
+    let script = [
+        "sh",
+        "-c",
+        TWO_ADDRESSES,
+        env!("CARGO_BIN_EXE_wiber"),
+        &cluster.port(0).to_string(),
+    ];
+    let (code, _, errors) = code_and_output(
+        &unshare()
+            .args(script)
+            .current_dir(cluster.path(""))
+            .output()
+            .unwrap(),
+    );
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(
+        errors.contains("requires TLS") && errors.contains("not sent without TLS"),
+        "{errors}"
+    );
+}
+
+/// Regression: silent callers on the node's own machine kept the connections of the admin port for ever.
+#[test]
+fn a_silent_trusted_caller_times_out_at_the_admin_port_and_may_idle_at_the_client_port() {
+    let cluster = Cluster::start_secure(1, "");
+    let [mut client, mut admin] = [0, 100].map(|step| {
+        let stream = TcpStream::connect(("127.0.0.1", cluster.port(0) + step)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream
+    });
+    assert_eq!(admin.read(&mut [0]).expect("the node closes the connection"), 0);
+    let mut answer = [0; 5];
+    client.write_all(b"PING\n").unwrap();
+    client.read_exact(&mut answer).unwrap();
+    assert_eq!(&answer, b"PONG\n");
+}

@@ -1,0 +1,173 @@
+//! Runs every cell of the table "Who may do what".
+
+use std::net::UdpSocket;
+
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use wiber_client::Connector;
+use wiber_net::tls::{NodeTls, Stream};
+use wiber_protocol::probe::{PROBE_BYTES, Probe, ProbeHead};
+
+use super::{Cluster, DOCUMENT, STRICT, TIMEOUT};
+
+const HOST: &str = "127.0.0.1";
+
+fn cells(row: &str) -> Vec<&str> {
+    row.trim_matches('|')
+        .split('|')
+        .map(|cell| cell.trim().trim_matches('`'))
+        .collect()
+}
+
+#[tokio::test]
+async fn every_cell_of_the_table_is_true() {
+    let (strict, trusting) = (Cluster::start_secure(1, STRICT), Cluster::start_secure(1, ""));
+    let table = DOCUMENT.lines().skip_while(|line| !line.starts_with("| port |"));
+    let rows: Vec<_> = table.take_while(|line| !line.is_empty()).map(cells).collect();
+    assert!(rows.len() > 30);
+    for row in &rows[2..] {
+        for (column, who) in rows[0].iter().enumerate().skip(2) {
+            let cluster = if *who == "local" { &trusting } else { &strict };
+            let may = tokio::time::timeout(TIMEOUT, may(cluster, who, row[0], row[1])).await;
+            assert_eq!(
+                may.map(|may| if may { "yes" } else { "no" }),
+                Ok(row[column]),
+                "{who}: {row:?}"
+            );
+        }
+    }
+}
+
+async fn may(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
+    let connector = match who {
+        "plain" | "local" => Connector::default(),
+        "stranger" => cluster.stranger(),
+        "node" => {
+            let [ca, cert, key] =
+                ["ca.pem", "node-n1.pem", "node-n1.key"].map(|name| cluster.path("certs").join(name));
+            NodeTls::load(&ca, &cert, &key, HOST)
+                .expect("a certificate")
+                .connector()
+        }
+        user => cluster.stranger().login(cluster.credentials(user)),
+    };
+    let base = cluster.port(0);
+    match port {
+        "client" => may_send_line(&connector, base, request).await,
+        "admin" => may_request(&connector, base + 100, request).await,
+        "time" => may_send_line(&connector, base + 200, request).await,
+        "time, UDP" => may_probe(cluster, who),
+        "node-to-node" => may_send_frames(&connector, base + 1000).await,
+        _ => panic!("unknown port {port}"),
+    }
+}
+
+async fn first_line(mut stream: Stream, request: &str) -> String {
+    stream.write_all(request.as_bytes()).await.expect("a connection");
+    stream.flush().await.expect("a connection");
+    let mut lines = BufReader::new(stream).lines();
+    loop {
+        let line = lines.next_line().await.expect("a connection").expect("an answer");
+        // Rights are checked for the parts of a batch.
+        if line != "OK batch 1" {
+            return line;
+        }
+    }
+}
+
+async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool {
+    let stream = connector.open_and_log_in(HOST, port).await.expect("a login");
+    let command = command.replace("`, then `", "\n");
+    let body = if command.contains("PUBLISH") {
+        "hello\n"
+    } else {
+        ""
+    };
+    let answer = first_line(stream, &format!("{command}\n{body}")).await;
+    match answer.split(' ').collect::<Vec<_>>()[..] {
+        ["ERR", "unauthorized:" | "forbidden:", ..] | ["OK", "topics_end" | "groups_end", "0"] => false,
+        ["ERR", kind, ..] if !matches!(kind, "not_delivered" | "no_group" | "not_delayed") => {
+            panic!("{command}: {answer}")
+        }
+        _ => true,
+    }
+}
+
+async fn may_request(connector: &Connector, port: u16, request: &str) -> bool {
+    let stream = connector.open(HOST, port).await.expect("a connection");
+    let credentials = connector.credentials_for(&stream).expect("TLS");
+    let login = credentials.map_or(String::new(), |login| {
+        format!("authorization: {}\r\n", login.to_header())
+    });
+    let answer = first_line(
+        stream,
+        &format!("{request} HTTP/1.1\r\nhost: {HOST}\r\n{login}\r\n"),
+    )
+    .await;
+    match &answer[9..12] {
+        "401" | "403" => false,
+        // A POST has reached its handler, which misses the JSON.
+        "200" | "415" => true,
+        _ => panic!("{request}: {answer}"),
+    }
+}
+
+/// Sends a probe, and then one with the right signature. The first answer shows whether the first probe was ignored.
+fn may_probe(cluster: &Cluster, who: &str) -> bool {
+    let key = cluster.text_of("certs/time.key");
+    let own_key = match who {
+        "plain" | "local" => None,
+        "node" => Some(key.trim()),
+        other => Some(other),
+    };
+    let socket = UdpSocket::bind((HOST, 0)).expect("a socket");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    for (nonce, key) in [(1, own_key), (2, Some(key.trim()))] {
+        let mut probe = Probe::Request(ProbeHead {
+            cluster: None,
+            name: 1,
+            nonce,
+        })
+        .encode()
+        .to_vec();
+        if let Some(key) = key {
+            let key = blake3::derive_key("wiber time probes 1", key.as_bytes());
+            probe.extend(blake3::keyed_hash(&key, &probe).as_bytes());
+        }
+        socket
+            .send_to(&probe, (HOST, cluster.port(0) + 200))
+            .expect("a socket");
+    }
+    let mut answer = [0; PROBE_BYTES];
+    socket.recv(&mut answer).expect("an answer");
+    matches!(
+        Probe::decode(&answer),
+        Ok(Probe::Answer(ProbeHead { nonce: 1, .. }, _))
+    )
+}
+
+/// A node that reads frames closes the connection at an invalid one. A refused connection is read to its end instead,
+/// and gets no byte.
+async fn may_send_frames(connector: &Connector, port: u16) -> bool {
+    let mut stream = connector.open(HOST, port).await.expect("a connection");
+    let mut answer = Vec::new();
+    let exchange = async {
+        stream.write_all(&vec![0xff; 256 << 10]).await?;
+        stream.shutdown().await?;
+        stream.read_to_end(&mut answer).await
+    };
+    !matches!(exchange.await, Ok(0))
+}
+
+#[tokio::test]
+async fn the_body_of_a_forbidden_publish_is_not_read_as_commands() {
+    let cluster = Cluster::start_secure(1, "");
+    let connector = Connector::default().login(cluster.credentials("shop"));
+    let mut stream = connector.open_and_log_in(HOST, cluster.port(0)).await.unwrap();
+    stream.write_all(b"PUBLISH wages 4\nPING\nQUIT\n").await.unwrap();
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).await.unwrap();
+    assert_eq!(
+        answers,
+        "ERR forbidden: the user shop lacks the right `publish` for wages in cluster.yaml\nOK bye\n"
+    );
+}

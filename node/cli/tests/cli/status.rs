@@ -1,0 +1,137 @@
+//! `wiber status` and `wiber topics` with real nodes.
+
+use std::{
+    io::{BufRead as _, BufReader},
+    process::Stdio,
+};
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, wait_for};
+
+#[test]
+fn a_healthy_cluster_exits_with_0_and_a_killed_node_with_1() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.wait_for_leader();
+    let table = cluster.stdout_of(&["status"]);
+    let lines: Vec<&str> = table.lines().collect();
+    assert_eq!(lines.len(), 4, "{table}");
+    assert!(
+        lines[0].starts_with("node  address") && !table.contains('\x1b'),
+        "{table}"
+    );
+    assert!(lines[leader + 1].contains("  leader  "), "{table}");
+    assert_eq!(table.matches("  follower  ").count(), 2, "{table}");
+
+    let other = (leader + 1) % 3;
+    cluster.kill(other);
+    let (code, table, errors) = code_and_output(&cluster.wiber(&["status"]));
+    assert_eq!(code, Some(1));
+    assert!(table.contains("no answer: connection refused"), "{table}");
+    assert_eq!(errors, format!("wiber: n{}: connection refused\n", other + 1));
+
+    cluster.kill(leader);
+    // The last node needs some time to detect that the leader has failed.
+    let errors = wait_for("the remaining node reports no leader", TIMEOUT, || {
+        let (code, _, errors) = code_and_output(&cluster.wiber(&["status", "--json"]));
+        assert_eq!(code, Some(1));
+        errors.contains("there is no leader").then_some(errors)
+    });
+    assert_eq!(errors.lines().count(), 1);
+}
+
+#[test]
+fn a_running_node_that_is_no_member_is_a_problem() {
+    let mut cluster = Cluster::start(3);
+    let before = cluster.status(0).expect("n1 answers")["raft_id"].clone();
+    cluster.kill(0);
+    let mut mistaken = Process::spawn(&mut cluster.twin_command(0));
+    wait_for("n1 has joined with another data folder", TIMEOUT, || {
+        let status = cluster.status(1)?;
+        let members = status["members"].as_array()?;
+        let is_replaced = members.len() == 3 && members.iter().all(|member| member["raft_id"] != before);
+        is_replaced.then_some(())
+    });
+    cluster.start_node(0);
+    let (table, errors) = wait_for("n1 answers", TIMEOUT, || {
+        let (code, table, errors) = code_and_output(&cluster.wiber(&["status"]));
+        assert_eq!(code, Some(1));
+        table.contains("  not a member  ").then_some((table, errors))
+    });
+    assert!(errors.starts_with("wiber: n1 is not a member: "), "{errors}");
+    assert_eq!(table.lines().count(), 4, "{table}");
+
+    mistaken.kill();
+    mistaken.wait();
+    wait_for("n1 is a member again", TIMEOUT, || {
+        let (code, ..) = code_and_output(&cluster.wiber(&["status"]));
+        (code == Some(0)).then_some(())
+    });
+}
+
+#[test]
+fn a_watch_prints_a_document_per_second_until_it_is_interrupted() {
+    let cluster = Cluster::start(1);
+    let mut running = Process::spawn(
+        cluster
+            .command(&["status", "--watch", "--json"])
+            .stdout(Stdio::piped()),
+    );
+    let mut lines = BufReader::new(running.child.stdout.take().expect("piped")).lines();
+    for _ in 0..2 {
+        let line = lines.next().expect("it goes on").expect("UTF-8");
+        let document: Value = serde_json::from_str(&line).expect("JSON");
+        assert_eq!(document["leader"], "n1");
+        assert_eq!(document["nodes"][0]["status"]["role"], "leader");
+    }
+    running.signal(Signal::INT);
+    assert_eq!(running.wait().code(), Some(0));
+}
+
+#[test]
+fn topics_are_listed_by_name_with_offsets_and_sizes() {
+    let cluster = Cluster::start(1);
+    assert_eq!(cluster.stdout_of(&["topics"]), "no topics\n");
+    let numbered = |number: u32| format!("n.{number:03}");
+    for number in 0..100 {
+        cluster.stdout_of(&["pub", &numbered(number), "hello"]);
+    }
+    cluster.stdout_of(&["pub", "lobby", "hello"]);
+    let table = cluster.stdout_of(&["topics", "lobby"]);
+    let (head, row) = table.split_once('\n').expect("two lines");
+    assert_eq!(
+        head,
+        "topic  high watermark  log start  bytes  records/s  bytes/s"
+    );
+    assert!(
+        row.starts_with("lobby               1          1      5  "),
+        "{table}"
+    );
+    let document: Value =
+        serde_json::from_str(&cluster.stdout_of(&["topics", "n.*", "--json"])).expect("JSON");
+    assert_eq!(document["topic_count"], 100);
+    for number in 0..100 {
+        let topic = &document["topics"][number as usize];
+        assert_eq!(topic["topic"], numbered(number));
+        assert_eq!(
+            (&topic["bytes"], &topic["high_watermark"]),
+            (&5.into(), &1.into())
+        );
+    }
+}
+
+#[test]
+fn without_nodes_status_and_topics_fail_with_a_reason() {
+    for words in [
+        &["status", "--addr", "127.0.0.1:1"][..],
+        &["topics", "--addr", "127.0.0.1:1"],
+    ] {
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_wiber"))
+            .args(words)
+            .output();
+        let (code, _, errors) = code_and_output(&output.expect("the command runs"));
+        assert_eq!(code, Some(1), "{words:?}");
+        assert_eq!(errors.lines().count(), 1, "{errors}");
+    }
+}

@@ -1,0 +1,184 @@
+//! `wiber up` and `wiber-gateway --start-nodes`, with real nodes.
+
+use std::{
+    fs::{self, File},
+    net::{TcpListener, TcpStream},
+    os::unix::fs::PermissionsExt as _,
+    path::PathBuf,
+    process::{Command, Stdio},
+};
+
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+use wiber_testkit::PortBlock;
+
+use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, node_binary, wait_for};
+
+const WIBER: &str = env!("CARGO_BIN_EXE_wiber");
+
+/// A new user with an empty home folder.
+struct User(tempfile::TempDir);
+
+impl User {
+    fn new() -> Self {
+        // If the tests run under `nohup`, their children would ignore SIGHUP. A handler in this process prevents that.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
+        let handler = runtime
+            .expect("a runtime")
+            .block_on(async { signal(SignalKind::hangup()) });
+        drop(handler.expect("a signal handler"));
+        Self(tempfile::tempdir().expect("a folder"))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn command(&self, folder: &str, words: &[&str]) -> Command {
+        fs::create_dir_all(self.path(folder)).expect("a folder");
+        let mut command = Command::new(words[0]);
+        command
+            .args(&words[1..])
+            .current_dir(self.path(folder))
+            .env_clear();
+        command.env("HOME", self.0.path()).env("GATEWAY_PORT", "0");
+        command
+    }
+
+    /// Runs `wiber`, and checks its exit code and a part of its output.
+    #[track_caller]
+    fn check(&self, folder: &str, words: &[&str], code: i32, part: &str) {
+        let output = self
+            .command(folder, &[WIBER])
+            .args(words)
+            .output()
+            .expect("it runs");
+        let (found, out, errors) = code_and_output(&output);
+        let text = out + &errors;
+        assert!(found == Some(code) && text.contains(part), "{found:?}: {text}");
+    }
+
+    /// Starts a command and waits for its nodes. Returns its output so far.
+    fn start(&self, command: &mut Command) -> (Process, String) {
+        let out = tempfile::NamedTempFile::new_in(&self.0).expect("a file");
+        let process = Process::spawn(command.stdout(File::create(&out).expect("a file")));
+        let is_ready = || {
+            fs::read_to_string(&out)
+                .ok()
+                .filter(|text| text.contains("Nodes: "))
+        };
+        (process, wait_for("the nodes run", TIMEOUT, is_ready))
+    }
+}
+
+fn listens(port: u16) -> bool {
+    TcpStream::connect(("127.0.0.1", port)).is_ok()
+}
+
+#[test]
+fn an_empty_folder_becomes_a_cluster_that_is_found_and_keeps_its_data() {
+    let (user, ports) = (User::new(), PortBlock::claim());
+    let browser = user.path("browser");
+    fs::write(&browser, "#!/bin/sh\necho \"$1\" > \"$HOME/opened\"\n").unwrap();
+    fs::set_permissions(&browser, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = user.command("my demo", &[WIBER, "up", "--node-port", &ports.first.to_string()]);
+    let (mut up, greeting) = user.start(command.env("BROWSER", browser));
+    let opened = || {
+        fs::read_to_string(user.path("opened"))
+            .ok()
+            .filter(|url| url.ends_with('\n'))
+    };
+    let url = wait_for("the browser opens", TIMEOUT, opened);
+    assert!(greeting.starts_with(&format!("Wiber: {url}")), "{greeting}");
+    assert_eq!(ports.ports().filter(|port| listens(*port)).count(), 3);
+    user.check("elsewhere", &["pub", "t", "kept"], 0, "published");
+    user.check("my demo", &["up"], 2, "already runs");
+    up.signal(Signal::INT);
+    assert!(up.wait().success() && !ports.ports().any(listens));
+
+    let (mut up, _) = user.start(&mut user.command("my demo", &[WIBER, "up"]));
+    user.check("elsewhere", &["history", "t"], 0, "kept");
+    up.signal(Signal::HUP);
+    assert!(up.wait().success() && !ports.ports().any(listens));
+}
+
+#[test]
+fn two_clusters_are_kept_apart_and_a_killed_one_is_stopped_and_forgotten() {
+    let (user, a, b) = (User::new(), Cluster::of(1), Cluster::of(1));
+    let [mut first, mut second] = [("a", &a), ("b", &b)].map(|(folder, cluster)| {
+        let mut command = user.command(folder, &["nohup", WIBER, "up"]);
+        fs::copy(cluster.config(), user.path(folder).join("cluster.yaml")).unwrap();
+        user.start(&mut command).0
+    });
+    // `nohup` keeps the cluster running.
+    second.signal(Signal::HUP);
+    user.check("b/inside", &["pub", "t", "of b"], 0, "published");
+    user.check(
+        "elsewhere",
+        &["topics"],
+        2,
+        "runs 2 clusters; choose one with --config",
+    );
+    first.kill();
+    first.wait();
+    wait_for("the node stops", TIMEOUT, || (!listens(a.port(0))).then_some(()));
+    user.check("elsewhere", &["history", "t"], 0, "of b");
+    user.check("a", &["status"], 1, "connection refused");
+    second.signal(Signal::TERM);
+    assert!(second.wait().success());
+}
+
+#[test]
+fn a_failed_start_names_its_cause() {
+    let (user, cluster) = (User::new(), Cluster::of(1));
+    fs::copy(cluster.config(), user.path("cluster.yaml")).unwrap();
+    user.check(
+        "",
+        &["up", "--", "--node-binary", "missing"],
+        1,
+        "no node started; n1: cannot start missing",
+    );
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port().to_string();
+    user.check("", &["up", "--port", &port], 2, "--port");
+    let _taken = TcpListener::bind(cluster.address(0)).unwrap();
+    user.check("", &["up"], 2, "change the ports in cluster.yaml");
+}
+
+#[test]
+fn a_closed_terminal_stops_the_gateway_and_its_nodes() {
+    let (user, cluster) = (User::new(), Cluster::of(1));
+    let binary = node_binary().with_file_name("wiber-gateway");
+    let mut command = user.command(
+        "",
+        &[binary.to_str().unwrap(), "--start-nodes", "--until-stdin-closes"],
+    );
+    command.arg("--config").arg(cluster.config());
+    let (mut gateway, _) = user.start(command.stdin(Stdio::piped()).stderr(Stdio::piped()));
+    assert!(listens(cluster.port(0)));
+    // Writes to a closed terminal fail, and the signal comes twice.
+    drop(gateway.child.stderr.take());
+    gateway.signal(Signal::HUP);
+    gateway.signal(Signal::HUP);
+    assert!(gateway.wait().success() && !listens(cluster.port(0)));
+}
+
+#[test]
+fn the_options_of_the_gateway_reach_it() {
+    let (user, cluster) = (User::new(), Cluster::of(1));
+    fs::copy(cluster.config(), user.path("cluster.yaml")).unwrap();
+    for option in ["--bind", "--public-url", "--log-format"] {
+        user.check(
+            "",
+            &["up", option, "? ?"],
+            2,
+            &format!("wiber-gateway: invalid value '? ?' for '{option} "),
+        );
+    }
+    user.check(
+        "",
+        &["up", "--tls-cert", "no.pem", "--tls-key", "no.pem"],
+        2,
+        "no.pem",
+    );
+}

@@ -1,0 +1,10 @@
+//! Tests the client library with scripted nodes.
+
+mod group;
+mod ordered;
+mod publish;
+mod read;
+mod request;
+mod send;
+mod subscribe;
+mod support;

@@ -1,0 +1,131 @@
+//! A fake node. Each test scripts the node's answers.
+
+use std::{future::Future, time::Duration};
+
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{TcpListener, TcpSocket, TcpStream},
+    time::timeout,
+};
+use wiber_client::{Client, ClientOptions};
+use wiber_protocol::config::{ClusterConfig, Limits, NodeSpec, Retention};
+
+/// Timeout for each step of a test, so that a test cannot hang. No successful step takes this long.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Waits for a future, and fails after [`TIMEOUT`].
+pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
+    timeout(TIMEOUT, what).await.expect("it happens in time")
+}
+
+/// Client options with short timeouts, so that tests are quick. The timeout of one attempt is long enough for an answer
+/// on a busy machine.
+pub(crate) fn options() -> ClientOptions {
+    ClientOptions {
+        connect_timeout: Duration::from_secs(2),
+        attempt_timeout: Duration::from_secs(2),
+        read_timeout: Duration::from_secs(8),
+        backoff_min: Duration::from_millis(2),
+        backoff_max: Duration::from_millis(20),
+        keepalive: Duration::from_secs(5),
+    }
+}
+
+pub(crate) struct FakeNode {
+    listener: TcpListener,
+    pub(crate) spec: NodeSpec,
+}
+
+impl FakeNode {
+    pub(crate) async fn start(id: &str) -> Self {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+        let port = listener.local_addr().expect("bound").port();
+        let spec = NodeSpec {
+            id: id.to_owned(),
+            host: "127.0.0.1".to_owned(),
+            port,
+        };
+        Self { listener, spec }
+    }
+
+    /// Accepts the next connection.
+    pub(crate) async fn accept(&self) -> NodeConnection {
+        let (stream, _) = soon(self.listener.accept()).await.expect("a connection");
+        NodeConnection {
+            stream: BufReader::new(stream),
+        }
+    }
+}
+
+/// A node that refuses connections: its port is reserved, but no socket listens on it.
+pub(crate) struct DeadNode {
+    pub(crate) spec: NodeSpec,
+    _socket: TcpSocket,
+}
+
+pub(crate) fn dead_node(id: &str) -> DeadNode {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let port = socket.local_addr().expect("bound").port();
+    let spec = NodeSpec {
+        id: id.to_owned(),
+        host: "127.0.0.1".to_owned(),
+        port,
+    };
+    DeadNode {
+        spec,
+        _socket: socket,
+    }
+}
+
+pub(crate) fn client(nodes: &[&NodeSpec], options: ClientOptions) -> Client {
+    Client::new(
+        &ClusterConfig {
+            nodes: nodes.iter().map(|node| (*node).clone()).collect(),
+            retention: Retention::default(),
+            limits: Limits::default(),
+        },
+        options,
+    )
+}
+
+/// The node's side of a connection.
+pub(crate) struct NodeConnection {
+    stream: BufReader<TcpStream>,
+}
+
+impl NodeConnection {
+    /// Receives the next line; `None` after the connection was closed.
+    pub(crate) async fn receive(&mut self) -> Option<String> {
+        let mut line = String::new();
+        soon(self.stream.read_line(&mut line))
+            .await
+            .ok()
+            .filter(|count| *count > 0)?;
+        Some(line.strip_suffix('\n').expect("a whole line").to_owned())
+    }
+
+    pub(crate) async fn expect(&mut self, line: &str) {
+        assert_eq!(self.receive().await.as_deref(), Some(line));
+    }
+
+    pub(crate) async fn send(&mut self, line: &str) {
+        self.stream
+            .write_all(format!("{line}\n").as_bytes())
+            .await
+            .expect("somebody listens");
+    }
+
+    pub(crate) async fn expect_end(&mut self) {
+        assert_eq!(self.receive().await, None);
+    }
+}
+
+/// Formats a `RECORD` line.
+pub(crate) fn record(topic: &str, offset: u64) -> String {
+    format!(
+        r#"RECORD {{"topic":"{topic}","id":"m-{offset}","offset":{offset},"ts":1729459200.123456,"corrected_ts":1729459200.123457,"logical_time":{offset},"clock_type":"logical","node":"n1","log_index":9,"text":"text {offset}"}}"#
+    )
+}

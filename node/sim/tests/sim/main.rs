@@ -1,0 +1,8 @@
+//! Tests that run simulated clusters with chosen settings, and tests of the simulator itself.
+
+mod determinism;
+mod distance;
+mod fuzz;
+mod healthy;
+mod mutants;
+mod restored;

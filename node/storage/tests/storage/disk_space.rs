@@ -1,0 +1,260 @@
+//! Tests a log on a disk that becomes full. The log reports the full disk before a write fails, and can still store
+//! entries in its reserved space. Once the disk has free space again, the log continues by itself.
+
+use std::sync::Arc;
+
+use wiber_storage::{Disk, LogOptions, MemoryDisk, RealDisk};
+
+use crate::support::{Acks, Driven, RecordingObserver, entries, options};
+
+const RESERVE_BYTES: u64 = 10_000;
+
+fn reserving(segment_bytes: u64) -> LogOptions {
+    LogOptions {
+        reserve_bytes: RESERVE_BYTES,
+        ..options(segment_bytes, 1 << 20)
+    }
+}
+
+/// Appends entries until the log reports a full disk. Returns the next index.
+fn fill(driven: &mut Driven, from: u64) -> u64 {
+    let mut next = from;
+    while driven.log.has_disk_space() {
+        driven.store(entries(next..next + 1, 1, 500));
+        next += 1;
+        assert!(next < from + 1_000, "the disk never becomes full");
+    }
+    next
+}
+
+#[test]
+fn a_full_disk_is_reported_before_a_write_fails_and_the_reserved_space_is_usable() {
+    let disk = MemoryDisk::new();
+    let observer = Arc::new(RecordingObserver::default());
+    let mut driven = Driven::observed(&disk, reserving(1 << 20), observer.clone()).unwrap();
+    disk.set_free_bytes(Some(30_000));
+    let next = fill(&mut driven, 0);
+    assert_eq!(*observer.disk_space.lock().unwrap(), [false]);
+    // These 15 entries fit into the 10,000 bytes that the log has reserved.
+    driven.store(entries(next..next + 15, 1, 500));
+    assert!(!driven.log.has_disk_space());
+    assert_eq!(driven.log.failed(), None);
+
+    disk.set_free_bytes(Some(100_000));
+    driven.turn();
+    driven.writer.turn(Vec::new());
+    assert!(driven.log.has_disk_space());
+    assert_eq!(*observer.disk_space.lock().unwrap(), [false, true]);
+    driven.store(entries(next + 15..next + 16, 1, 500));
+    assert_eq!(driven.read_all().len() as u64, next + 16);
+}
+
+/// Regression: a node that was restarted on a full disk ended, because Linux refuses to reserve 0 bytes.
+#[test]
+fn a_file_can_reserve_no_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let disks: [Arc<dyn Disk>; 2] = [Arc::new(RealDisk::new()), Arc::new(MemoryDisk::new())];
+    for disk in disks {
+        let file = disk.create(&dir.path().join("file")).unwrap();
+        file.reserve(0).unwrap();
+        file.reserve(10).unwrap();
+    }
+}
+
+#[test]
+fn a_full_segment_is_used_on_while_there_is_no_space_for_a_new_one() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(4_000)).unwrap();
+    driven.store(entries(0..5, 1, 500));
+    assert_eq!(driven.log.stats().segments, 1);
+    disk.set_free_bytes(Some(0));
+    // The first segment is full, but the disk has no space for a second one. So these entries are added to the first
+    // segment.
+    driven.store(entries(5..12, 1, 500));
+    assert!(!driven.log.has_disk_space());
+    assert_eq!(driven.log.stats().segments, 1);
+    driven.store(entries(12..13, 1, 500));
+
+    disk.set_free_bytes(None);
+    driven.writer.turn(Vec::new());
+    driven.store(entries(13..14, 1, 500));
+    assert_eq!(driven.log.stats().segments, 2);
+    drop(driven);
+    disk.crash(3);
+    let driven = Driven::open(&disk, reserving(4_000)).unwrap();
+    assert_eq!(driven.read_all(), entries(0..14, 1, 500));
+}
+
+/// Regression: after a restart on a full disk, a node refused even the first entry of a new leader, so strong reads
+/// failed.
+#[test]
+fn a_log_finds_its_reserved_space_again_after_a_restart_on_a_full_disk() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    disk.set_free_bytes(Some(30_000));
+    let next = fill(&mut driven, 0);
+    driven.store(entries(next..next + 1, 1, 500));
+    let spare_bytes = driven.log.spare_bytes();
+    drop(driven);
+    disk.end_process();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    assert!(!driven.log.has_disk_space());
+    assert!(driven.log.spare_bytes() > spare_bytes - RESERVE_BYTES / 8);
+    driven.store(entries(next + 1..next + 11, 1, 500));
+    assert_eq!(driven.log.failed(), None);
+}
+
+/// Regression: a node with a full disk failed when it installed a snapshot that was newer than its log.
+#[test]
+fn a_log_that_is_emptied_on_a_full_disk_continues_without_reserved_space() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    driven.store(entries(0..5, 1, 500));
+    disk.set_free_bytes(Some(0));
+    let acks = Acks::default();
+    driven.log.purge(2, 99, acks.done());
+    driven.turn();
+    assert_eq!(acks.all_ok(), 1);
+    disk.set_free_bytes(None);
+    driven.writer.turn(Vec::new());
+    assert!(driven.log.has_disk_space());
+    driven.store(entries(100..102, 2, 500));
+    assert_eq!(driven.read_all(), entries(100..102, 2, 500));
+}
+
+/// Regression: if the disk and the last segment were full, a node failed to install a snapshot that was newer than its
+/// log, because it created the new segment twice.
+#[test]
+fn emptying_a_log_also_replaces_a_full_segment() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(2_000)).unwrap();
+    driven.store(entries(0..3, 1, 500));
+    disk.set_free_bytes(Some(0));
+    driven.store(entries(3..5, 1, 500));
+    assert!(!driven.log.has_disk_space());
+    driven.log.purge(2, 99, Acks::default().done());
+    driven.turn();
+    disk.set_free_bytes(None);
+    driven.writer.turn(Vec::new());
+    assert_eq!(driven.log.failed(), None);
+    driven.store(entries(100..102, 2, 500));
+    assert_eq!(driven.read_all(), entries(100..102, 2, 500));
+}
+
+#[test]
+fn unflushed_bytes_are_reported() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    assert_eq!(driven.log.unflushed_bytes(), 0);
+    driven
+        .log
+        .append(entries(0..4, 1, 500), Acks::default().done())
+        .unwrap();
+    let unflushed = driven.log.unflushed_bytes();
+    assert!((2_000..2_500).contains(&unflushed), "{unflushed}");
+    driven.turn();
+    assert_eq!(driven.log.unflushed_bytes(), 0);
+}
+
+#[test]
+fn closed_segments_release_their_reserved_space() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(2_000)).unwrap();
+    disk.set_free_bytes(Some(70_000));
+    // Each entry gets a segment of its own. An open segment reserves up to 20,000 bytes, so ten open segments would not
+    // fit on the disk.
+    for index in 0..10 {
+        driven.store(entries(index..index + 1, 1, 1_500));
+    }
+    assert!(driven.log.has_disk_space());
+    assert_eq!(driven.log.stats().segments, 10);
+}
+
+#[test]
+fn entries_beyond_the_reserved_space_wait_for_free_space() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    disk.set_free_bytes(Some(0));
+    let next = fill(&mut driven, 0);
+    let acks = Acks::default();
+    driven
+        .log
+        .append(entries(next..next + 60, 1, 500), acks.done())
+        .unwrap();
+    driven.turn();
+    assert_eq!((acks.called(), driven.log.failed()), (vec![], None));
+    disk.set_free_bytes(None);
+    driven.writer.turn(Vec::new());
+    assert_eq!(acks.all_ok(), 1);
+}
+
+/// Returns a log with one entry on a copy-on-write disk that is full.
+fn full_copy_on_write_disk(observer: Arc<RecordingObserver>) -> (MemoryDisk, Driven) {
+    let disk = MemoryDisk::new();
+    let options = LogOptions {
+        fill_bytes: 5_000,
+        ..reserving(1 << 20)
+    };
+    let mut driven = Driven::observed(&disk, options, observer).unwrap();
+    driven.store(entries(0..1, 1, 500));
+    disk.copy_on_write(true);
+    disk.set_free_bytes(Some(0));
+    (disk, driven)
+}
+
+/// Regression: on btrfs, a node ended when the disk was full, because the log could not overwrite its reserved space.
+#[test]
+fn a_log_that_cannot_overwrite_waits_for_free_space() {
+    let observer = Arc::new(RecordingObserver::default());
+    let (disk, mut driven) = full_copy_on_write_disk(Arc::clone(&observer));
+    let acks = Acks::default();
+    driven.log.append(entries(1..3, 1, 500), acks.done()).unwrap();
+    driven.log.save_vote("vote 1".into(), acks.done());
+    driven.log.save_committed(1, 0);
+    driven.log.append(entries(3..4, 1, 500), acks.done()).unwrap();
+    driven.turn();
+    driven.log.truncate_after(Some(2), acks.done());
+    driven.log.append(entries(3..5, 2, 500), acks.done()).unwrap();
+    driven.log.save_vote("vote 2".into(), acks.done());
+    driven.turn();
+    assert_eq!(acks.called(), []);
+    assert!(!driven.log.has_disk_space());
+    assert_eq!(driven.log.failed(), None);
+    assert_eq!(driven.read_all().len(), 5);
+
+    // Retry with more and more space, so that each command is interrupted at some point.
+    for free_bytes in (0..20_000).step_by(50) {
+        disk.set_free_bytes(Some(free_bytes));
+        driven.writer.turn(Vec::new());
+    }
+    assert_eq!(acks.all_ok(), 6);
+    disk.set_free_bytes(None);
+    driven.writer.turn(Vec::new());
+    assert_eq!(*observer.disk_space.lock().unwrap(), [false, true]);
+    drop(driven);
+    disk.crash(0);
+    let driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    let expected = [entries(0..3, 1, 500), entries(3..5, 2, 500)].concat();
+    assert_eq!(driven.read_all(), expected);
+    assert_eq!(driven.recovered.vote.as_deref(), Some(&b"vote 2"[..]));
+}
+
+#[test]
+fn closing_a_log_that_waits_for_free_space_reports_the_lost_writes() {
+    let (_disk, mut driven) = full_copy_on_write_disk(Arc::default());
+    let acks = Acks::default();
+    driven.log.append(entries(1..2, 1, 500), acks.done()).unwrap();
+    driven.log.save_vote("vote".into(), acks.done());
+    driven.turn();
+    driven.log.close();
+    assert!(driven.writer.is_done());
+    driven.writer.finish();
+    let called = acks.called();
+    assert_eq!(called.len(), 2);
+    let is_refused = |result: &Result<(), String>| {
+        result
+            .as_ref()
+            .is_err_and(|error| error.contains("disk was full"))
+    };
+    assert!(called.iter().all(|(_, result)| is_refused(result)), "{called:?}");
+}

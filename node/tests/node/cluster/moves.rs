@@ -1,0 +1,198 @@
+//! Tests clusters whose nodes have new addresses, and copies of data folders.
+
+use std::{fs, path::Path, process::Command};
+
+use serde_json::Value;
+
+use crate::{
+    cluster::{addresses, assert_complete},
+    support::{NODE, TIMEOUT, cluster::Cluster, node_id, publisher::Publishers, rows::rows, wait_for},
+};
+
+/// Publishes a message with the id `id` to `topic`.
+#[track_caller]
+fn publish(cluster: &Cluster, topic: &str, id: &str) {
+    let answer = cluster
+        .conn(cluster.wait_for_leader())
+        .ask(&format!("PUB {topic} --id {id} text"));
+    assert!(answer.starts_with(&format!("OK published {id} ")), "{answer}");
+}
+
+/// Returns the ids of the messages in `topic`, which all nodes must have.
+#[track_caller]
+fn ids(cluster: &Cluster, topic: &str) -> Vec<String> {
+    let rows = rows(&cluster.settled_history(topic));
+    rows.into_iter().map(|row| row.id).collect()
+}
+
+#[track_caller]
+fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(copied.expect("the program `cp`").success());
+}
+
+#[track_caller]
+fn wait_for_stored_port(cluster: &Cluster, at: usize) {
+    wait_for("the membership has the new port", TIMEOUT, || {
+        let status = cluster.status(cluster.leader()?)?;
+        let members = status["members"].as_array()?;
+        let moved = members
+            .iter()
+            .find(|member| member["id"] == node_id(at).as_str())?;
+        (moved["port"] == cluster.port(at)).then_some(())
+    });
+}
+
+#[test]
+fn a_stopped_cluster_starts_on_new_ports() {
+    let mut cluster = Cluster::start(3);
+    publish(&cluster, "t", "before");
+    cluster.kill_all();
+    (0..3).for_each(|at| cluster.move_node(at));
+    (0..3).for_each(|at| cluster.start_node(at));
+    publish(&cluster, "t", "after");
+    assert_eq!(ids(&cluster, "t"), ["before", "after"]);
+    (0..3).for_each(|at| wait_for_stored_port(&cluster, at));
+    // `cluster.yaml` has the new addresses, so there is nothing to correct.
+    for at in 0..3 {
+        let status = cluster.status(at).expect("a status");
+        let warnings = status["warnings"].to_string();
+        assert!(!warnings.contains("cluster.yaml said"), "{warnings}");
+    }
+}
+
+#[test]
+fn running_nodes_find_a_node_that_has_moved() {
+    let mut cluster = Cluster::start(3);
+    let publishers = Publishers::start(3, addresses(&cluster, 3), "t");
+    for round in 0..2 {
+        let moved = cluster.wait_for_leader();
+        cluster.kill(moved);
+        cluster.move_node(moved);
+        cluster.start_node(moved);
+        cluster.wait_for_leader();
+        wait_for_stored_port(&cluster, moved);
+        let (id, port) = (node_id(moved), cluster.port(moved));
+        let notice = format!("{id} is at 127.0.0.1:{port}, but cluster.yaml said");
+        // Later, a node may be back at its first address.
+        if round == 0 {
+            wait_for("the others report the old address in their file", TIMEOUT, || {
+                let warns = |at| Some(cluster.status(at)?["warnings"].to_string().contains(&notice));
+                (0..3).all(|at| warns(at) == Some(at != moved)).then_some(())
+            });
+        }
+        // The moved node must vote, because it is needed for a majority now.
+        let other = (0..3).find(|at| *at != moved).expect("three nodes");
+        cluster.kill(other);
+        cluster.wait_for_leader();
+        publish(&cluster, "u", &format!("round-{round}"));
+        cluster.start_node(other);
+    }
+    let acknowledged = publishers.stop();
+    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+}
+
+#[test]
+fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
+    let mut original = Cluster::start(3);
+    publish(&original, "t", "shared");
+    original.kill_all();
+    let mut copied = Cluster::of(3);
+    copy(&original.data_root(), &copied.data_root());
+    (0..3).for_each(|at| copied.start_node(at));
+    publish(&copied, "t", "copy");
+    (0..3).for_each(|at| original.start_node(at));
+    publish(&original, "t", "original");
+    assert_eq!(ids(&copied, "t"), ["shared", "copy"]);
+    assert_eq!(ids(&original, "t"), ["shared", "original"]);
+}
+
+/// Regression: the copy took the original's address of the missing member from the membership, once it had stored its own
+/// new addresses there. It then replaced the other members of the original.
+#[test]
+fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
+    let mut original = Cluster::start(3);
+    publish(&original, "t", "shared");
+    original.kill_all();
+    let mut copied = Cluster::of(3);
+    copy(&original.data_root(), &copied.data_root());
+    copied.configure_nodes(2);
+    original.start_node(2);
+    for at in [0, 1] {
+        copied.start_node(at);
+    }
+    publish(&copied, "t", "copy");
+    // The copy compares its addresses once a second. It may store none while the address of n3 is unknown.
+    wait_for("the copy has run for some seconds", TIMEOUT, || {
+        let uptime = copied.status(1)?["uptime_ms"].as_u64()?;
+        (uptime > 2_500).then_some(())
+    });
+    let status = original.status(2).expect("a status");
+    assert_eq!(status["leader"], Value::Null, "{status}");
+    for at in [0, 1] {
+        original.start_node(at);
+    }
+    publish(&original, "t", "original");
+    assert_eq!(ids(&original, "t"), ["shared", "original"]);
+}
+
+/// Regression: the copies of n1 and n2 took over the original n3, which then refused the originals of n1 and n2.
+#[test]
+fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
+    let mut cluster = Cluster::start(3);
+    publish(&cluster, "t", "before");
+    cluster.kill_all();
+    let copied = cluster.path("copy");
+    copy(&cluster.data_root(), &copied);
+    (0..2).for_each(|at| cluster.move_node(at));
+    let mut command = Command::new(NODE);
+    command
+        .args(["--id", "n1", "--config"])
+        .arg(cluster.config())
+        .arg("--data-root")
+        .arg(&copied);
+    let output = command.output().expect("a node");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{text}");
+    assert!(text.contains("belongs to the original cluster"), "{text}");
+
+    // In the place of the original, the copy is a cluster whose nodes have moved.
+    fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
+    fs::rename(copied, cluster.data_root()).expect("the copy");
+    (0..3).for_each(|at| cluster.start_node(at));
+    publish(&cluster, "t", "after");
+    assert_eq!(ids(&cluster, "t"), ["before", "after"]);
+}
+
+#[test]
+fn a_node_with_a_copy_of_a_used_data_folder_stops() {
+    let mut cluster = Cluster::start(3);
+    publish(&cluster, "t", "before");
+    let copied = cluster.follower();
+    cluster.kill(copied);
+    let folder = cluster.path("copy");
+    fs::create_dir(&folder).expect("a new directory");
+    copy(&cluster.node_folder(copied), &folder);
+    cluster.start_node(copied);
+    cluster.wait_for_leader();
+    let id = node_id(copied);
+    // As on another machine, the copy cannot find the original folder.
+    fs::remove_file(folder.join(&id).join("origin.json")).expect("the record of the origin");
+    // The copy has a port of its own in its `cluster.yaml`.
+    let config = fs::read_to_string(cluster.config()).expect("a configuration");
+    cluster.move_node(copied);
+    let config_of_copy = cluster.path("copy.yaml");
+    fs::rename(cluster.config(), &config_of_copy).expect("a configuration");
+    fs::write(cluster.config(), config).expect("a configuration");
+    let output = Command::new(NODE)
+        .args(["--id", &id, "--config"])
+        .arg(config_of_copy)
+        .arg("--data-root")
+        .arg(&folder)
+        .output()
+        .expect("a node");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    let reason = format!("this data folder is a copy: {id} already runs with the same identity");
+    assert!(text.contains(&reason), "{text}");
+}

@@ -1,0 +1,21 @@
+//! Tests the line protocol: sends raw bytes to a real node and checks that the answers are as in `docs/protocol.md`.
+
+mod commands;
+mod follows;
+mod gaps;
+mod groups;
+mod hostile;
+mod orders;
+mod patterns;
+mod publishes;
+mod reads;
+mod subscriptions;
+mod topics;
+mod writes;
+
+use crate::support::cluster::Cluster;
+
+/// Starts a cluster of one node, which is enough for most tests of the line protocol.
+fn one() -> Cluster {
+    Cluster::start(1)
+}

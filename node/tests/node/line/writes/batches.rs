@@ -1,0 +1,108 @@
+//! Tests `BATCH`.
+
+use super::{column, offset, publish};
+use crate::{line::one, support::cluster::Cluster};
+
+const MIB: usize = 1 << 20;
+
+fn large(bytes: usize) -> String {
+    format!("PUBLISH large {bytes}\n{}\n", "x".repeat(bytes))
+}
+
+#[test]
+fn the_largest_batches_are_stored_in_one_entry_and_only_once() {
+    let cluster = Cluster::start_steady();
+    let follower = &mut cluster.conn(cluster.follower());
+    let leader = &mut cluster.conn(cluster.wait_for_leader());
+    let parts: Vec<_> = (0..1_000)
+        .map(|at| format!("PUBLISH t{} 0 --id m{at} --expect 0\n", at % 2))
+        .collect();
+    follower.check("BATCH 1000", "OK batch 1000");
+    follower.send(parts.concat());
+    (0..1_000).for_each(|at| assert_eq!(offset(&follower.line()), at / 2 + 1));
+    assert_eq!(
+        column(leader, "READ t0 --from 1 --limit 1", "log_index"),
+        column(leader, "READ t1 --last 1", "log_index")
+    );
+    leader.check("BATCH 1000", "OK batch 1000");
+    leader.send(parts.concat());
+    (0..1_000).for_each(|at| leader.expect(&format!("OK duplicate m{at} {}", at / 2 + 1)));
+
+    follower.check("BATCH 2", "OK batch 2");
+    follower.send(large(MIB).repeat(2));
+    assert_eq!([offset(&follower.line()), offset(&follower.line())], [1, 2]);
+    let entries = column(leader, "READ large", "log_index");
+    assert_eq!(entries[0], entries[1]);
+}
+
+#[test]
+fn one_refused_part_refuses_its_batch_and_no_other_publish() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    conn.check(
+        "TOPIC full --create --max-records 1 --discard new",
+        "OK topic_created full",
+    );
+    publish(conn, "PUBLISH full 0 --id known");
+    for (part, answer) in [
+        ("PUBLISH t 0 --expect 1\n", "ERR offset_mismatch 0"),
+        ("PUBLISH t 0 --key k --expect-key 1\n", "ERR key_mismatch 0"),
+        ("PUBLISH t 0 --id a\n", "ERR id_conflict a"),
+        ("PUBLISH full 0\n", "ERR topic_full full"),
+        ("PUBLISH full 0 --id known\n", "OK duplicate known 1"),
+        (
+            "PUBLISH t 4 --ttl 0\nPING\n",
+            "ERR usage: --ttl is at least 1 millisecond",
+        ),
+        (
+            "PUBLISH t 0 --delay 1\n",
+            "ERR usage: a message in a batch cannot have --delay or --at",
+        ),
+        (&large(MIB + 1), "ERR too_large 1048576"),
+    ] {
+        let batch = format!("BATCH 3\nPUBLISH t 0 --id a\n{part}PUBLISH u 0 --id b");
+        let before = publish(conn, &format!("PUB single x\n{batch}\nPUB single y"));
+        for line in ["OK batch 3", "ERR batch_refused a", answer, "ERR batch_refused b"] {
+            conn.expect(line);
+        }
+        assert_eq!(offset(&conn.line()), before + 1);
+    }
+    conn.check("BATCH 3", "OK batch 3");
+    conn.send([MIB, MIB, 1].map(large).concat());
+    conn.expect("ERR batch_refused -");
+    conn.expect("ERR batch_refused -");
+    assert!(
+        conn.line()
+            .starts_with("ERR usage: a batch has at most 2097152 bytes")
+    );
+    assert_eq!(column(conn, "TOPICS", "topic"), ["full", "single"]);
+}
+
+#[test]
+fn a_batch_without_a_clear_end_stores_nothing() {
+    let cluster = one();
+    for line in ["BATCH", "BATCH 0", "BATCH 1001", "BATCH two", "BATCH 1 2"] {
+        let mut conn = cluster.conn(0);
+        assert!(
+            conn.ask(&format!("{line}\nPUBLISH t 0"))
+                .starts_with("ERR usage: BATCH <n>")
+        );
+        conn.expect_end();
+    }
+    for line in ["", "PUB t x", "BATCH 1", "QUIT", "PUBLISH t many"] {
+        let mut conn = cluster.conn(0);
+        conn.check(
+            &format!("BATCH 2\nPUBLISH t 1 --id a\nx\n{line}\nPUBLISH t 0"),
+            "OK batch 2",
+        );
+        conn.expect("ERR batch_refused a");
+        assert!(conn.line().starts_with("ERR usage: "));
+        conn.expect_end();
+    }
+    let mut conn = cluster.conn(0);
+    conn.check("BATCH 2\nPUBLISH t 0 --id a\nPUBLISH t 9\nhalf", "OK batch 2");
+    conn.end_sending();
+    conn.expect("ERR batch_refused a");
+    conn.expect_end();
+    assert_eq!(publish(&mut cluster.conn(0), "PUB t first"), 1);
+}

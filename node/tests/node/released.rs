@@ -1,0 +1,91 @@
+//! Tests that the current node can open the data of earlier versions and loses nothing. The data is in archives, which
+//! `tests/released/README.md` describes. A new cluster that is restored from a backup of this data must pass the same
+//! checks.
+
+mod format_1;
+pub(crate) mod format_2;
+
+use std::{fs, path::Path};
+
+use serde_json::Value;
+use wiber_node::restore;
+use wiber_protocol::config::ClusterConfig;
+
+use crate::support::{backup::Backup, cluster::Cluster, conn::Conn, rows::record};
+
+/// Makes a backup of a cluster, ends the cluster, and restores the backup as a new cluster of `count` nodes.
+fn restored_from(released: Cluster, count: usize) -> Cluster {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("backup");
+    Backup::begin(&released, 0).store(&file);
+    drop(released);
+    restored_from_file(&file, count)
+}
+
+fn restored_from_file(backup: &Path, count: usize) -> Cluster {
+    let mut cluster = Cluster::of(count);
+    cluster.open_nats_ports();
+    let config = fs::read(cluster.config()).expect("a configuration");
+    let config = ClusterConfig::parse_bytes(&config, "cluster.yaml").expect("a configuration");
+    restore::restore(backup, &config.nodes[0], &config, &cluster.data_root(), 0).expect("a backup");
+    cluster.start();
+    cluster.settled_history("jobs");
+    cluster
+}
+
+/// Returns all messages of a topic from the offset `from` on.
+#[track_caller]
+fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
+    let mut records = Vec::new();
+    let mut next = from;
+    loop {
+        let mut line = conn.ask(&format!("READ {topic} --from {next} --limit 10000"));
+        while line.starts_with("RECORD ") {
+            records.push(record(&line));
+            line = conn.line();
+        }
+        let end = line.strip_prefix("OK read_end ").expect(&line);
+        let numbers: Vec<u64> = end.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [high_watermark, _, next_offset] = numbers[..] else {
+            panic!("not the end of a read: {line}");
+        };
+        if next_offset > high_watermark {
+            return records;
+        }
+        next = next_offset;
+    }
+}
+
+/// Returns the consumer groups that the command `GROUPS` lists.
+#[track_caller]
+fn groups(conn: &mut Conn) -> Vec<Value> {
+    conn.send("GROUPS\n");
+    let mut groups = Vec::new();
+    loop {
+        let line = conn.line();
+        let Some(group) = line.strip_prefix("GROUP ") else {
+            assert_eq!(line, format!("OK groups_end {}", groups.len()));
+            return groups;
+        };
+        groups.push(serde_json::from_str(group).expect("JSON"));
+    }
+}
+
+/// Joins a group of a topic with the texts `job <offset>`, and waits for `count` records.
+/// Returns the offset and the delivery attempt of each record.
+#[track_caller]
+fn deliveries(cluster: &Cluster, topic: &str, group: &str, count: usize) -> Vec<(u64, u64)> {
+    let mut member = cluster.conn(cluster.wait_for_leader());
+    member.check(
+        &format!("SUBSCRIBE {topic} --group {group} --max-in-flight {count} --ack-timeout 60000"),
+        &format!("OK subscribed {topic} group {group}"),
+    );
+    (0..count)
+        .map(|_| {
+            let record = record(&member.line());
+            let number = |key: &str| record[key].as_u64().expect("a number");
+            assert_eq!(record["text"], format!("job {}", number("offset")));
+            (number("offset"), number("delivery"))
+        })
+        .collect()
+}

@@ -1,0 +1,154 @@
+//! Tests that a node refuses to start when it should: it must print one line on standard error, exit with code 2, and
+//! create no files.
+
+use std::{
+    fs,
+    net::TcpListener,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use wiber_testkit::{Process, node_command};
+
+use crate::support::{NODE, TIMEOUT, cluster::Cluster, wait_for};
+
+/// Runs a node and checks that the start fails. The only line on standard error must contain all `words`.
+#[track_caller]
+fn assert_refused(command: &mut Command, words: &[&str]) {
+    let mut node = Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::piped()));
+    let status = node.wait();
+    let stderr = std::io::read_to_string(node.child.stderr.take().expect("piped")).expect("UTF-8");
+    assert_eq!(status.code(), Some(2), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "stderr must be one line: {stderr}");
+    assert!(stderr.ends_with('\n'), "{stderr:?}");
+    for word in words {
+        assert!(
+            stderr.contains(word),
+            "stderr does not contain `{word}`: {stderr}"
+        );
+    }
+}
+
+fn node(id: &str, config: &Path, data_root: &Path) -> Command {
+    node_command(Path::new(NODE), id, config, data_root)
+}
+
+#[test]
+fn an_unknown_id_is_refused() {
+    let cluster = Cluster::of(3);
+    assert_refused(
+        &mut node("n9", &cluster.config(), &cluster.data_root()),
+        &["n9", "n1, n2, n3"],
+    );
+    assert_refused(
+        &mut node("../n1", &cluster.config(), &cluster.data_root()),
+        &["../n1"],
+    );
+    assert!(!cluster.data_root().exists());
+}
+
+#[test]
+fn a_missing_option_or_file_is_refused() {
+    let cluster = Cluster::of(1);
+    assert_refused(&mut Command::new(NODE), &["--id"]);
+    assert_refused(
+        node("n1", &cluster.config(), &cluster.data_root()).arg("--nonsense"),
+        &["--nonsense"],
+    );
+    assert_refused(
+        &mut node("n1", Path::new("no/such.yaml"), &cluster.data_root()),
+        &["no/such.yaml"],
+    );
+    assert!(!cluster.data_root().exists());
+}
+
+#[test]
+fn a_bad_configuration_is_refused_with_file_and_line() {
+    let good = "nodes:\n  - { id: n1, host: 127.0.0.1, port: 9101 }\n";
+    let cases = [
+        ("", 1),
+        ("nodes: []\n", 1),
+        ("# c\n- n1\n", 2),
+        ("nodes:\n  - { id: n1, host: 127.0.0.1 }\n", 2),
+        ("nodes:\n  - { id: n1, port: 9101 }\n", 2),
+        ("nodes:\n  - { host: 127.0.0.1, port: 9101 }\n", 2),
+        ("nodes:\n  - { id: n1, host: 127.0.0.1, port: 0 }\n", 2),
+        ("nodes:\n  - { id: n1, host: 127.0.0.1, port: 64536 }\n", 2),
+        ("nodes:\n  - id: n1\n    host: 127.0.0.1\n    port: '9101'\n", 4),
+        ("nodes:\n  - id: n1\n    host: 127.0.0.1\n    port: 9101.5\n", 4),
+        (
+            "nodes:\n  - id: n1\n    host: 127.0.0.1\n    port: 9101\n    weight: 1\n",
+            5,
+        ),
+        (
+            &format!("{good}  - {{ id: n1, host: 127.0.0.1, port: 9102 }}\n"),
+            3,
+        ),
+        (
+            &format!("{good}  - {{ id: n2, host: 127.0.0.1, port: 9101 }}\n"),
+            3,
+        ),
+        (&format!("{good}timeout: 5\n"), 3),
+        (&format!("{good}  - {{ id: n2\n"), 3),
+        (&format!("{good}\t- n2\n"), 3),
+    ];
+    let folder = tempfile::tempdir().expect("a folder");
+    let (config, data_root) = (folder.path().join("cluster.yaml"), folder.path().join("data"));
+    for (text, line) in cases {
+        fs::write(&config, text).expect("a configuration");
+        assert_refused(
+            &mut node("n1", &config, &data_root),
+            &[&format!("{}:{line}: ", config.display())],
+        );
+        assert!(
+            !data_root.exists(),
+            "the node created files with this configuration:\n{text}"
+        );
+    }
+}
+
+#[test]
+fn a_port_in_use_is_refused() {
+    let cluster = Cluster::of(1);
+    for port in [
+        cluster.port(0),
+        cluster.port(0) + 100,
+        cluster.port(0) + 200,
+        cluster.port(0) + 1000,
+    ] {
+        let _taken = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+        assert_refused(
+            &mut node("n1", &cluster.config(), &cluster.data_root()),
+            &[&port.to_string()],
+        );
+        assert!(!cluster.data_root().exists(), "the node created files");
+    }
+}
+
+#[test]
+fn a_second_process_on_a_data_directory_is_refused_and_the_first_continues() {
+    let cluster = Cluster::start(1);
+    // The second process gets other ports, so that only its data directory is in use.
+    let elsewhere = Cluster::of(1);
+    assert_refused(
+        &mut node("n1", &elsewhere.config(), &cluster.data_root()),
+        &[&cluster.node_folder(0).display().to_string()],
+    );
+    let answer = cluster.conn(0).ask("PUB t a");
+    assert!(answer.starts_with("OK published "), "{answer}");
+    assert!(!elsewhere.data_root().exists());
+}
+
+#[test]
+fn a_node_creates_files_only_in_its_own_directory() {
+    let cluster = Cluster::start(1);
+    let console = cluster.node_folder(0).join("logs").join("console.log");
+    wait_for("the node writes its log", TIMEOUT, || {
+        fs::metadata(&console).ok().filter(|file| file.len() > 0)
+    });
+    let names: Vec<_> = fs::read_dir(cluster.data_root())
+        .expect("a folder")
+        .map(|entry| entry.expect("an entry").file_name())
+        .collect();
+    assert_eq!(names, ["n1"]);
+}
