@@ -2,11 +2,15 @@
 //! numbers are exact only up to 2^53. Log positions and lengths may be larger.
 //!
 //! One test compares an encoded log entry with bytes from an independent program.
+//!
+//! `end2end/wasm/run.mjs` calls each exported function whose name starts with `test_`.
+
+#![expect(clippy::missing_panics_doc, reason = "a test fails by panicking")]
 
 use std::fmt::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use wasm_bindgen_test::wasm_bindgen_test;
+use wasm_bindgen::prelude::wasm_bindgen;
 use wiber_app::view::{Change, ClusterView, LiveFrame, NodeView, SequenceGap};
 use wiber_protocol::{
     codec::{Reader, put_varint},
@@ -21,8 +25,20 @@ const BEYOND_JS: u64 = (1 << 53) + 1;
 const GOLDEN_ENTRY: &str =
     "010101000700000001000000000020000300000000000080efcdab896745230107000000440fd2577061796c6f6164";
 
-#[wasm_bindgen_test]
-fn an_entry_has_the_same_bytes_as_on_a_server() {
+#[wasm_bindgen]
+extern "C" {
+    fn print_byte(byte: u8);
+}
+
+fn print_panics() {
+    std::panic::set_hook(Box::new(|panic| panic.to_string().bytes().for_each(print_byte)));
+}
+
+fn main() {}
+
+#[wasm_bindgen]
+pub fn test_an_entry_has_the_same_bytes_as_on_a_server() {
+    print_panics();
     let log_id = LogId {
         term: BEYOND_JS,
         index: (1 << 63) + 3,
@@ -42,8 +58,9 @@ fn an_entry_has_the_same_bytes_as_on_a_server() {
     assert_eq!(Entry::decode(entry.bytes().clone()), Ok(entry));
 }
 
-#[wasm_bindgen_test]
-fn a_length_beyond_32_bits_is_rejected_and_not_truncated() {
+#[wasm_bindgen]
+pub fn test_a_length_beyond_32_bits_is_rejected_and_not_truncated() {
+    print_panics();
     let mut bytes = BytesMut::new();
     put_varint(&mut bytes, (1 << 32) + 1);
     bytes.put_u8(b'x');
@@ -51,8 +68,9 @@ fn a_length_beyond_32_bits_is_rejected_and_not_truncated() {
     assert!(read.is_err(), "a length of 2^32 + 1 was read as {read:?}");
 }
 
-#[wasm_bindgen_test]
-fn a_position_beyond_2_to_the_53_survives_a_round_trip_through_json() {
+#[wasm_bindgen]
+pub fn test_a_position_beyond_2_to_the_53_survives_a_round_trip_through_json() {
+    print_panics();
     let node = NodeView {
         id: "n1".into(),
         status: Some(NodeStatus {
@@ -74,8 +92,9 @@ fn a_position_beyond_2_to_the_53_survives_a_round_trip_through_json() {
     assert_eq!(read, view);
 }
 
-#[wasm_bindgen_test]
-fn a_missed_change_is_detected() {
+#[wasm_bindgen]
+pub fn test_a_missed_change_is_detected() {
+    print_panics();
     let mut view = ClusterView {
         seq: BEYOND_JS,
         ..ClusterView::default()
