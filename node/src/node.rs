@@ -12,6 +12,7 @@ use std::{
     },
 };
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -270,7 +271,17 @@ impl Node {
     ///
     /// This function cancels `ended` just before it stops the Raft engine. The caller must serve the node's ports until
     /// then. If the engine has not started, the caller must serve them until this function returns.
-    pub async fn live(&self, stop: &CancellationToken, ended: &CancellationToken) -> anyhow::Result<()> {
+    ///
+    /// The future is boxed, because the simulator would compile an `async fn` again, with all that it calls.
+    pub fn live<'a>(
+        &'a self,
+        stop: &'a CancellationToken,
+        ended: &'a CancellationToken,
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(self.live_until(stop, ended))
+    }
+
+    async fn live_until(&self, stop: &CancellationToken, ended: &CancellationToken) -> anyhow::Result<()> {
         let (fatal, mut failed) = mpsc::channel(4);
         self.start_clock_sync(ended);
         let outcome = tokio::select! {

@@ -11,6 +11,7 @@ mod submitting;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::BufMut;
+use futures_util::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -74,9 +75,9 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     }
 }
 
-/// Serves one client that has all rights.
-pub async fn run(read: Input, write: Output, clients: Arc<Clients>) {
-    run_with(Rights::All, None, read, write, clients).await;
+/// Serves one client that has all rights. Boxed like [`crate::node::Node::live`].
+pub fn run(read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
+    Box::pin(run_with(Rights::All, None, read, write, clients))
 }
 
 /// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another

@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{SinkExt, StreamExt, future::BoxFuture};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc},
@@ -149,16 +149,18 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, fault
     serve_connection(connection, server).await
 }
 
-/// Serves one peer's connection until it ends. Returns why it ended.
-pub async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
+/// Serves one peer's connection until it ends. Returns why it ended. Boxed like [`crate::node::Node::live`].
+pub fn serve_connection(connection: Connection, server: Arc<Server>) -> BoxFuture<'static, String> {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
     let writer = write_answers(connection.frames_out, queue, server.clone());
     let reader = read_requests(connection.frames_in, Answers(answers), server);
-    tokio::select! {
-        biased;
-        reason = reader => reason,
-        reason = writer => reason,
-    }
+    Box::pin(async {
+        tokio::select! {
+            biased;
+            reason = reader => reason,
+            reason = writer => reason,
+        }
+    })
 }
 
 async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server>) -> String {
