@@ -103,12 +103,13 @@ fn add_target() -> anyhow::Result<()> {
 
 /// Returns the target folder for the second `cargo`. It needs its own, because the first one has locked its folder.
 ///
-/// The folder is `target/page` where possible, so that debug and release builds share it.
+/// The folder is `target/page`, so that all profiles and the wasm tests share it.
 fn target_dir(out_dir: &Path) -> PathBuf {
-    let outer = out_dir
+    // `out_dir` lies in `target/<profile>/build`.
+    let mut from_build = out_dir
         .ancestors()
-        .find(|folder| folder.join("CACHEDIR.TAG").is_file());
-    outer.unwrap_or(out_dir).join("page")
+        .skip_while(|folder| !folder.ends_with("build"));
+    from_build.nth(2).unwrap_or(out_dir).join("page")
 }
 
 /// Compiles the page, and returns the path of the wasm file.
@@ -122,14 +123,7 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo
         .current_dir(workspace)
-        .args([
-            "rustc",
-            "--locked",
-            "--package",
-            "wiber-frontend",
-            "--crate-type",
-            "cdylib",
-        ])
+        .args(["rustc", "--locked", "--package", "wiber-frontend"])
         .args(["--target", TARGET, "--profile", PROFILE, "--features", "split"])
         // The splitter needs the symbols and the relocations.
         .args(["--", "-Cstrip=none", "-Clink-arg=--emit-relocs"])
