@@ -1,5 +1,6 @@
 //! Tests that run simulated clusters with chosen settings, and tests of the simulator itself.
 
+mod assertions;
 mod determinism;
 mod distance;
 mod fuzz;
