@@ -54,12 +54,13 @@ fn a_running_node_that_is_no_member_is_a_problem() {
         is_replaced.then_some(())
     });
     cluster.start_node(0);
-    let (table, errors) = wait_for("n1 answers", TIMEOUT, || {
+    // Until the leader has refused it, n1 "is not a member yet".
+    let table = wait_for("n1 is refused", TIMEOUT, || {
         let (code, table, errors) = code_and_output(&cluster.wiber(&["status"]));
         assert_eq!(code, Some(1));
-        table.contains("  not a member  ").then_some((table, errors))
+        errors.starts_with("wiber: n1 is not a member: ").then_some(table)
     });
-    assert!(errors.starts_with("wiber: n1 is not a member: "), "{errors}");
+    assert!(table.contains("  not a member  "), "{table}");
     assert_eq!(table.lines().count(), 4, "{table}");
 
     mistaken.kill();
