@@ -13,18 +13,23 @@ use crate::{
 #[derive(Clone, Copy)]
 pub struct GatewayCommit(pub &'static str);
 
-/// Names each node that was built from another commit than the gateway.
+/// Names the running nodes that were built from another commit than the gateway.
 fn other_commits(nodes: &[NodeView], own: &str) -> String {
-    let others = nodes.iter().filter_map(|node| {
-        let commit = node
-            .status
-            .as_ref()?
-            .commit
-            .as_deref()
-            .unwrap_or("an older version");
-        (commit != own).then(|| format!("{} runs {commit}", node.id))
+    let mut builds: Vec<(&str, Vec<&str>)> = Vec::new();
+    for node in nodes.iter().filter(|node| node.live) {
+        let Some(status) = &node.status else { continue };
+        let commit = status.commit.as_deref().unwrap_or("an older version");
+        match builds.iter_mut().find(|(known, _)| *known == commit) {
+            Some((_, ids)) => ids.push(&node.id),
+            None if commit != own => builds.push((commit, vec![&node.id])),
+            None => {}
+        }
+    }
+    let clauses = builds.iter().map(|(commit, ids)| {
+        let verb = if ids.len() == 1 { "runs" } else { "run" };
+        format!("{} {verb} {commit}", crate::words::list(ids))
     });
-    others.collect::<Vec<_>>().join(", ")
+    clauses.collect::<Vec<_>>().join("; ")
 }
 
 /// Shortens an id of more than nine characters to its first four and last four characters.
@@ -81,9 +86,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_of_other_commits_are_named() {
+    fn only_running_nodes_of_other_commits_are_named() {
         let node = |id: &str, commit: Option<&str>| NodeView {
             id: id.to_owned(),
+            live: true,
             status: Some(NodeStatus {
                 commit: commit.map(str::to_owned),
                 ..NodeStatus::default()
@@ -95,11 +101,16 @@ mod tests {
             node("n1", Some("aaaa")),
             node("n2", Some("bbbb")),
             node("n3", None),
+            node("n4", None),
+            NodeView {
+                live: false,
+                ..node("n5", None)
+            },
             never_seen,
         ];
         assert_eq!(
             other_commits(&nodes, "aaaa"),
-            "n2 runs bbbb, n3 runs an older version"
+            "n2 runs bbbb; n3 and n4 run an older version"
         );
         assert_eq!(other_commits(&nodes[..1], "aaaa"), "");
     }
