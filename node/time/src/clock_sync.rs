@@ -322,7 +322,9 @@ impl ClockSync {
     fn detect_clock_step(&mut self, now: &Now) {
         let Some(last) = self.last else { return };
         if now.mono_ns - last.mono_ns > PAUSE_THRESHOLD_NS {
-            self.peers.iter_mut().for_each(Peer::note_pause);
+            self.peers
+                .iter_mut()
+                .for_each(|peer| peer.note_pause(now.mono_ns));
         }
         let by_ns = now.wall_ahead_ns() - last.wall_ahead_ns();
         if !now.is_in_step_with(&last) {

@@ -316,10 +316,10 @@ impl Peer {
         Some(self.filter.best(now_ns, self.drift.rate_ppb())?.delay_ns)
     }
 
-    /// Tells the failure detector that this process was paused. Otherwise, the peer would be suspected, because no
+    /// Tells the failure detector that a pause of this process has ended. Otherwise, the peer would be suspected, because no
     /// answers were received during the pause.
-    pub fn note_pause(&mut self) {
-        self.phi.note_pause();
+    pub fn note_pause(&mut self, now_ns: i64) {
+        self.phi.note_pause(now_ns);
     }
 
     /// Returns φ, the suspicion that the peer has failed.

@@ -24,13 +24,16 @@ pub const MOST: f64 = 99.0;
 pub struct Phi {
     /// How late each answer was, in nanoseconds.
     late_ns: VecDeque<i64>,
+    /// When the last answer arrived, or when a later pause of this process ended.
     last_ns: Option<i64>,
+    was_paused: bool,
 }
 
 impl Phi {
     /// Stores the delay of an answer that arrives at `now_ns`. It was expected `planned_ns` after the previous answer.
     pub fn heard(&mut self, now_ns: i64, planned_ns: i64) {
-        if let Some(last_ns) = self.last_ns {
+        let was_paused = std::mem::take(&mut self.was_paused);
+        if let Some(last_ns) = self.last_ns.filter(|_| !was_paused) {
             let most_ns = rounded(MOST_SPREADS * self.mean_and_spread().1);
             if self.late_ns.len() == WINDOW {
                 self.late_ns.pop_front();
@@ -41,10 +44,11 @@ impl Phi {
         self.last_ns = Some(now_ns);
     }
 
-    /// Must be called after a pause of this process. The delay of the next answer is then ignored, because the peer did
-    /// not cause it.
-    pub fn note_pause(&mut self) {
-        self.last_ns = None;
+    /// Must be called after a pause of this process, which ended at `now_ns`. The peer's silence then counts from that
+    /// time. The delay of its next answer is ignored, because the peer did not cause it.
+    pub fn note_pause(&mut self, now_ns: i64) {
+        self.last_ns = self.last_ns.map(|_| now_ns);
+        self.was_paused = true;
     }
 
     /// Returns the mean and the standard deviation of the answers' delays, in nanoseconds.
@@ -63,8 +67,7 @@ impl Phi {
 
     /// Returns φ at `now_ns`. The next answer is expected `planned_ns` after the last one.
     ///
-    /// Returns `None` until enough delays are stored. After a pause of this process, returns `None` until the next
-    /// answer arrives.
+    /// Returns `None` until enough delays are stored.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"
@@ -142,6 +145,17 @@ mod tests {
         }
         let last = thawed + 10 * 200 * MS;
         assert!(phi.at(last + 370 * MS, 200 * MS).unwrap() > 8.0);
+    }
+
+    #[test]
+    fn after_a_pause_of_this_process_silence_counts_from_its_end() {
+        let mut phi = regular(200 * MS, 30);
+        let thawed = 60_000 * MS;
+        phi.note_pause(thawed);
+        assert!(phi.at(thawed + 150 * MS, 200 * MS).unwrap() < 0.01);
+        assert!(phi.at(thawed + 340 * MS, 200 * MS).unwrap() > 8.0);
+        phi.heard(thawed + 10 * MS, 200 * MS);
+        assert_eq!(phi.late_ns, [0; 29]);
     }
 
     #[test]
