@@ -13,7 +13,7 @@ use crate::{
 
 #[test]
 fn a_follower_forwards_publishes_and_answers_redirected() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     let follower = cluster.follower();
     let (mut there, mut here) = (cluster.conn(leader), cluster.conn(follower));
@@ -38,7 +38,7 @@ fn a_follower_forwards_publishes_and_answers_redirected() {
 
 #[test]
 fn a_message_published_through_a_follower_is_visible_to_the_next_command() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let mut conn = cluster.conn(cluster.follower());
     for at in 1..=100 {
         conn.send(format!(
@@ -58,7 +58,7 @@ fn a_message_published_through_a_follower_is_visible_to_the_next_command() {
 
 #[test]
 fn a_follower_answers_a_thousand_commands_in_order() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let mut conn = cluster.conn(cluster.follower());
     let lines: Vec<String> = (0..500)
         .map(|at| format!("PUB t --id m-{at} text {at}\nPING\n"))
@@ -80,7 +80,7 @@ fn a_follower_answers_a_thousand_commands_in_order() {
 
 #[test]
 fn a_follower_delivers_to_its_subscribers() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let mut subscribers: Vec<_> = (0..3).map(|at| cluster.conn(at)).collect();
     for conn in &mut subscribers {
         conn.check("SUB t", "OK subscribed t");
@@ -103,7 +103,7 @@ fn a_follower_delivers_to_its_subscribers() {
 
 #[test]
 fn all_nodes_return_identical_lines() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let publishers = Publishers::start(6, addresses(&cluster, 3), "t");
     wait_for("600 messages", TIMEOUT, || {
         (publishers.acknowledged() >= 600).then_some(())

@@ -30,7 +30,7 @@ fn start_with_wrong_clocks() -> Cluster {
 /// Starts three nodes with these options, and waits until their clocks are synchronised.
 #[track_caller]
 fn start_with(options: &[&[&str]; 3]) -> Cluster {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::steady();
     for (at, options) in options.iter().enumerate() {
         cluster.start_node_with(at, options);
     }
@@ -206,6 +206,17 @@ fn after_a_majority_of_clocks_was_set_back_all_nodes_stamp_records_with_the_corr
 #[test]
 fn a_node_without_peers_reports_that_it_is_not_synchronised() {
     let mut cluster = start_with_wrong_clocks();
+    let suspects_all_peers = |cluster: &Cluster, at_least: f64| {
+        let status = cluster.status(2)?;
+        let mut peers = status["peers"].as_array()?.iter();
+        peers
+            .all(|peer| number(&peer["suspicion"]) >= at_least)
+            .then_some(())
+    };
+    // A node has no suspicion of a peer until it has had several answers from it.
+    wait_for("n3 knows how often its peers answer", TIMEOUT, || {
+        suspects_all_peers(&cluster, 0.0)
+    });
     cluster.kill(0);
     cluster.kill(1);
     let clock = wait_for("n3 reports that it hears only its own clock", TIMEOUT, || {
@@ -217,12 +228,7 @@ fn a_node_without_peers_reports_that_it_is_not_synchronised() {
         (&Value::Null, &Value::Null)
     );
     wait_for("n3 suspects that its peers have failed", TIMEOUT, || {
-        let status = cluster.status(2)?;
-        let peers = status["peers"].as_array()?;
-        peers
-            .iter()
-            .all(|peer| number(&peer["suspicion"]) > 8.0)
-            .then_some(())
+        suspects_all_peers(&cluster, 8.0)
     });
     cluster.start_node(0);
     wait_for("a majority is synchronised again", TIMEOUT, || {
@@ -262,9 +268,9 @@ fn invalid_datagrams_on_the_time_port_are_ignored() {
     socket
         .connect(("127.0.0.1", cluster.port(0) + 200))
         .expect("an address");
-    socket
-        .set_read_timeout(Some(Duration::from_millis(300)))
-        .expect("a timeout");
+    let wait_at_most = |time| socket.set_read_timeout(Some(time)).expect("a timeout");
+    let silence = Duration::from_millis(300);
+    wait_at_most(silence);
     for len in [0_usize, 1, 99, 100, 101, 1_400, 60_000] {
         for fill in [0, 0x57, 0xff] {
             // A send can fail because of an earlier datagram, so ignore the result.
@@ -277,6 +283,7 @@ fn invalid_datagrams_on_the_time_port_are_ignored() {
         "the node answered an invalid datagram"
     );
     let request = [&b"WBTP\x01\0\0\0"[..], &[0; 92]].concat();
+    wait_at_most(TIMEOUT);
     socket
         .send(&request)
         .expect("a request of a node without a cluster");
@@ -286,6 +293,7 @@ fn invalid_datagrams_on_the_time_port_are_ignored() {
         "the answer must not be longer than the request"
     );
     let foreign = [&b"WBTP\x01\0\0\0"[..], &[7; 16], &[0; 76]].concat();
+    wait_at_most(silence);
     socket.send(&foreign).expect("a request of another cluster");
     assert!(
         socket.recv(&mut answer).is_err(),

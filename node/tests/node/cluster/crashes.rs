@@ -178,7 +178,7 @@ fn sigterm_hands_leadership_over_and_exits_0() {
 
 #[test]
 fn leadership_is_not_handed_to_a_node_that_is_gone() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     cluster.settled_history("t");
     let mut others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
@@ -196,7 +196,7 @@ fn leadership_is_not_handed_to_a_node_that_is_gone() {
             .iter()
             .find(|peer| peer["id"] == node_id(gone).as_str())?;
         // A follower that was killed before its first answer has no `last_ack_ms`.
-        let is_missed = peer["last_ack_ms"].as_u64().is_none_or(|ago_ms| ago_ms > 500);
+        let is_missed = peer["last_ack_ms"].as_u64().is_none_or(|ago_ms| ago_ms > 3_000);
         is_missed.then_some(())
     });
     cluster.signal(leader, Signal::TERM);

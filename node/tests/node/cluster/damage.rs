@@ -135,7 +135,7 @@ fn a_node_with_a_damaged_vote_refuses_to_start() {
 
 #[test]
 fn a_damaged_index_segment_is_rebuilt_at_the_start() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     // An index segment covers 64 MiB of the log, so 70 messages of almost 1 MiB fill the first segment.
     let text = "x".repeat((1 << 20) - 1_000);

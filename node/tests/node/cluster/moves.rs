@@ -9,15 +9,6 @@ use crate::{
     support::{NODE, TIMEOUT, cluster::Cluster, node_id, publisher::Publishers, rows::rows, wait_for},
 };
 
-/// Publishes a message with the id `id` to `topic`.
-#[track_caller]
-fn publish(cluster: &Cluster, topic: &str, id: &str) {
-    let answer = cluster
-        .conn(cluster.wait_for_leader())
-        .ask(&format!("PUB {topic} --id {id} text"));
-    assert!(answer.starts_with(&format!("OK published {id} ")), "{answer}");
-}
-
 /// Returns the ids of the messages in `topic`, which all nodes must have.
 #[track_caller]
 fn ids(cluster: &Cluster, topic: &str) -> Vec<String> {
@@ -46,11 +37,11 @@ fn wait_for_stored_port(cluster: &Cluster, at: usize) {
 #[test]
 fn a_stopped_cluster_starts_on_new_ports() {
     let mut cluster = Cluster::start(3);
-    publish(&cluster, "t", "before");
+    cluster.publish_once("t", "before");
     cluster.kill_all();
     (0..3).for_each(|at| cluster.move_node(at));
     (0..3).for_each(|at| cluster.start_node(at));
-    publish(&cluster, "t", "after");
+    cluster.publish_once("t", "after");
     assert_eq!(ids(&cluster, "t"), ["before", "after"]);
     (0..3).for_each(|at| wait_for_stored_port(&cluster, at));
     // `cluster.yaml` has the new addresses, so there is nothing to correct.
@@ -85,7 +76,7 @@ fn running_nodes_find_a_node_that_has_moved() {
         let other = (0..3).find(|at| *at != moved).expect("three nodes");
         cluster.kill(other);
         cluster.wait_for_leader();
-        publish(&cluster, "u", &format!("round-{round}"));
+        cluster.publish_once("u", &format!("round-{round}"));
         cluster.start_node(other);
     }
     let acknowledged = publishers.stop();
@@ -95,14 +86,14 @@ fn running_nodes_find_a_node_that_has_moved() {
 #[test]
 fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    publish(&original, "t", "shared");
+    original.publish_once("t", "shared");
     original.kill_all();
     let mut copied = Cluster::of(3);
     copy(&original.data_root(), &copied.data_root());
     (0..3).for_each(|at| copied.start_node(at));
-    publish(&copied, "t", "copy");
+    copied.publish_once("t", "copy");
     (0..3).for_each(|at| original.start_node(at));
-    publish(&original, "t", "original");
+    original.publish_once("t", "original");
     assert_eq!(ids(&copied, "t"), ["shared", "copy"]);
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
@@ -112,7 +103,7 @@ fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
 #[test]
 fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    publish(&original, "t", "shared");
+    original.publish_once("t", "shared");
     original.kill_all();
     let mut copied = Cluster::of(3);
     copy(&original.data_root(), &copied.data_root());
@@ -121,7 +112,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     for at in [0, 1] {
         copied.start_node(at);
     }
-    publish(&copied, "t", "copy");
+    copied.publish_once("t", "copy");
     // The copy compares its addresses once a second. It may store none while the address of n3 is unknown.
     wait_for("the copy has run for some seconds", TIMEOUT, || {
         let uptime = copied.status(1)?["uptime_ms"].as_u64()?;
@@ -132,7 +123,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     for at in [0, 1] {
         original.start_node(at);
     }
-    publish(&original, "t", "original");
+    original.publish_once("t", "original");
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
 
@@ -140,7 +131,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
 #[test]
 fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     let mut cluster = Cluster::start(3);
-    publish(&cluster, "t", "before");
+    cluster.publish_once("t", "before");
     cluster.kill_all();
     let copied = cluster.path("copy");
     copy(&cluster.data_root(), &copied);
@@ -160,14 +151,14 @@ fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
     fs::rename(copied, cluster.data_root()).expect("the copy");
     (0..3).for_each(|at| cluster.start_node(at));
-    publish(&cluster, "t", "after");
+    cluster.publish_once("t", "after");
     assert_eq!(ids(&cluster, "t"), ["before", "after"]);
 }
 
 #[test]
 fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     let mut cluster = Cluster::start(3);
-    publish(&cluster, "t", "before");
+    cluster.publish_once("t", "before");
     let copied = cluster.follower();
     cluster.kill(copied);
     let folder = cluster.path("copy");

@@ -63,9 +63,8 @@ impl Client {
 
 /// Starts three nodes. Their timeouts are long, so that a busy machine closes no connection between them.
 fn start() -> Cluster {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::steady();
     cluster.open_nats_ports();
-    cluster.configure("network: wan\n");
     (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     cluster.wait_for_leader();
     cluster

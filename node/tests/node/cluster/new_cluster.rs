@@ -24,13 +24,8 @@ fn console(cluster: &Cluster, at: usize) -> String {
 
 #[track_caller]
 fn publish(cluster: &Cluster, ids: std::ops::Range<usize>) -> Vec<String> {
-    let mut conn = cluster.conn(cluster.wait_for_leader());
     let ids = ids.map(|n| format!("m-{n}"));
-    ids.inspect(|id| {
-        let answer = conn.ask(&format!("PUB t --id {id} message"));
-        assert!(id_of(&answer, "published").is_some(), "{answer}");
-    })
-    .collect()
+    ids.inspect(|id| cluster.publish_once("t", id)).collect()
 }
 
 #[track_caller]

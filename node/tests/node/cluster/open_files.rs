@@ -27,7 +27,7 @@ fn term(cluster: &Cluster, node: usize) -> u64 {
 
 #[test]
 fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::steady();
     cluster.limit_open_files(256);
     for at in 0..3 {
         cluster.start_node(at);
@@ -67,7 +67,7 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
 fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);
     let mut publisher = cluster.conn(leader);

@@ -12,6 +12,8 @@ fn a_node_with_the_data_of_another_cluster_serves_nobody() {
     assert!(id_of(&answer, "published").is_some(), "{answer}");
     cluster.stop(0);
     cluster.list_nodes(0..3);
+    // After a start, a node waits only for some time to hear which cluster the others are in.
+    cluster.configure("network: wan\n");
     for at in [1, 2] {
         cluster.start_node_with(at, &["--form-without", "n1"]);
     }

@@ -13,10 +13,9 @@ fn wait_until_leaderless(cluster: &Cluster, at: usize) {
 #[test]
 fn a_follower_forgets_a_leader_that_is_silent() {
     let mut cluster = Cluster::start(3);
-    let leader = cluster.wait_for_leader();
-    let answer = cluster.conn(leader).ask("PUB t --id m-1 hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    cluster.publish_once("t", "m-1");
     let history = cluster.settled_history("t");
+    let leader = cluster.wait_for_leader();
     let survivor = cluster.follower();
     let other = (0..3).find(|at| *at != survivor && *at != leader).expect("three");
     // The follower must be killed before the leader. Otherwise, the two followers could elect a new leader.

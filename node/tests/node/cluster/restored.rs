@@ -28,10 +28,8 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 fn publish(cluster: &Cluster, at: usize, ids: std::ops::Range<usize>) {
-    let mut conn = cluster.conn(at);
     for id in ids {
-        let answer = conn.ask(&format!("PUB t --id m-{id} message"));
-        assert!(answer.starts_with("OK "), "{answer}");
+        cluster.await_answer(at, &format!("PUB t --id m-{id} message"), "OK ");
     }
 }
 

@@ -37,7 +37,7 @@ fn range_of(answer: &str) -> (u64, u64) {
 
 #[test]
 fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catches_up() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::steady();
     cluster.configure("retention: { max_bytes: 1MiB }\n");
     for at in 0..3 {
         cluster.start_node(at);

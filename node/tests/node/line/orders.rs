@@ -85,7 +85,7 @@ fn seconds(record: &Value) -> f64 {
 /// time, so its first record is late.
 #[test]
 fn a_late_record_is_delivered_and_marked() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     let behind = cluster.follower();
     let mut publisher = cluster.conn(leader);
@@ -134,7 +134,7 @@ fn a_late_record_is_delivered_and_marked() {
 #[test]
 fn all_records_of_several_nodes_are_delivered_by_time_of_origin() {
     const ROUNDS: usize = 150;
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let mut conn = cluster.conn(0);
     let answer = conn.ask("SUBSCRIBE t.* --order 1000");
     assert!(answer.starts_with("OK subscribed t.* after "), "{answer}");

@@ -42,11 +42,17 @@ impl Cluster {
         cluster
     }
 
-    /// Starts three nodes with long timeouts, for tests that do not retry. A busy machine then causes no election.
+    /// Configures three nodes with long timeouts, for tests that do not retry. A busy machine then causes no election.
+    pub(crate) fn steady() -> Self {
+        let cluster = Self::of(3);
+        cluster.configure("network: wan\n");
+        cluster
+    }
+
+    /// Starts the nodes of [`Self::steady`] and waits for their leader.
     #[track_caller]
     pub(crate) fn start_steady() -> Self {
-        let mut cluster = Self::of(3);
-        cluster.configure("network: wan\n");
+        let mut cluster = Self::steady();
         cluster.0.start();
         cluster
     }
@@ -99,6 +105,13 @@ impl Cluster {
             }
             told.starts_with(expected).then_some(())
         });
+    }
+
+    /// Publishes a message with this id, and repeats that until it is acknowledged. An election does no harm then.
+    #[track_caller]
+    pub(crate) fn publish_once(&self, topic: &str, id: &str) {
+        let command = format!("PUB {topic} --id {id} message");
+        self.await_answer(self.wait_for_leader(), &command, "OK ");
     }
 
     /// Waits until a node has logged `text`.

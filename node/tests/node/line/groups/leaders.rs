@@ -9,7 +9,7 @@ use crate::support::rows::record;
 
 #[test]
 fn a_follower_redirects_members_and_accepts_acknowledgements() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let (leader, follower) = (cluster.wait_for_leader(), cluster.follower());
     let redirect = format!("REDIRECT 127.0.0.1 {}", cluster.port(leader));
     let mut conn = cluster.conn(follower);
@@ -37,7 +37,7 @@ fn member_anywhere(cluster: &Cluster) -> Conn {
 
 #[test]
 fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
     let mut a = member(&cluster, first, "--ack-timeout 60000");
@@ -78,7 +78,7 @@ fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes(
 /// The old leader is suspended and not killed, so that its connections stay open while another node becomes the leader.
 #[test]
 fn a_member_is_told_that_its_node_is_not_the_leader_any_more_and_no_record_is_lost() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_steady();
     let old = cluster.wait_for_leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
     let mut a = member(&cluster, old, "--ack-timeout 60000");
@@ -110,7 +110,7 @@ fn a_member_is_told_that_its_node_is_not_the_leader_any_more_and_no_record_is_lo
 /// dead letter at once. The member could no longer acknowledge it.
 #[test]
 fn a_record_in_its_last_attempt_can_be_acknowledged_under_the_next_leader() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
     let mut a = member(&cluster, first, "--ack-timeout 60000 --max-deliveries 1");
@@ -129,7 +129,7 @@ fn a_record_in_its_last_attempt_can_be_acknowledged_under_the_next_leader() {
 
 #[test]
 fn a_record_in_its_last_attempt_becomes_a_dead_letter_if_it_is_not_acknowledged() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
     let mut a = member(&cluster, first, "--ack-timeout 2000 --max-deliveries 1");
