@@ -75,7 +75,9 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     }
 }
 
-/// Serves one client that has all rights. Boxed like [`crate::node::Node::live`].
+/// Serves one client that has all rights.
+///
+/// The future is boxed for the same reason as that of [`crate::node::Node::live`].
 pub fn run(read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
     Box::pin(run_with(Rights::All, None, read, write, clients))
 }

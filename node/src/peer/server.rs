@@ -149,7 +149,9 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, fault
     serve_connection(connection, server).await
 }
 
-/// Serves one peer's connection until it ends. Returns why it ended. Boxed like [`crate::node::Node::live`].
+/// Serves one peer's connection until it ends. Returns why it ended.
+///
+/// The future is boxed for the same reason as that of [`crate::node::Node::live`].
 pub fn serve_connection(connection: Connection, server: Arc<Server>) -> BoxFuture<'static, String> {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
     let writer = write_answers(connection.frames_out, queue, server.clone());
