@@ -152,7 +152,7 @@ impl ClusterClock {
         let clock_sync = self.clock_sync.lock();
         let peer = clock_sync.peers().iter().find(|known| known.name == peer)?;
         let starved_ns = i64::try_from(starved.as_nanos()).unwrap_or(i64::MAX);
-        peer.suspicion(self.clock.monotonic_ns().saturating_sub(starved_ns))
+        peer.suspicion_without(self.clock.monotonic_ns(), starved_ns)
     }
 
     pub fn injected(&self) -> Option<InjectedFault> {

@@ -316,8 +316,8 @@ impl Peer {
         Some(self.filter.best(now_ns, self.drift.rate_ppb())?.delay_ns)
     }
 
-    /// Tells the failure detector that a pause of this process has ended. Otherwise, the peer would be suspected, because no
-    /// answers were received during the pause.
+    /// Tells the failure detector that a pause of this process has ended. Otherwise, the peer would be suspected,
+    /// because no answers were received during the pause.
     pub fn note_pause(&mut self, now_ns: i64) {
         self.phi.note_pause(now_ns);
     }
@@ -325,6 +325,11 @@ impl Peer {
     /// Returns φ, the suspicion that the peer has failed.
     pub fn suspicion(&self, now_ns: i64) -> Option<f64> {
         self.phi.at(now_ns, self.heard?.next_after_ns)
+    }
+
+    /// Returns φ, if this process did not run for `starved_ns` since the peer's last message.
+    pub fn suspicion_without(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
+        self.phi.at_without(now_ns, self.heard?.next_after_ns, starved_ns)
     }
 
     /// Returns the true value of the peer's wall clock minus this node's. It is known only if both nodes run on the

@@ -24,15 +24,15 @@ pub const MOST: f64 = 99.0;
 pub struct Phi {
     /// How late each answer was, in nanoseconds.
     late_ns: VecDeque<i64>,
-    /// When the last answer arrived, or when a later pause of this process ended.
     last_ns: Option<i64>,
-    was_paused: bool,
+    /// The end of the last pause of this process, if no answer has arrived since.
+    pause_end_ns: Option<i64>,
 }
 
 impl Phi {
     /// Stores the delay of an answer that arrives at `now_ns`. It was expected `planned_ns` after the previous answer.
     pub fn heard(&mut self, now_ns: i64, planned_ns: i64) {
-        let was_paused = std::mem::take(&mut self.was_paused);
+        let was_paused = self.pause_end_ns.take().is_some();
         if let Some(last_ns) = self.last_ns.filter(|_| !was_paused) {
             let most_ns = rounded(MOST_SPREADS * self.mean_and_spread().1);
             if self.late_ns.len() == WINDOW {
@@ -47,8 +47,7 @@ impl Phi {
     /// Must be called after a pause of this process, which ended at `now_ns`. The peer's silence then counts from that
     /// time. The delay of its next answer is ignored, because the peer did not cause it.
     pub fn note_pause(&mut self, now_ns: i64) {
-        self.last_ns = self.last_ns.map(|_| now_ns);
-        self.was_paused = true;
+        self.pause_end_ns = Some(now_ns);
     }
 
     /// Returns the mean and the standard deviation of the answers' delays, in nanoseconds.
@@ -68,14 +67,23 @@ impl Phi {
     /// Returns φ at `now_ns`. The next answer is expected `planned_ns` after the last one.
     ///
     /// Returns `None` until enough delays are stored.
+    pub fn at(&self, now_ns: i64, planned_ns: i64) -> Option<f64> {
+        self.at_without(now_ns, planned_ns, 0)
+    }
+
+    /// Like [`Self::at`], if this process did not run for `starved_ns` since the last answer. That time includes the
+    /// noted pauses, and does not count as silence.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"
     )]
-    pub fn at(&self, now_ns: i64, planned_ns: i64) -> Option<f64> {
+    pub fn at_without(&self, now_ns: i64, planned_ns: i64, starved_ns: i64) -> Option<f64> {
         let last_ns = self.last_ns.filter(|_| self.late_ns.len() >= FEWEST)?;
+        let since_ns = last_ns
+            .saturating_add(starved_ns)
+            .max(self.pause_end_ns.unwrap_or(last_ns));
         let (mean, spread) = self.mean_and_spread();
-        let late = (now_ns - last_ns - planned_ns) as f64 - mean;
+        let late = (now_ns.saturating_sub(since_ns).max(0) - planned_ns) as f64 - mean;
         Some(negative_log_of_tail(late / spread))
     }
 
@@ -154,8 +162,16 @@ mod tests {
         phi.note_pause(thawed);
         assert!(phi.at(thawed + 150 * MS, 200 * MS).unwrap() < 0.01);
         assert!(phi.at(thawed + 340 * MS, 200 * MS).unwrap() > 8.0);
+        let paused = thawed - 29 * 200 * MS;
+        assert!(phi.at_without(thawed + 340 * MS, 200 * MS, paused).unwrap() > 8.0);
+        assert!(
+            phi.at_without(thawed + 340 * MS, 200 * MS, paused + 200 * MS)
+                .unwrap()
+                < 0.01
+        );
         phi.heard(thawed + 10 * MS, 200 * MS);
-        assert_eq!(phi.late_ns, [0; 29]);
+        phi.heard(thawed + 210 * MS, 200 * MS);
+        assert_eq!(phi.late_ns, [0; 30]);
     }
 
     #[test]
