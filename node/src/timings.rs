@@ -38,7 +38,7 @@ pub struct Timings {
     /// The connection to another node counts as broken when a request is unanswered and the node has sent nothing for
     /// this time.
     pub silence: Duration,
-    /// Timeout for the answer when two nodes compare their committed logs.
+    /// Timeout for the answer when two nodes compare their clusters or their committed logs.
     pub comparison: Duration,
     /// Timeout for the answer to an append. It is long, because a peer with a slow disk answers late. After the timeout,
     /// the leader sends all unanswered entries again.

@@ -20,8 +20,6 @@ use crate::{
 
 /// The pause between two looks at the other nodes.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum time to wait for the connections to the other nodes.
-const MAX_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) struct OtherClusters {
     pub(crate) replica: Arc<Replica>,
@@ -57,7 +55,7 @@ impl OtherClusters {
             let mut presence = link.presence();
             let is_untried = *presence.borrow_and_update() == Presence::Unknown;
             if is_untried {
-                drop(tokio::time::timeout(MAX_WAIT, presence.changed()).await);
+                drop(tokio::time::timeout(self.replica.timings.comparison, presence.changed()).await);
             }
         }))
         .await;
