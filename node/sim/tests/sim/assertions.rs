@@ -1,6 +1,7 @@
 //! A build profile can turn assertions off for one crate, and all other tests would still pass.
 
-#![cfg(debug_assertions)]
+// In CI, clippy compiles the tests. This one must fail there if the whole profile loses its assertions.
+#![cfg(any(debug_assertions, clippy))]
 
 use std::error::Error;
 
@@ -16,6 +17,6 @@ impl Validate for Broken {
 
 #[test]
 #[should_panic(expected = "a broken invariant")]
-fn the_raft_engine_checks_its_invariants() {
+fn the_validator_of_the_raft_engine_is_on() {
     let Broken(()) = *Valid::new(Broken(()));
 }

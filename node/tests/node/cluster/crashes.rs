@@ -195,7 +195,8 @@ fn leadership_is_not_handed_to_a_node_that_is_gone() {
             .as_array()?
             .iter()
             .find(|peer| peer["id"] == node_id(gone).as_str())?;
-        // A follower that was killed before its first answer has no `last_ack_ms`.
+        // A follower that was killed before its first answer has no `last_ack_ms`. In a steady cluster, a follower
+        // counts as available for 2 seconds after its last answer.
         let is_missed = peer["last_ack_ms"].as_u64().is_none_or(|ago_ms| ago_ms > 3_000);
         is_missed.then_some(())
     });

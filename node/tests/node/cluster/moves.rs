@@ -37,11 +37,11 @@ fn wait_for_stored_port(cluster: &Cluster, at: usize) {
 #[test]
 fn a_stopped_cluster_starts_on_new_ports() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_once("t", "before");
+    cluster.publish_surely("t", "before");
     cluster.kill_all();
     (0..3).for_each(|at| cluster.move_node(at));
     (0..3).for_each(|at| cluster.start_node(at));
-    cluster.publish_once("t", "after");
+    cluster.publish_surely("t", "after");
     assert_eq!(ids(&cluster, "t"), ["before", "after"]);
     (0..3).for_each(|at| wait_for_stored_port(&cluster, at));
     // `cluster.yaml` has the new addresses, so there is nothing to correct.
@@ -76,7 +76,7 @@ fn running_nodes_find_a_node_that_has_moved() {
         let other = (0..3).find(|at| *at != moved).expect("three nodes");
         cluster.kill(other);
         cluster.wait_for_leader();
-        cluster.publish_once("u", &format!("round-{round}"));
+        cluster.publish_surely("u", &format!("round-{round}"));
         cluster.start_node(other);
     }
     let acknowledged = publishers.stop();
@@ -86,14 +86,14 @@ fn running_nodes_find_a_node_that_has_moved() {
 #[test]
 fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    original.publish_once("t", "shared");
+    original.publish_surely("t", "shared");
     original.kill_all();
     let mut copied = Cluster::of(3);
     copy(&original.data_root(), &copied.data_root());
     (0..3).for_each(|at| copied.start_node(at));
-    copied.publish_once("t", "copy");
+    copied.publish_surely("t", "copy");
     (0..3).for_each(|at| original.start_node(at));
-    original.publish_once("t", "original");
+    original.publish_surely("t", "original");
     assert_eq!(ids(&copied, "t"), ["shared", "copy"]);
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
@@ -103,7 +103,7 @@ fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
 #[test]
 fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    original.publish_once("t", "shared");
+    original.publish_surely("t", "shared");
     original.kill_all();
     let mut copied = Cluster::of(3);
     copy(&original.data_root(), &copied.data_root());
@@ -112,7 +112,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     for at in [0, 1] {
         copied.start_node(at);
     }
-    copied.publish_once("t", "copy");
+    copied.publish_surely("t", "copy");
     // The copy compares its addresses once a second. It may store none while the address of n3 is unknown.
     wait_for("the copy has run for some seconds", TIMEOUT, || {
         let uptime = copied.status(1)?["uptime_ms"].as_u64()?;
@@ -123,7 +123,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     for at in [0, 1] {
         original.start_node(at);
     }
-    original.publish_once("t", "original");
+    original.publish_surely("t", "original");
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
 
@@ -131,7 +131,7 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
 #[test]
 fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_once("t", "before");
+    cluster.publish_surely("t", "before");
     cluster.kill_all();
     let copied = cluster.path("copy");
     copy(&cluster.data_root(), &copied);
@@ -151,14 +151,14 @@ fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
     fs::rename(copied, cluster.data_root()).expect("the copy");
     (0..3).for_each(|at| cluster.start_node(at));
-    cluster.publish_once("t", "after");
+    cluster.publish_surely("t", "after");
     assert_eq!(ids(&cluster, "t"), ["before", "after"]);
 }
 
 #[test]
 fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_once("t", "before");
+    cluster.publish_surely("t", "before");
     let copied = cluster.follower();
     cluster.kill(copied);
     let folder = cluster.path("copy");

@@ -25,7 +25,7 @@ fn console(cluster: &Cluster, at: usize) -> String {
 #[track_caller]
 fn publish(cluster: &Cluster, ids: std::ops::Range<usize>) -> Vec<String> {
     let ids = ids.map(|n| format!("m-{n}"));
-    ids.inspect(|id| cluster.publish_once("t", id)).collect()
+    ids.inspect(|id| cluster.publish_surely("t", id)).collect()
 }
 
 #[track_caller]

@@ -13,7 +13,7 @@ fn wait_until_leaderless(cluster: &Cluster, at: usize) {
 #[test]
 fn a_follower_forgets_a_leader_that_is_silent() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_once("t", "m-1");
+    cluster.publish_surely("t", "m-1");
     let history = cluster.settled_history("t");
     let leader = cluster.wait_for_leader();
     let survivor = cluster.follower();

@@ -28,14 +28,16 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 fn publish(cluster: &Cluster, at: usize, ids: std::ops::Range<usize>) {
+    let mut conn = cluster.conn(at);
     for id in ids {
-        cluster.await_answer(at, &format!("PUB t --id m-{id} message"), "OK ");
+        let answer = conn.ask(&format!("PUB t --id m-{id} message"));
+        assert!(answer.starts_with("OK "), "{answer}");
     }
 }
 
 /// Returns a stopped cluster with the messages 0 to 59. Two nodes were restored from a backup that ends at message 19.
 fn restored() -> Cluster {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady();
     let leader = cluster.wait_for_leader();
     publish(&cluster, leader, 0..20);
     cluster.settled_history("t");

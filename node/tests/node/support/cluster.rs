@@ -107,9 +107,9 @@ impl Cluster {
         });
     }
 
-    /// Publishes a message with this id, and repeats that until it is acknowledged. An election does no harm then.
+    /// Publishes a message until it is acknowledged. The id keeps a repeated message from being stored twice.
     #[track_caller]
-    pub(crate) fn publish_once(&self, topic: &str, id: &str) {
+    pub(crate) fn publish_surely(&self, topic: &str, id: &str) {
         let command = format!("PUB {topic} --id {id} message");
         self.await_answer(self.wait_for_leader(), &command, "OK ");
     }
