@@ -25,14 +25,14 @@ pub struct Phi {
     /// How late each answer was, in nanoseconds.
     late_ns: VecDeque<i64>,
     last_ns: Option<i64>,
-    /// The end of the last pause of this process, if no answer has arrived since.
-    pause_end_ns: Option<i64>,
+    /// The end of the last pause of this process in nanoseconds, if no answer has arrived since.
+    paused_until: Option<i64>,
 }
 
 impl Phi {
     /// Stores the delay of an answer that arrives at `now_ns`. It was expected `planned_ns` after the previous answer.
     pub fn heard(&mut self, now_ns: i64, planned_ns: i64) {
-        let was_paused = self.pause_end_ns.take().is_some();
+        let was_paused = self.paused_until.take().is_some();
         if let Some(last_ns) = self.last_ns.filter(|_| !was_paused) {
             let most_ns = rounded(MOST_SPREADS * self.mean_and_spread().1);
             if self.late_ns.len() == WINDOW {
@@ -47,7 +47,7 @@ impl Phi {
     /// Must be called after a pause of this process, which ended at `now_ns`. The peer's silence then counts from that
     /// time. The delay of its next answer is ignored, because the peer did not cause it.
     pub fn note_pause(&mut self, now_ns: i64) {
-        self.pause_end_ns = Some(now_ns);
+        self.paused_until = Some(now_ns);
     }
 
     /// Returns the mean and the standard deviation of the answers' delays, in nanoseconds.
@@ -81,7 +81,7 @@ impl Phi {
         let last_ns = self.last_ns.filter(|_| self.late_ns.len() >= FEWEST)?;
         let since_ns = last_ns
             .saturating_add(starved_ns)
-            .max(self.pause_end_ns.unwrap_or(last_ns));
+            .max(self.paused_until.unwrap_or(last_ns));
         let (mean, spread) = self.mean_and_spread();
         let late = (now_ns.saturating_sub(since_ns).max(0) - planned_ns) as f64 - mean;
         Some(negative_log_of_tail(late / spread))
