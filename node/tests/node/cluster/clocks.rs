@@ -213,7 +213,7 @@ fn a_node_without_peers_reports_that_it_is_not_synchronised() {
             .all(|peer| number(&peer["suspicion"]) >= at_least)
             .then_some(())
     };
-    // A node has no suspicion of a peer until it has had several answers from it.
+    // The failure detector needs several answers from a peer before it reports a suspicion.
     wait_for("n3 knows how often its peers answer", TIMEOUT, || {
         suspects_all_peers(&cluster, 0.0)
     });

@@ -67,7 +67,7 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
 fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    // With long timeouts, a leader that sends no heartbeats while it waits would not be replaced.
+    // This test needs the short timeouts: if the waiting leader sends no heartbeats, the followers must replace it.
     let cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);
