@@ -288,4 +288,20 @@ pub struct StorageStatus {
     /// Whether the disk is full, so that the node takes no messages. Nodes of older versions do not report it.
     #[serde(default)]
     pub is_full: bool,
+    /// Damage in the log that is not repaired yet: the file, and what the node waits for. `null` if none is known.
+    #[serde(default)]
+    pub damage: Option<String>,
+    /// The number of damaged places in the log that were repaired since the process started.
+    #[serde(default)]
+    pub repairs: u64,
+    /// How often the scrubber has checked the whole log since the process started.
+    #[serde(default)]
+    pub scrubs: u64,
+    /// The bytes that the scrubber has checked since the process started.
+    #[serde(default)]
+    pub scrubbed_bytes: u64,
+    /// Set while the node may have lost acknowledged entries at the end of its log. Until the other members have settled
+    /// this, the node helps to elect only leaders that have these entries. The text says whom it waits for.
+    #[serde(default)]
+    pub lost_tail: Option<String>,
 }

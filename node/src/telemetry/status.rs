@@ -156,6 +156,7 @@ impl StatusBoard {
             fsync_max_us: measured(figures.fsync_max_us),
             fsync_count: figures.fsync_count,
             is_full: !log.has_disk_space(),
+            ..StorageStatus::default()
         };
         if status.out_of_service.is_none() {
             status.warnings.extend(self.differences(state));
