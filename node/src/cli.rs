@@ -49,6 +49,10 @@ pub(crate) struct Args {
     /// lost for good. Other nodes can join it with --rebuild
     #[arg(long, conflicts_with_all = ["form_without", "rebuild"])]
     pub force_new_cluster: bool,
+    /// Go on without this log entry and all later ones, because they are damaged and no other node will send them.
+    /// Acknowledged messages may be lost. The node's log names the index; any other index has no effect
+    #[arg(long, value_name = "INDEX", conflicts_with = "rebuild")]
+    pub give_up_entry: Option<u64>,
     /// Start with a clock that is ahead of the machine's clock by this much (negative: behind)
     #[arg(long, value_name = "MS", default_value_t = 0.0, allow_negative_numbers = true)]
     pub clock_skew_ms: f64,

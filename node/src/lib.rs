@@ -33,6 +33,7 @@ mod raft;
 mod rates;
 pub mod read;
 pub mod rebuild;
+mod repair;
 pub mod replica;
 pub mod restore;
 mod retention;

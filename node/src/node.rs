@@ -1,6 +1,7 @@
 //! A complete node: serves its ports, forms or joins a cluster, runs its replica, and shuts down in order.
 
 mod flushes;
+mod open_log;
 mod start_replica;
 
 use std::{
@@ -49,6 +50,7 @@ use crate::{
     },
     publish::Stamper,
     read::catch_up,
+    repair::{self, copies::ClosedLog, scrubber},
     replica::{Replica, ReplicaCell},
     retention,
     rpc::{
@@ -83,6 +85,8 @@ pub struct Start {
     pub form_without: Vec<String>,
     /// Whether a node without data may only join an existing cluster, and never forms a new one.
     pub join_only: bool,
+    /// The value of `--give-up-entry`.
+    pub given_up_entry: Option<u64>,
     pub identity: Identity,
     pub identity_path: PathBuf,
     pub log_dir: PathBuf,
@@ -132,6 +136,7 @@ pub struct Node {
     configured: Vec<Member>,
     form_without: Vec<String>,
     join_only: bool,
+    given_up_entry: Option<u64>,
     local: Arc<Local>,
     links: Arc<Links>,
     names: Arc<Names>,
@@ -169,7 +174,7 @@ impl Node {
             clock: clock.clock().clone(),
             cluster_clock: clock.clone(),
             lamport: start.lamport.clone(),
-            trace: trace.clone(),
+            trace,
             counters: Arc::default(),
             timings: start.timings,
         });
@@ -199,27 +204,20 @@ impl Node {
             started_us: clock.clock().monotonic_us(),
             lamport_start: start.lamport.now(),
             flushed_us: Arc::new(AtomicU64::new(0)),
+            repairs: Arc::default(),
         });
-        let stamper = Stamper::new(start.own.name, clock, start.lamport, start.run_seed);
-        let clients = Arc::new(Clients {
-            replica: replica.clone(),
-            stamper: Arc::new(stamper),
-            coordinators: Arc::default(),
-            trace,
-            counters: local.counters.clone(),
-            cursors: Arc::default(),
-            lines: LineCache::default(),
-            memory_budget: MemoryBudget::new(),
-            max_message_bytes: start.config.limits.max_message_bytes,
-            lag_records: start.lag_records,
-        });
+        let clients = clients(&local, &replica, &start.config, start.lag_records);
         let operator = Arc::new(Operator {
             replica: replica.clone(),
             names: names.clone(),
             requested: CurrentRequest::default(),
         });
+        let closed_log = ClosedLog {
+            dir: start.log_dir.clone(),
+            disk: start.machine.disk.clone(),
+        };
         Self {
-            server: server(&configured, &local, &links, &operator),
+            server: server(&configured, &local, &links, &operator, closed_log),
             machine: start.machine,
             log_dir: start.log_dir,
             log_options: start.log_options,
@@ -233,6 +231,7 @@ impl Node {
             configured,
             form_without: start.form_without,
             join_only: start.join_only,
+            given_up_entry: start.given_up_entry,
             local,
             links,
             names,
@@ -427,6 +426,11 @@ impl Node {
         spawn_until(ended, moves::run(replica(), self.local.member.clone()));
         spawn_until(ended, self.other_clusters(&replica()).run());
         spawn_until(ended, monitor::run(replica()));
+        spawn_until(ended, repair::run(replica(), self.board.repairs.clone(), names()));
+        spawn_until(
+            ended,
+            scrubber::run(replica().log.log().clone(), self.board.repairs.clone()),
+        );
         spawn_until(ended, catch_up::run(replica()));
         spawn_until(ended, slowness::run(replica()));
         spawn_until(ended, full_disk::run(replica(), names(), disk_space));
@@ -503,7 +507,29 @@ fn first_formation(local: &Local) -> Formation {
     }
 }
 
-fn server(configured: &[Member], local: &Arc<Local>, links: &Arc<Links>, operator: &Operator) -> Arc<Server> {
+fn clients(local: &Local, replica: &ReplicaCell, config: &ClusterConfig, lag_records: u64) -> Arc<Clients> {
+    let (name, clock) = (local.member.name.clone(), local.cluster_clock.clone());
+    Arc::new(Clients {
+        replica: replica.clone(),
+        stamper: Arc::new(Stamper::new(name, clock, local.lamport.clone(), local.run)),
+        coordinators: Arc::default(),
+        trace: local.trace.clone(),
+        counters: local.counters.clone(),
+        cursors: Arc::default(),
+        lines: LineCache::default(),
+        memory_budget: MemoryBudget::new(),
+        max_message_bytes: config.limits.max_message_bytes,
+        lag_records,
+    })
+}
+
+fn server(
+    configured: &[Member],
+    local: &Arc<Local>,
+    links: &Arc<Links>,
+    operator: &Operator,
+    closed_log: ClosedLog,
+) -> Arc<Server> {
     let (names, replica) = (&operator.names, &operator.replica);
     let joining = Arc::new(Joining {
         identity: local.identity.clone(),
@@ -525,6 +551,7 @@ fn server(configured: &[Member], local: &Arc<Local>, links: &Arc<Links>, operato
             replica: replica.clone(),
             joining,
             incoming: Mutex::default(),
+            closed_log,
         },
     })
 }

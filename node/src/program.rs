@@ -166,6 +166,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         warnings,
         form_without: args.form_without.clone(),
         join_only: args.rebuild,
+        given_up_entry: args.give_up_entry,
         identity,
         identity_path: folder.identity_path(),
         log_dir: folder.log_dir(),

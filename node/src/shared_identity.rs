@@ -110,6 +110,15 @@ impl SharedIdentity {
         self.0.stored.lock().continued_log
     }
 
+    /// Returns the stamp in the files of this node's log.
+    pub(crate) fn log_stamp(&self) -> wiber_storage::Stamp {
+        let cluster = self.continued_log().map(|log| log.cluster_id).or(self.ids().0);
+        wiber_storage::Stamp {
+            cluster: cluster.map_or(0, |id| id.0),
+            group: 0,
+        }
+    }
+
     /// Stores `formed` as this node's cluster, and blocks until the change is on disk. A node that already has a
     /// cluster keeps it, because a data folder never changes its cluster.
     pub fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {

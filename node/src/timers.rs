@@ -15,6 +15,7 @@ use wiber_protocol::{
     entry::EntryKind,
     record::{Batch, Extras, Origin, Record},
 };
+use wiber_storage::is_damage;
 
 use crate::{
     disk_space::Purpose,
@@ -84,8 +85,10 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     if due.is_empty() && !needs_tick {
         return Ok(false);
     }
-    let reader = replica.live_reader();
-    let copies = runtime::blocking(move || copies(&reader, &due)).await??;
+    let copies = intact_copies(replica, due).await?;
+    if copies.is_empty() && !needs_tick {
+        return Ok(false);
+    }
     let moment = stamper.moment();
     let records: Vec<_> = copies
         .into_iter()
@@ -102,6 +105,27 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     let state = replica.state.read();
     let has_more = has_records && !due_records(&state, clock_ms, cluster_us).is_empty();
     Ok(is_applied && (has_more || state.due_ms().is_some_and(|due_ms| due_ms <= clock_ms)))
+}
+
+/// Like [`copies`], but leaves out the records whose log entries stay damaged, so that they hold up no other timer.
+async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Record>> {
+    let read = async |due: Vec<Origin>| {
+        let reader = replica.live_reader();
+        runtime::blocking(move || copies(&reader, &due)).await?
+    };
+    match read(due.clone()).await {
+        Err(error) if is_damage(&error) => _ = replica.log.await_repair(&error).await,
+        read => return read,
+    }
+    let mut records = Vec::new();
+    for origin in due {
+        match read(vec![origin]).await {
+            // The status reports the damage.
+            Err(error) if is_damage(&error) => {}
+            read => records.extend(read?),
+        }
+    }
+    Ok(records)
 }
 
 fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {

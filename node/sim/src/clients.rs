@@ -114,6 +114,13 @@ impl Clients {
         self.reader(self.probe()).read_through(host, has_all).await;
     }
 
+    /// Starts a strong read of every topic through the node `host`, without retries.
+    pub fn start_strong_reads(&self, host: usize) {
+        for topic in TOPICS {
+            tokio::spawn(self.reader(self.probe()).read_once(host, topic));
+        }
+    }
+
     fn probe(&self) -> u64 {
         PROBE + self.probes.fetch_add(1, Relaxed)
     }

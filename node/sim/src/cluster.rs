@@ -226,7 +226,7 @@ impl Cluster {
 
     /// Returns whether the others are a majority if one node loses its data or is removed.
     pub fn may_lose_a_node(&self) -> bool {
-        self.is_whole() && !self.is_changing.load(Relaxed)
+        self.is_whole() && !self.is_changing.load(Relaxed) && self.hosts.iter().all(|host| host.is_sound())
     }
 
     /// Returns whether the nodes have formed a cluster, and know each other as voters. Ignores a node that joins later.

@@ -10,10 +10,12 @@ use tokio::time::sleep;
 use wiber_storage::DiskOp;
 
 use crate::{
+    clients::Clients,
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    host::{End, Host},
+    directed,
+    host::{End, Host, Place},
     members,
     network::Noise,
     say,
@@ -31,6 +33,9 @@ pub(crate) enum Fault {
     Wipe,
     Rebuild,
     Damage,
+    Rot,
+    DamagedLastEntry,
+    HeldAnswers,
     Remove,
     Pause,
     SlowDisk,
@@ -47,7 +52,7 @@ pub(crate) enum Fault {
     Bridge,
 }
 
-pub(crate) const ALL: [Fault; 24] = [
+pub(crate) const ALL: [Fault; 27] = [
     Fault::Crash,
     Fault::CrashAtAwait,
     Fault::CrashAtDiskStep,
@@ -58,6 +63,9 @@ pub(crate) const ALL: [Fault; 24] = [
     Fault::Wipe,
     Fault::Rebuild,
     Fault::Damage,
+    Fault::Rot,
+    Fault::DamagedLastEntry,
+    Fault::HeldAnswers,
     Fault::Remove,
     Fault::Pause,
     Fault::SlowDisk,
@@ -77,12 +85,15 @@ pub(crate) const ALL: [Fault; 24] = [
 /// The fault injector of one simulation.
 pub(crate) struct Faults {
     cluster: Cluster,
+    clients: Clients,
     dice: Dice,
 }
 
 impl Faults {
-    pub(crate) fn new(cluster: &Cluster) -> Self {
+    pub(crate) fn new(clients: &Clients) -> Self {
+        let cluster = &clients.cluster;
         Self {
+            clients: clients.clone(),
             cluster: cluster.clone(),
             dice: Dice::new(cluster.world.seed(), "faults", 0),
         }
@@ -96,6 +107,10 @@ impl Faults {
         loop {
             sleep(faults.dice.pause(5, settings.fault_pause_ms)).await;
             let fault = faults.dice.pick(&settings.faults);
+            tokio::spawn(directed::check_read_index(
+                faults.cluster.clone(),
+                faults.some_host().index,
+            ));
             let striking = faults.clone();
             tokio::spawn(async move { striking.strike(fault).await });
         }
@@ -139,15 +154,11 @@ impl Faults {
                     self.end(host, End::Wipe, Count::Wipe);
                 }
             }
-            Fault::Rebuild | Fault::Damage => {
-                if self.cluster.may_lose_a_node() {
-                    host.order(if fault == Fault::Damage {
-                        End::Damage
-                    } else {
-                        End::Rebuild
-                    });
-                }
-            }
+            Fault::Rebuild if self.cluster.may_lose_a_node() => host.order(End::Rebuild),
+            Fault::Rebuild => {}
+            Fault::Damage | Fault::Rot => self.damage(host, fault),
+            Fault::DamagedLastEntry => directed::damage_last_entry(&self.cluster, &self.dice).await,
+            Fault::HeldAnswers => directed::hold_answers(&self.clients, &self.dice).await,
             Fault::Remove => members::remove_and_add(&self.cluster, host, &self.dice).await,
             Fault::Pause => self.pause(host).await,
             Fault::SlowDisk => {
@@ -197,6 +208,25 @@ impl Faults {
             Fault::Reset => self.cluster.network.reset_some(),
             Fault::Split | Fault::OneWay | Fault::Bridge => self.partition(fault).await,
         }
+    }
+
+    /// Flips a bit. After [`Fault::Damage`], the node meets it at its next start. After [`Fault::Rot`], it keeps running.
+    fn damage(&self, host: &Host, fault: Fault) {
+        if !self.cluster.may_lose_a_node() {
+            return;
+        }
+        if fault == Fault::Rot {
+            let leader = self.cluster.hosts.iter().find(|host| host.leads());
+            let leader = leader.filter(|_| self.dice.permille(500));
+            return leader.map_or(host, Arc::as_ref).damage(Place::AnySegment);
+        }
+        host.damage(self.dice.pick(&[
+            Place::AnySegment,
+            Place::AnySegment,
+            Place::LastEntry,
+            Place::Slot,
+        ]));
+        host.order(End::Kill);
     }
 
     fn end(&self, host: &Host, end: End, count: Count) {

@@ -3,6 +3,7 @@
 mod damage;
 mod life;
 
+pub(crate) use self::damage::Place;
 pub use self::life::{LAG_RECORDS, STATE_LIMITS};
 
 use std::sync::{
@@ -58,8 +59,6 @@ pub enum End {
     Wipe,
     /// `kill -9`, and then the data folder is set aside. The next start uses `--rebuild`.
     Rebuild,
-    /// `kill -9`, and then a byte of a synced file is changed.
-    Damage,
 }
 
 pub struct Host {
@@ -82,10 +81,12 @@ pub struct Host {
     /// disk.
     excused: AtomicBool,
     is_full: AtomicBool,
-    /// The damage that the simulation did to the node's log. `None` after the node has reported it.
+    /// The damage that the simulation did to the node's log. `None` once it no longer matters.
     damaged: Mutex<Option<Damage>>,
     /// Whether the next start of the node uses `--rebuild`.
     join_only: AtomicBool,
+    /// The value of `--give-up-entry` at the next start of the node.
+    given_up_entry: Mutex<Option<u64>>,
     /// The names of nodes that are passed to this node with `--form-without`.
     pub form_without: Mutex<Vec<String>>,
     /// Whether the oracle checks the node's log.
@@ -143,6 +144,7 @@ impl Host {
             is_full: AtomicBool::new(false),
             damaged: Mutex::default(),
             join_only: AtomicBool::new(false),
+            given_up_entry: Mutex::default(),
             form_without: Mutex::default(),
             held_down: AtomicBool::new(false),
             hurry: AtomicBool::new(false),
@@ -308,7 +310,6 @@ impl Host {
         };
         *self.running.lock() = Some(running.clone());
         say!(self.world, self.name, "starts, run {run}");
-        self.note_damaged_log();
         let mut life = self.begin(&running);
         let (end, death) = tokio::select! {
             biased;
@@ -317,7 +318,6 @@ impl Host {
             op = process.outlives_disk(GIVING_UP) => (self.goes_on(op), None),
             end = self.next_order() => (end, None),
         };
-        self.refuses_damage();
         // The oracle must also check what the process stored just before it ended.
         self.look();
         if end == End::Orderly && death.is_none() {
@@ -366,8 +366,8 @@ impl Host {
     fn ended_by_itself(&self, process: &SimProcess, outcome: Result<(), String>) -> End {
         let text = outcome.err().unwrap_or_else(|| "no error".to_owned());
         say!(self.world, self.name, "ended by itself: {text}");
-        if self.told_damage(&text) {
-            return End::Rebuild;
+        if self.has_met_damage(&text) {
+            return End::Kill;
         }
         let names_file = text.contains(&format!("/{}", self.name));
         match process.disk_failure() {
@@ -408,13 +408,6 @@ impl Host {
             End::Rebuild => {
                 disk.end_process();
                 self.set_aside();
-            }
-            End::Damage => {
-                disk.end_process();
-                let replica = running.replica.lock().clone().and_then(|cell| cell.get());
-                if let Some(replica) = replica {
-                    self.damage(&replica);
-                }
             }
             End::PowerLoss => disk.crash(self.dice.word()),
             End::Wipe => {

@@ -12,6 +12,7 @@ pub mod clock;
 pub mod cluster;
 pub mod count;
 pub mod dice;
+mod directed;
 pub mod disk;
 mod faults;
 mod firewall;

@@ -35,6 +35,12 @@ pub enum Broken {
     AcksNotInCheckpoint,
     /// A checkpoint does not say which record ids have expired.
     ForgottenNotInCheckpoint,
+    /// A strong read counts answers to requests that left before the read arrived.
+    ReadConfirmedEarly,
+    /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
+    LostTailForgotten,
+    /// A running node does not repair damaged log entries.
+    DamageNotRepaired,
     /// Nodes work together without comparing their committed logs. Only the scenario with restored folders
     /// (`--restored`) detects this.
     HistoriesNotCompared,
@@ -57,6 +63,9 @@ impl Broken {
                 (&[Fault::Split, Fault::OneWay, Fault::Pause], 1_500)
             }
             Self::SnapshotAtLastApplied => (&[Fault::Wipe], 1_500),
+            Self::ReadConfirmedEarly => (&[Fault::HeldAnswers], 3_000),
+            Self::LostTailForgotten => (&[Fault::DamagedLastEntry], 3_000),
+            Self::DamageNotRepaired => (&[Fault::Rot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
             Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
             Self::AcksNotInCheckpoint | Self::ForgottenNotInCheckpoint | Self::GapsNotInCheckpoint => {
@@ -96,6 +105,9 @@ impl Broken {
 pub fn switch(broken: Option<Broken>) {
     mutant::break_promise(match broken {
         Some(Broken::AckBeforeQuorum) => Some(Mutant::AckBeforeQuorum),
+        Some(Broken::ReadConfirmedEarly) => Some(Mutant::ReadConfirmedEarly),
+        Some(Broken::LostTailForgotten) => Some(Mutant::LostTailForgotten),
+        Some(Broken::DamageNotRepaired) => Some(Mutant::DamageNotRepaired),
         Some(Broken::DedupOff) => Some(Mutant::DedupOff),
         Some(Broken::TruncateOffByOne) => Some(Mutant::TruncateOffByOne),
         Some(Broken::SnapshotAtLastApplied) => Some(Mutant::SnapshotAtLastApplied),

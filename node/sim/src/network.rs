@@ -168,6 +168,15 @@ impl Network {
         self.0.state.lock().blocked[from][to] = true;
     }
 
+    /// Lets the oldest held-back answer from the host `from` to the host `to` pass.
+    pub fn release_answer(&self, from: usize, to: usize) {
+        let pipes = self.0.state.lock().pipes.clone();
+        let is_answers = |pipe: &&Arc<Pipe>| (pipe.from, pipe.to, pipe.dialled) == (from, to, from);
+        if let Some(pipe) = pipes.iter().filter(is_answers).find(|pipe| pipe.has_waiting()) {
+            pipe.release_one();
+        }
+    }
+
     /// Ends all partitions. The held-back frames are then delivered, or their connection breaks as after a timeout.
     pub fn unblock_all(&self) {
         let pipes = {

@@ -243,7 +243,7 @@ async fn whole(world: &World) {
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };
-    let faults = tokio::spawn(Faults::new(&cluster).run());
+    let faults = tokio::spawn(Faults::new(&clients).run());
     tokio::select! {
         biased;
         () = sleep(FAULTS) => {}
@@ -275,6 +275,7 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             cluster.heal_host(host);
         }
     }
+    tokio::spawn(crate::directed::give_up_torn_entries(cluster.clone()));
     say!(world, "RUN", "faults ended, except for node {absent:?}");
     if timeout(PROGRESS, progress(cluster, clients, absent))
         .await

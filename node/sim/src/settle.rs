@@ -49,6 +49,18 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
 /// the right cluster time. Returns an error if one of these takes too long.
 async fn settle(cluster: &Cluster) -> Result<(), String> {
     let world = &cluster.world;
+    if timeout(
+        CONVERGENCE,
+        until(|| !cluster.hosts.iter().any(|host| host.is_damaged())),
+    )
+    .await
+    .is_err()
+    {
+        return Err(format!(
+            "a flipped bit is not repaired {} s after the faults ended",
+            CONVERGENCE.as_secs()
+        ));
+    }
     let groups_are_done = || {
         cluster.look();
         world.oracle().groups_are_done()

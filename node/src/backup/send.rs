@@ -68,7 +68,7 @@ pub(crate) async fn send(
         yield begin;
         let mut next = first;
         while next <= last {
-            let entries = running.0.log.stored(next, last + 1, PART_BYTES).await?;
+            let entries = running.0.log.repaired(next, last + 1, PART_BYTES).await?;
             if entries.first().is_none_or(|entry| entry.index != next) {
                 let reason = format!("log entry {next} was deleted during the backup");
                 tracing::warn!(target: "storage", "a backup failed: {reason}");

@@ -122,8 +122,12 @@ impl Marks {
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {
-                let Some(mark) = log.mark(index)? else {
-                    // Only a log that was changed in the meantime lacks the entry. Begin anew with the next deletion.
+                let mark = match log.mark(index) {
+                    Err(error) if wiber_storage::is_damage(&error) => None,
+                    mark => mark?,
+                };
+                let Some(mark) = mark else {
+                    // The entry is damaged, or the log was changed in the meantime. Begin anew with the next deletion.
                     *self = Self::default();
                     return Ok(());
                 };

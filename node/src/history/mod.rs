@@ -137,9 +137,10 @@ impl Histories {
         !conclusion.as_ref().is_some_and(Conclusion::is_outvoted) && self.missing().is_none()
     }
 
-    /// Returns whether a candidate whose last entry is `last` lacks a committed entry that this node knows of.
+    /// Returns whether a candidate whose last entry is `last` lacks a committed entry that this node knows of, or may
+    /// lack one that this node has acknowledged and lost.
     pub(crate) fn outranks(&self, last: Option<LogId>) -> bool {
-        self.known_committed().map(|(entry, _)| entry) > last
+        self.known_committed().map(|(entry, _)| entry) > last || self.log.bound().is_above(last)
     }
 
     /// Stores that the committed entry `from` of this node contradicts an append of `peer`. Returns whether this is new.
@@ -232,6 +233,9 @@ impl PeerCheck for Histories {
 
     /// A leader that lacks a committed entry would overwrite it. In a cluster without lost data, such a node could not win an election anyway.
     fn missing(&self) -> Option<String> {
+        if self.log.tail_in_doubt().is_some() {
+            return Some("this node may have lost the last entries of its log".to_owned());
+        }
         let (entry, member) = self.known_committed()?;
         (!self.log.has(entry)).then(|| self.lacks(entry, member))
     }

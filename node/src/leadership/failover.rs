@@ -129,7 +129,7 @@ async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) ->
     {
         return true;
     }
-    let last = last_log_id(replica);
+    let last = replica.log.last();
     let request = VoteRequest {
         vote: Vote {
             term: vote.term + 1,
@@ -230,18 +230,13 @@ pub(crate) async fn answer(replica: &Replica, request: &VoteRequest) -> VoteRepl
         }
     };
     let vote = replica.raft.state(|state| state.vote());
-    let last = last_log_id(replica);
+    let last = replica.log.last();
     VoteReply {
         vote,
         last,
         // Agree even if the request has an old term. The other voter learns the current term from this answer.
         granted: is_leader_lost && request.last >= last,
     }
-}
-
-fn last_log_id(replica: &Replica) -> Option<LogId> {
-    let last = replica.log.log().last();
-    last.map(|(term, index)| LogId { term, index })
 }
 
 fn is_voter(membership: &Membership, id: RaftId) -> bool {

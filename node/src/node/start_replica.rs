@@ -5,8 +5,8 @@ use std::sync::{Arc, atomic::AtomicBool};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use wiber_protocol::{ids::ClusterId, status::Formation};
-use wiber_storage::{LogOptions, OpenError, Stamp};
+use wiber_protocol::status::Formation;
+use wiber_storage::LostTail;
 
 use super::{Node, flushes::FlushObserver, spawn_until};
 use crate::{
@@ -22,6 +22,7 @@ use crate::{
     publish::{Batcher, Forwarder, Publisher},
     raft::{self, LogStore, Network, Raft, StateMachine},
     rates::Rates,
+    repair::lost_tail,
     replica::Replica,
     retention,
     state::State,
@@ -33,6 +34,7 @@ struct Files {
     store: LogStore,
     deleted: DeletedEntries,
     opened: index::Opened,
+    lost: Option<LostTail>,
     /// The index of the newest flushed entry.
     flushed: watch::Receiver<Option<u64>>,
 }
@@ -44,12 +46,8 @@ impl Node {
         let formed = identity
             .formed()
             .expect("discovery ends only when the node has a cluster");
-        let cluster_id = formed.cluster_id;
         let continued = identity.continued_log();
-        let stamp = Stamp {
-            cluster: continued.map_or(cluster_id, |log| log.cluster_id).0,
-            group: 0,
-        };
+        let stamp = identity.log_stamp();
         let (own, founding) = (identity.raft_id(), formed.founding.clone());
         let newest = watch::Sender::new(None);
         let flushed = newest.subscribe();
@@ -63,16 +61,9 @@ impl Node {
         let shared = identity.clone();
         let names = self.names.clone();
         let (machine, log_dir) = (self.machine.clone(), self.log_dir.clone());
-        let options = LogOptions {
-            stamp,
-            must_exist: identity.log_started(),
-            ..self.log_options.clone()
-        };
+        let (log, mut recovered) = self.open_log(observer, formed.cluster_id).await?;
         let (index_dir, limits) = (self.index_dir.clone(), self.state_limits);
         let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
-            let (log, mut recovered) = machine
-                .open_log(&log_dir, options, observer)
-                .map_err(|error| no_log(error, cluster_id))?;
             if let Some(continued) = continued {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             }
@@ -85,7 +76,7 @@ impl Node {
         })
         .await??;
         if recovered.cut_bytes > 0 {
-            tracing::info!(target: "storage", "truncated {} bytes of a torn log tail, which was never acknowledged", recovered.cut_bytes);
+            tracing::warn!(target: "storage", "truncated {} bytes of a torn log tail: an interrupted write, or damage", recovered.cut_bytes);
         }
         let last = recovered.last.map_or(0, |(_, index)| index);
         let segments = store.log().stats().segments;
@@ -99,6 +90,7 @@ impl Node {
             store,
             deleted,
             opened,
+            lost: recovered.lost,
             flushed,
         })
     }
@@ -135,6 +127,7 @@ impl Node {
             store,
             deleted,
             opened,
+            lost,
             flushed,
         } = self.open_files(fatal.clone()).await?;
         self.local.lamport.observe(opened.state.lamport);
@@ -225,11 +218,28 @@ impl Node {
             stopping: AtomicBool::new(false),
             backups,
         });
-        moves::check_own(&replica, &self.local.member);
-        self.other_clusters(&replica).first_look().await;
+        self.put_in_service(&replica, lost, ended).await;
+        Ok(replica)
+    }
+
+    /// Makes the replica available to the node's ports.
+    async fn put_in_service(
+        &self,
+        replica: &Arc<Replica>,
+        lost: Option<LostTail>,
+        ended: &CancellationToken,
+    ) {
+        if let Some(lost) = lost {
+            let repairs = self.board.repairs.clone();
+            spawn_until(
+                ended,
+                lost_tail::run(replica.clone(), repairs, lost, self.given_up_entry),
+            );
+        }
+        moves::check_own(replica, &self.local.member);
+        self.other_clusters(replica).first_look().await;
         self.replica.set(replica.clone());
         *self.formation.lock() = Formation::Formed;
-        Ok(replica)
     }
 }
 
@@ -249,16 +259,5 @@ async fn purge_log(
 async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: CancellationToken) {
     if let Err(error) = writer.run(ended).await {
         drop(fatal.send(format!("cannot write the index: {error}")).await);
-    }
-}
-
-/// Converts the error from opening the log. If the log is missing, adds what the operator can do.
-fn no_log(error: OpenError, cluster_id: ClusterId) -> anyhow::Error {
-    match error {
-        OpenError::Missing { .. } => anyhow::anyhow!(
-            "{error}, and this data folder belongs to a member of cluster {cluster_id}: its votes are lost with the log. Restore the log, \
-             or start the node with --rebuild to rejoin as a new member"
-        ),
-        error => error.into(),
     }
 }

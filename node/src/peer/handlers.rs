@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use wiber_protocol::{
-    ids::{LogId, RaftId, Vote},
+    ids::{RaftId, Vote},
     membership::Member,
     record::Batch,
     rpc::{
@@ -28,6 +28,7 @@ use crate::{
     publish::{PublishResult, Submission},
     raft::{DecodedAppend, PeerCheck as _},
     read::ReadIndexError,
+    repair::copies::{self, ClosedLog},
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links},
 };
@@ -45,6 +46,7 @@ pub struct Handlers {
     pub replica: ReplicaCell,
     pub joining: Arc<Joining>,
     pub incoming: Mutex<Incoming>,
+    pub closed_log: ClosedLog,
 }
 
 impl Handlers {
@@ -60,6 +62,15 @@ impl Handlers {
             }),
             Request::Join(join) => Response::Join(self.joining.handle(join)),
             Request::Hello(hello) => self.introduce(hello).await,
+            Request::Entries { from, to } => match self.replica.get() {
+                Some(replica) => copies::answer(&replica, from..to).await,
+                None => {
+                    self.closed_log
+                        .answer(self.local.identity.log_stamp(), from..to)
+                        .await
+                }
+            }
+            .unwrap_or_else(Response::Refused),
             request => match self.replica.get() {
                 Some(replica) => self
                     .member_request(&replica, request, from)
@@ -169,6 +180,7 @@ impl Handlers {
             Request::Probe(_)
             | Request::Join(_)
             | Request::Hello(_)
+            | Request::Entries { .. }
             | Request::Append(_)
             | Request::Forward(_) => Err("this request is handled elsewhere".to_owned()),
         }
@@ -264,10 +276,9 @@ pub fn forward(
 }
 
 fn denied(replica: &Replica, vote: Vote) -> VoteReply {
-    let last = replica.log.log().last();
     VoteReply {
         vote,
-        last: last.map(|(term, index)| LogId { term, index }),
+        last: replica.log.last(),
         granted: false,
     }
 }

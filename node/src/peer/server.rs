@@ -263,7 +263,8 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
         let target = header.target.unwrap_or(RaftId(0));
         return Some(format!("the frame is for {target}, this node is {own}"));
     }
-    if server.replica.get().is_none() {
+    // Nodes whose logs are damaged in different places repair each other before they start.
+    if server.replica.get().is_none() && !matches!(request, Request::Entries { .. }) {
         return Some("this node is still starting".to_owned());
     }
     None

@@ -25,6 +25,12 @@ pub enum Mutant {
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
     ForgottenNotInCheckpoint,
+    /// A strong read counts answers to requests that left before the read arrived.
+    ReadConfirmedEarly,
+    /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
+    LostTailForgotten,
+    /// A running node does not repair damaged log entries.
+    DamageNotRepaired,
     /// Nodes work together without comparing their committed logs.
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.

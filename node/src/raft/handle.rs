@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
     time::Duration,
 };
 
@@ -21,11 +22,15 @@ use wiber_protocol::{
 
 use super::{
     LogStore, Network, PeerCheck, StateMachine, config,
+    confirmations::Confirmations,
     convert::{self, from_log_id},
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
     types::{Engine, Metrics, Proposal, TypeConfig},
 };
-use crate::timings::Timings;
+use crate::{
+    platform::mutant::{self, Mutant},
+    timings::Timings,
+};
 
 /// Timeout for the snapshot in [`Raft::purge`]. After the timeout, the old log entries are kept until retention deletes
 /// records again.
@@ -33,7 +38,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
 #[derive(Clone)]
-pub struct Raft(pub(super) Engine);
+pub struct Raft(pub(super) Engine, Arc<Confirmations>);
 
 /// The reason why a request to the engine failed: the engine refused the request or has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -74,8 +79,9 @@ impl Raft {
         log: LogStore,
         state_machine: StateMachine,
     ) -> anyhow::Result<Self> {
+        let confirmations = network.confirmations.clone();
         let engine = Engine::new(own.0, config(timings)?, network, log, state_machine);
-        Ok(Self(engine.await?))
+        Ok(Self(engine.await?, confirmations))
     }
 
     pub async fn stop(&self) -> Result<(), EngineError> {
@@ -199,8 +205,21 @@ impl Raft {
     }
 
     /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is
-    /// applied.
-    pub async fn read_index(&self) -> Result<LogId, EngineError> {
+    /// applied. `max_wait` limits the wait for answers beyond those that the engine has counted.
+    pub async fn read_index(&self, max_wait: Duration) -> Result<LogId, EngineError> {
+        let read = self.1.ticket();
+        let at = self.engines_read_index().await?;
+        if !mutant::is_broken(Mutant::ReadConfirmedEarly) {
+            let (own, membership) = self.state(|state| (RaftId(*self.0.node_id()), state.membership()));
+            // The entry has the leader's term, because it is not older than the leader's first entry.
+            let confirmed = self.1.await_majority(own, at.term, read, &membership);
+            let confirmed = tokio::time::timeout(max_wait, confirmed).await;
+            confirmed.map_err(|_| EngineError::new("no majority answered"))?;
+        }
+        Ok(at)
+    }
+
+    async fn engines_read_index(&self) -> Result<LogId, EngineError> {
         match self.0.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read_log_id, _)) => Ok(from_log_id(read_log_id.log_id())),
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {

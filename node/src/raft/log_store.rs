@@ -8,7 +8,11 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -26,7 +30,7 @@ use wiber_protocol::{
     ids,
     status::{EntryMark, TAIL_ENTRIES},
 };
-use wiber_storage::{Done, Log, Recovered, StoredEntry};
+use wiber_storage::{Done, Log, Patch, Recovered, StoredEntry};
 
 use super::{
     convert,
@@ -39,6 +43,7 @@ use crate::{
         mutant::{self, Mutant},
         runtime,
     },
+    repair::lost_tail::Bound as LostBound,
     rpc::names::Names,
     trace::Trace,
 };
@@ -48,6 +53,10 @@ use crate::{
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that the engine reads at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
+
+/// A read that has found damage waits this long for the repair, and looks this often.
+const REPAIR_WAIT: Duration = Duration::from_secs(1);
+const REPAIR_LOOK: Duration = Duration::from_millis(5);
 
 /// The replicated log as the engine's log store. Clones share the log.
 #[derive(Clone)]
@@ -63,6 +72,8 @@ struct Shared {
     committed: RwLock<Option<LogId>>,
     /// The sizes of the newest entries, at most [`TAIL_ENTRIES`]. The dashboard uses them to draw the end of the log.
     tail: RwLock<VecDeque<EntryMark>>,
+    lost_from: Option<u64>,
+    bound: LostBound,
 }
 
 impl LogStore {
@@ -80,6 +91,8 @@ impl LogStore {
             vote: RwLock::new(vote),
             committed: RwLock::new(committed),
             tail: RwLock::new(VecDeque::new()),
+            lost_from: recovered.lost.map(|lost| lost.from),
+            bound: LostBound::of(recovered.lost),
         };
         let store = Self {
             log,
@@ -102,6 +115,57 @@ impl LogStore {
 
     pub fn log(&self) -> &Log {
         &self.log
+    }
+
+    /// Returns the last entry, whether it is flushed or not.
+    pub fn last(&self) -> Option<ids::LogId> {
+        self.log.last().map(|(term, index)| ids::LogId { term, index })
+    }
+
+    /// Returns how far the log may have reached before recovery removed its end.
+    pub(crate) fn bound(&self) -> &LostBound {
+        &self.shared.bound
+    }
+
+    /// Returns the first removed entry while the log may lack entries that this node has acknowledged.
+    pub fn tail_in_doubt(&self) -> Option<u64> {
+        self.shared
+            .lost_from
+            .filter(|_| self.bound().is_above(self.last()))
+    }
+
+    /// See [`Log::settle_lost_tail`].
+    pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
+        let (done, wait) = done();
+        self.log.settle_lost_tail(done);
+        flushed(wait).await
+    }
+
+    /// Returns whether the patch was written, see [`Log::patch`].
+    pub(crate) async fn patch(&self, patch: Patch) -> io::Result<bool> {
+        let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
+        self.log.patch(patch, Arc::clone(&is_written), done);
+        flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
+    }
+
+    /// Call this after a failed read. Returns whether the read should be repeated, because it has found damage that is
+    /// repaired now.
+    pub(crate) async fn await_repair(&self, error: &io::Error) -> bool {
+        if !wiber_storage::is_damage(error) {
+            return false;
+        }
+        let repaired = async {
+            loop {
+                tokio::time::sleep(REPAIR_LOOK).await;
+                if self.log.damage().is_none() {
+                    return;
+                }
+            }
+        };
+        // This wait is rare. The box keeps its timers out of the memory of every subscription.
+        Box::pin(tokio::time::timeout(REPAIR_WAIT, repaired))
+            .await
+            .is_ok()
     }
 
     /// Returns the last entry that this node knows to be committed and has in its log.
@@ -184,12 +248,31 @@ impl LogStore {
         runtime::blocking(move || log.read(from, to, max_bytes)).await?
     }
 
+    /// Like [`Self::stored`], but waits a moment for the repair of damaged entries.
+    pub async fn repaired(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
+        loop {
+            match self.stored(from, to, max_bytes).await {
+                Err(error) if self.await_repair(&error).await => {}
+                read => return read,
+            }
+        }
+    }
+
+    /// Returns `None` while the entries are damaged. An error would stop the engine.
+    async fn try_read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Option<Vec<LogEntry>>> {
+        match self.repaired(from, to, max_bytes).await {
+            Err(error) if wiber_storage::is_damage(&error) => Ok(None),
+            read => read?.into_iter().map(decode).collect::<io::Result<_>>().map(Some),
+        }
+    }
+
+    /// Waits until the entries are intact.
     async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
-        self.stored(from, to, max_bytes)
-            .await?
-            .into_iter()
-            .map(decode)
-            .collect()
+        loop {
+            if let Some(entries) = self.try_read(from, to, max_bytes).await? {
+                return Ok(entries);
+            }
+        }
     }
 
     fn bounds(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -230,7 +313,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.read(start, end, APPEND_BYTES).await
+        // Without entries, the engine sends a heartbeat and asks again.
+        Ok(self.try_read(start, end, APPEND_BYTES).await?.unwrap_or_default())
     }
 
     async fn entries_stream<RB>(
@@ -393,6 +477,11 @@ pub(super) fn encode_vote(vote: &Vote) -> Bytes {
     out.put_u64_le(vote.voted_for.0);
     out.put_u8(u8::from(vote.committed));
     out.freeze()
+}
+
+/// See [`wiber_storage::LogOptions::term_of_vote`].
+pub(crate) fn term_of_vote(bytes: &[u8]) -> u64 {
+    decode_vote(Bytes::copy_from_slice(bytes)).map_or(u64::MAX, |vote| convert::from_vote(&vote).term)
 }
 
 fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {

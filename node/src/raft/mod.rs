@@ -4,6 +4,7 @@
 mod append_stream;
 mod candidacy;
 mod commit_notices;
+mod confirmations;
 mod convert;
 mod entry;
 mod founding;
@@ -30,7 +31,7 @@ use crate::timings::Timings;
 pub(crate) use candidacy::{Candidacy, ElectionCause};
 pub(crate) use founding::found_on;
 pub(crate) use handle::Raft;
-pub(crate) use log_store::{APPEND_BYTES, LogStore};
+pub(crate) use log_store::{APPEND_BYTES, LogStore, term_of_vote};
 pub(crate) use network::{Network, PeerCheck};
 pub(crate) use proposing::{Decision, Proposed};
 pub(crate) use requests::DecodedAppend;

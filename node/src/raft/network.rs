@@ -25,7 +25,9 @@ use wiber_protocol::{
 };
 
 use super::{
-    Candidacy, append_stream, convert,
+    Candidacy, append_stream,
+    confirmations::Confirmations,
+    convert,
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
@@ -75,6 +77,7 @@ pub struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
     pub candidacy: Arc<Candidacy>,
+    pub(super) confirmations: Arc<Confirmations>,
     /// See [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
 }
@@ -85,6 +88,7 @@ impl<C> Network<C> {
             links,
             check,
             candidacy: Arc::default(),
+            confirmations: Arc::default(),
             append_timeout,
         }
     }
@@ -98,6 +102,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
             link: self.links.to(node),
             check: self.check.clone(),
             candidacy: self.candidacy.clone(),
+            confirmations: self.confirmations.clone(),
             target: RaftId(target),
             append_timeout: self.append_timeout,
             is_heartbeat: false,
@@ -118,6 +123,7 @@ pub struct Peer<C> {
     pub(super) link: Link,
     pub(super) check: Arc<C>,
     candidacy: Arc<Candidacy>,
+    pub(super) confirmations: Arc<Confirmations>,
     pub(super) target: RaftId,
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.

@@ -205,6 +205,7 @@ async fn a_new_address_does_not_bring_a_removed_member_back() {
     let (_folder, log, machine) = Builder.build().await.expect("a store");
     let network = Network {
         candidacy: Arc::default(),
+        confirmations: Arc::default(),
         links: Arc::new(links()),
         check: Arc::new(NoCheck),
         append_timeout: Duration::from_secs(1),

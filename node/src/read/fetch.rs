@@ -208,10 +208,11 @@ impl Replica {
         self.unless_cut(first_index, read).await
     }
 
-    /// Returns `None` if a read failed because a cut has deleted the entry `first_index`. The caller must then look its
-    /// records up again.
+    /// Returns `None` if a read failed because a cut has deleted the entry `first_index`, or because of damage that is
+    /// repaired now. The caller must then look its records up again.
     async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
+            Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // A snapshot replaces the files first, and then the state.
                 let is_cut = self.await_state(|state| state.first_index() > first_index).await;

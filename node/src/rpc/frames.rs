@@ -68,6 +68,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Forward(_)
         | Request::ReadIndex
         | Request::DiskSpace { .. }
+        | Request::Entries { .. }
         | Request::Hello(_)
         | Request::History(_) => 0,
     }

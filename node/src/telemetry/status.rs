@@ -68,6 +68,7 @@ pub struct StatusBoard {
     pub lamport_start: u64,
     /// The monotonic time of the last successful flush, in microseconds. 0 before the first flush.
     pub flushed_us: Arc<AtomicU64>,
+    pub repairs: Arc<crate::repair::Repairs>,
 }
 
 impl StatusBoard {
@@ -156,7 +157,7 @@ impl StatusBoard {
             fsync_max_us: measured(figures.fsync_max_us),
             fsync_count: figures.fsync_count,
             is_full: !log.has_disk_space(),
-            ..StorageStatus::default()
+            ..self.repairs.status()
         };
         if status.out_of_service.is_none() {
             status.warnings.extend(self.differences(state));
@@ -266,9 +267,14 @@ impl StatusSource for StatusBoard {
         if let Some(replica) = self.replica.get() {
             self.with_replica(&mut status, &replica);
         } else {
+            status.storage = self.repairs.status();
             status.peers = self.configured_peers();
             status.warnings.extend(self.refused.lock().clone());
         }
+        let StorageStatus {
+            damage, lost_tail, ..
+        } = &status.storage;
+        status.warnings.extend(damage.iter().chain(lost_tail).cloned());
         for peer in &mut status.peers {
             let measured = status.clock.peers.iter().find(|clock| clock.id == peer.id);
             peer.suspicion = measured.and_then(|clock| clock.suspicion);
@@ -302,6 +308,12 @@ impl StatusSource for StatusBoard {
 
     fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
         Box::pin(async move {
+            let StorageStatus {
+                damage, lost_tail, ..
+            } = self.repairs.status();
+            if let Some(reason) = damage.or(lost_tail) {
+                return Err(reason);
+            }
             let replica = self.replica.get().ok_or("this node is not in a cluster yet")?;
             if let Some(error) = replica.log.log().failed() {
                 return Err(error);

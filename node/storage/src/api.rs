@@ -4,6 +4,8 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 
+use crate::lost_tail::LostTail;
+
 /// The maximum size of an entry, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 32 << 20;
 /// The maximum size of a vote, in bytes. The log does not interpret the vote.
@@ -50,6 +52,8 @@ pub struct LogOptions {
     /// Whether opening fails if the folder contains no log. Set this if the node had a log before: in a new, empty log,
     /// its vote would be missing.
     pub must_exist: bool,
+    /// Returns the term of a saved vote. No entry in the log has a higher term. It limits a [`LostTail`].
+    pub term_of_vote: fn(&[u8]) -> u64,
 }
 
 impl LogOptions {
@@ -66,6 +70,7 @@ impl LogOptions {
             fill_bytes: 256 << 10,
             stamp,
             must_exist: false,
+            term_of_vote: |_| u64::MAX,
         }
     }
 }
@@ -80,9 +85,10 @@ pub struct Recovered {
     pub purged: Option<(u64, u64)>,
     /// `(term, index)` of the last entry. If the log is empty, this is the same as `purged`.
     pub last: Option<(u64, u64)>,
-    /// The size of the incomplete write that was removed from the end of the log, in bytes. It contained no
-    /// acknowledged entry.
+    /// The size of the incomplete write that was removed from the end of the log, in bytes.
     pub cut_bytes: u64,
+    /// The entries that this or an earlier opening has removed, until [`crate::Log::settle_lost_tail`] is called.
+    pub lost: Option<LostTail>,
 }
 
 /// Called once when a command ends: with `Ok` if its data is on disk, or with `Err` if it failed. After an error, the

@@ -50,4 +50,6 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Makes the file's contents and its size durable, even if the file has shrunk.
     fn sync_all(&self) -> io::Result<()>;
+    /// Advises the system to drop the bytes `from..to` from its cache, so that the next read gets them from the disk.
+    fn forget_cached(&self, _from: u64, _to: u64) {}
 }

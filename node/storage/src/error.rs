@@ -2,21 +2,21 @@
 
 use std::{io, path::PathBuf};
 
+use crate::damage::Damage;
+
 /// The reason why a log could not be opened. The failed attempt did not change the files, unless the error is
 /// [`Self::Io`]: then it may have changed some of them.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The file is damaged, and acknowledged entries or a vote may be lost. So the log is not repaired, and the node
-    /// must be rebuilt under a new identity.
-    #[error(
-        "{} is damaged at byte {position}: expected {expected}, found {found}; start the node with --rebuild to set \
-         its data aside and take it from the others", file.display()
-    )]
+    /// The file is damaged, and acknowledged entries or a vote may be lost.
+    #[error("{} is damaged at byte {position}: expected {expected}, found {found}", file.display())]
     Damaged {
         file: PathBuf,
         position: u64,
         expected: String,
         found: String,
+        /// How another copy of the log can help. `None` if the vote or the log's start is lost.
+        damage: Option<Box<Damage>>,
     },
     /// The folder contained a log before, and the log is gone. Entries and votes that were acknowledged are lost.
     #[error("the log in {} is missing, but this node has stored one there before", dir.display())]

@@ -43,7 +43,7 @@ pub(crate) enum HeaderError {
     Stamp(Stamp),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) version: u32,
     pub(crate) stamp: Stamp,
@@ -60,6 +60,19 @@ pub(crate) struct SegmentHeader {
 }
 
 impl SegmentHeader {
+    pub(crate) fn seed(&self) -> FrameSeed {
+        FrameSeed::new(self.stamp, self.base_index)
+    }
+
+    /// Decodes a header in which one bit is flipped.
+    pub(crate) fn corrected(bytes: &[u8; SEGMENT_HEADER_BYTES], stamp: Stamp) -> Option<Self> {
+        (0..8 * SEGMENT_HEADER_BYTES).find_map(|bit| {
+            let mut flipped = *bytes;
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            Self::decode(&flipped, stamp).ok()
+        })
+    }
+
     pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut out = [0; SEGMENT_HEADER_BYTES];
         out[0..8].copy_from_slice(&SEGMENT_MAGIC);
@@ -191,6 +204,17 @@ impl FrameHeader {
     /// Returns the size of the frame: its header, its entry and the padding.
     pub(crate) fn frame_bytes(&self) -> usize {
         frame_bytes(self.entry_len as usize)
+    }
+
+    /// Returns the hash of the log up to the previous entry. Undoes [`chain`], step by step.
+    pub(crate) fn hash_before(&self) -> u64 {
+        [u64::from(self.entry_crc), self.term, self.index]
+            .into_iter()
+            .fold(self.prefix_hash, |mut mixed, word| {
+                mixed = (mixed ^ (mixed >> 31) ^ (mixed >> 62)).wrapping_mul(0x3196_42b2_d24d_8ec3);
+                mixed = (mixed ^ (mixed >> 27) ^ (mixed >> 54)).wrapping_mul(0x96de_1b17_3f11_9089);
+                (mixed ^ (mixed >> 30) ^ (mixed >> 60)).wrapping_sub(0x9e37_79b9_7f4a_7c15) ^ word
+            })
     }
 
     pub(crate) fn check_index(&self, expected: u64) -> Result<(), Mismatch> {

@@ -10,8 +10,9 @@
 //! in memory contains the positions of some frames. The reader starts at the nearest of them before the wanted entry.
 //!
 //! Opening: recovery finds out what the files contain without changing them. If a crash interrupted the last writes,
-//! the log has a torn tail: incomplete frames at its end. Repair removes them. If flushed data is damaged, the log
-//! refuses to open.
+//! the log has a torn tail: incomplete frames at its end. Repair removes them and reports a [`LostTail`]. If flushed
+//! data is damaged, the log refuses to open and describes the [`Damage`]. Entries from another copy can fill a [`Gap`],
+//! also while the log is open.
 //!
 //! # On disk
 //!
@@ -50,14 +51,17 @@
 //! slot, 128 bytes at 0 and at 4096 of `vote`, `start` and `committed` (8192 bytes each)
 //!   0  magic u32      "WSLT"
 //!   4  version u32    1; in `start`, 2 after `Log::raise_version`
-//!   8  sequence u64   the valid slot with the higher number is current; odd numbers are written at 4096
+//!   8  sequence u64   the valid slot with the higher number is current; odd numbers are written at 4096.
+//!                     After the sync, `vote` and `start` copy the slot to the other place
 //!  16  cluster u128
 //!  32  group u32
 //!  36  kind u32       1 vote, 2 start, 3 committed
 //!  40  len u32        of the payload, at most 64
 //!  44  zeros, reserved
 //!  48  payload        vote: opaque, empty for none
-//!                     start: first_index u64, purged u64 (0 or 1), purged_term u64, log_end u64
+//!                     start: first_index u64, purged u64 (0 or 1), purged_term u64, log_end u64;
+//!                            after these 32 bytes and not counted in len, the lost tail: 1 u64, from u64, term u64,
+//!                            index u64, or zeros
 //!                     committed: term u64, index u64, durable_end u64; empty for none
 //! 124  crc32c u32     of bytes 0..124
 //! ```
@@ -67,14 +71,17 @@
 
 mod api;
 mod appender;
+mod damage;
 mod disk;
 mod error;
 mod failure;
 mod format;
 #[cfg(unix)]
 mod free_descriptor;
+mod gap;
 mod hot_tail;
 mod log;
+mod lost_tail;
 mod memory_disk;
 mod open_files;
 mod reader;
@@ -101,9 +108,12 @@ pub use crate::{
         Done, LogOptions, LogStats, MAX_ENTRY_BYTES, MAX_VOTE_BYTES, NoObserver, Observer, Recovered, Stamp,
         StoredEntry,
     },
+    damage::{Damage, read_closed},
     disk::{Disk, DiskFile},
     error::OpenError,
-    log::{Log, Mark},
+    gap::{Gap, Patch},
+    log::{Log, Mark, Scrubbed, is_damage},
+    lost_tail::LostTail,
     memory_disk::{DiskCounts, DiskOp, MemoryDisk},
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,

@@ -2,10 +2,17 @@
 //!
 //! A call changes the log in memory at once. The writer changes the files later, in the order of the calls.
 
+mod check;
 mod mark;
 mod version;
 
-use std::{collections::VecDeque, io, path::Path, sync::Arc, thread};
+use std::{
+    collections::VecDeque,
+    io,
+    path::Path,
+    sync::{Arc, OnceLock},
+    thread,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,7 +32,10 @@ use crate::{
     writer_thread,
 };
 
-pub use self::mark::Mark;
+pub use self::{
+    check::{Scrubbed, is_damage},
+    mark::Mark,
+};
 
 /// A segmented log with one writer. Clones share the log. The writer ends when the last clone is dropped, or at
 /// [`Log::close`].
@@ -41,6 +51,7 @@ struct Inner {
     options: LogOptions,
     /// The writer's thread. `None` if the caller runs the writer itself, or after [`Log::close`].
     thread: Mutex<Option<thread::JoinHandle<()>>>,
+    on_damage: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Log {
@@ -84,7 +95,7 @@ impl Log {
                 source,
             })?;
         }
-        let plan = examine(dir, options.stamp, &*disk)?;
+        let plan = examine(dir, &options, &*disk)?;
         if options.must_exist && matches!(plan, Plan::Blank { .. }) {
             return Err(OpenError::Missing { dir: dir.to_owned() });
         }
@@ -104,6 +115,7 @@ impl Log {
             start_slots: ready.start_slots,
             committed: ready.committed,
             start: ready.start,
+            lost: recovered.lost,
             flushed_end: ready.tail.end_index,
             tail: ready.tail,
             next_segment_id: ready.next_segment_id,
@@ -120,6 +132,7 @@ impl Log {
             dir: dir.to_owned(),
             options,
             thread: Mutex::new(None),
+            on_damage: OnceLock::new(),
         };
         Ok((
             Log {
@@ -197,6 +210,11 @@ impl Log {
         });
     }
 
+    /// Forgets [`Recovered::lost`], after all earlier appends are on disk.
+    pub fn settle_lost_tail(&self, done: Done) {
+        self.command(done, |_, done| Task::SettleLostTail { done });
+    }
+
     /// Tests with a small write whether the disk still works. If the write fails, the log accepts no more writes.
     pub fn probe(&self, done: Done) {
         self.command(done, |_, done| Task::Probe { done });
@@ -241,6 +259,7 @@ impl Log {
 
     /// Reads the entries `from..to`, as far as the log contains them. May block. Returns at most `max_bytes` of entry
     /// data, but at least one entry if there is any. The result never mixes entries from before and after a truncation.
+    /// For errors, see [`is_damage`].
     pub fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
         loop {
             let (generation, read) = self.read_once(from, to, max_bytes);
@@ -286,7 +305,7 @@ impl Log {
                     let file = self.inner.shared.open_files.get(&*self.inner.disk, id, &path);
                     match file.and_then(|file| read_entries(&*file, range, from, to, left_bytes)) {
                         Ok(part) => part,
-                        Err(error) => return (generation, Err(error)),
+                        Err(error) => return (generation, Err(self.suspect(generation, from, error))),
                     }
                 }
             };

@@ -11,7 +11,7 @@ use crate::{
     api::StoredEntry,
     disk::DiskFile,
     format::{FRAME_HEADER_BYTES, FrameHeader, FrameSeed, Mismatch, check_padding},
-    segment::SPARSE_INDEX_SPACING_BYTES,
+    segment::{SPARSE_INDEX_SPACING_BYTES, Segment},
 };
 
 /// Maximum size of one file read, in bytes. A single larger frame is still read at once.
@@ -29,7 +29,19 @@ pub(crate) struct FrameRange<'a> {
     pub(crate) end_position: u64,
 }
 
-impl FrameRange<'_> {
+impl<'a> FrameRange<'a> {
+    /// Returns the frames of a segment, from the nearest known one at or before the entry `index` on.
+    pub(crate) fn from(segment: &Segment, path: &'a Path, index: u64) -> Self {
+        let (index, position) = segment.nearest(index);
+        Self {
+            path,
+            seed: segment.header.seed(),
+            index,
+            position,
+            end_position: segment.len_bytes,
+        }
+    }
+
     fn mismatch(&self, position: u64, mismatch: &Mismatch) -> io::Error {
         let (file, expected, found) = (self.path.display(), &mismatch.expected, &mismatch.found);
         let text = format!("{file} is damaged at byte {position}: expected {expected}, found {found}");

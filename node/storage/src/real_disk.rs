@@ -158,6 +158,17 @@ impl DiskFile for RealFile {
         self.0.read_exact_at(buf, position)
     }
 
+    #[cfg(target_os = "linux")]
+    fn forget_cached(&self, from: u64, to: u64) {
+        // The kernel drops only whole pages.
+        let from = from - from % crate::disk::BLOCK_BYTES as u64;
+        if let Some(len) = std::num::NonZeroU64::new(to.saturating_sub(from))
+            && let Err(error) = rustix::fs::fadvise(&self.0, from, Some(len), rustix::fs::Advice::DontNeed)
+        {
+            tracing::debug!("cannot drop a part of the log from the page cache: {error}");
+        }
+    }
+
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         let written = self.0.write_all_at(buf, position);
         // A disk with larger blocks refuses direct writes. The file then uses the page cache.

@@ -49,7 +49,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
     unlink_all(leftovers, dir, disk)?;
     let stamp = options.stamp;
     let start = Start::default();
-    let start_slots = Slots::create(disk, dir, SlotKind::Start, stamp, &start.encode())?;
+    let start_slots = Slots::create(disk, dir, SlotKind::Start, stamp, &start.encode(None))?;
     let committed = Slots::create(disk, dir, SlotKind::Committed, stamp, &[])?;
     let id = SegmentId(0);
     let tail = Tail::create(
@@ -58,12 +58,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
         stamp,
         start_slots.version,
         id,
-        End {
-            index: 0,
-            last_term: 0,
-            prefix_hash: 0,
-            chain_from: 0,
-        },
+        End::of_emptied_log(start),
         0,
     )?;
     let vote = Slots::create(disk, dir, SlotKind::Vote, stamp, &[])?;
@@ -75,7 +70,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
         0,
         options.hot_tail_bytes,
         TermRuns::default(),
-        vec![Segment::new(id, 0)],
+        vec![Segment::new(id, tail.header)],
     );
     let recovered = Recovered::default();
     Ok(Ready {
@@ -98,21 +93,16 @@ struct Resuming<'a> {
 
 impl Resuming<'_> {
     fn run(&self, mut found: Resume) -> Result<Ready, Failure> {
+        // A lost tail must be on disk before its traces are removed.
+        Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
-        let committed = self.resave_slots(&mut found)?;
+        let committed = self.committed_slots(&mut found)?;
         let mut tail = self.resume_tail(&found)?;
         let mut next_segment_id = found.segments.len() as u64;
         if found.restart {
-            let index = found.start.first_index;
-            let last_term = found.start.purged_term.unwrap_or(0);
             let id = SegmentId(next_segment_id);
             next_segment_id += 1;
-            let end = End {
-                index,
-                last_term,
-                prefix_hash: 0,
-                chain_from: index,
-            };
+            let end = End::of_emptied_log(found.start);
             tail = Tail::create(
                 self.disk,
                 self.dir,
@@ -122,7 +112,7 @@ impl Resuming<'_> {
                 end,
                 0,
             )?;
-            let void = std::mem::replace(&mut found.segments, vec![Segment::new(id, index)]);
+            let void = std::mem::replace(&mut found.segments, vec![Segment::new(id, tail.header)]);
             let void: Vec<_> = void
                 .iter()
                 .map(|segment| segment_path(self.dir, segment.base_index))
@@ -152,15 +142,15 @@ impl Resuming<'_> {
         })
     }
 
-    /// Writes the vote and the log's start to disk again. Each of them is stored in two copies, and only the older copy
-    /// is overwritten. So a crash leaves a valid copy.
-    fn resave_slots(&self, found: &mut Resume) -> Result<Slots, Failure> {
-        found
-            .vote_slots
-            .write(found.recovered.vote.as_deref().unwrap_or_default())?;
-        found.vote_slots.sync()?;
-        found.start_slots.write(&found.start.encode())?;
-        found.start_slots.sync()?;
+    /// Writes the vote and the log's start to disk again, which also repairs a damaged copy.
+    fn resave_slots(found: &mut Resume) -> Result<(), Failure> {
+        let Recovered { vote, lost, .. } = &found.recovered;
+        found.vote_slots.save_twice(vote.as_deref().unwrap_or_default())?;
+        found.start_slots.save_twice(&found.start.encode(*lost))
+    }
+
+    /// Returns the file of the commit position, and creates it if necessary.
+    fn committed_slots(&self, found: &mut Resume) -> Result<Slots, Failure> {
         if let Some(slots) = found.committed_slots.take() {
             return Ok(slots);
         }
@@ -181,10 +171,10 @@ impl Resuming<'_> {
     }
 
     fn resume_tail(&self, found: &Resume) -> Result<Tail, Failure> {
-        let header = &found.last_header;
+        let segment = (found.segments.last()).expect("recovery refuses a log without segments");
+        let header = &segment.header;
         let path = segment_path(self.dir, header.base_index);
         let file = with_context("open", &path, self.disk.open(&path))?;
-        let segment = (found.segments.last()).expect("recovery refuses a log without segments");
         let (len_bytes, (_, from)) = (segment.len_bytes, segment.nearest(found.scanned.flushed_end));
         // Zeros after the last frame stay. Truncating the file would also give up its reserved disk space.
         if found.recovered.cut_bytes > 0 {
@@ -200,7 +190,7 @@ impl Resuming<'_> {
             prefix_hash: found.scanned.prefix_hash,
             chain_from: header.chain_from,
         };
-        Tail::resume(self.disk, path, file, self.options.stamp, segment, end)
+        Tail::resume(self.disk, path, file, segment, end)
     }
 }
 

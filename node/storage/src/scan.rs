@@ -1,13 +1,18 @@
-//! Reads a whole segment during recovery, and checks all checksums, all indexes and the chain of hashes. Damaged
+//! Reads a whole segment, and checks all checksums, all indexes and the chain of hashes. Damaged
 //! lengths cannot cause a large allocation, because the buffer has a fixed size.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use crate::{
-    disk::DiskFile,
+    api::StoredEntry,
+    disk::{Disk, DiskFile},
     format::{
         ALIGN_BYTES, FRAME_HEADER_BYTES, FRAME_MAGIC, FrameHeader, FrameSeed, Mismatch, SEGMENT_HEADER_BYTES,
-        SegmentHeader, chain, check_padding, u32_at,
+        chain, check_padding, u32_at,
     },
     segment::Segment,
     terms::TermRuns,
@@ -15,23 +20,18 @@ use crate::{
 
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// The position of the first invalid frame, and the reason why it is invalid.
-#[derive(Debug)]
-pub(crate) struct Stop {
-    pub(crate) position: u64,
-    pub(crate) mismatch: Mismatch,
-}
-
 /// The result of scanning a segment up to its first invalid frame.
 pub(crate) struct Scanned {
     /// The index after the last valid frame.
     pub(crate) end_index: u64,
+    /// The position after the last valid frame.
+    pub(crate) len_bytes: u64,
     pub(crate) last_term: u64,
     pub(crate) prefix_hash: u64,
     /// All entries below this index are known to have been flushed.
     pub(crate) flushed_end: u64,
-    /// The first invalid frame. `None` if the file ends with a complete frame.
-    pub(crate) stop: Option<Stop>,
+    /// Why the next frame is invalid. `None` if the file ends with a complete frame.
+    pub(crate) stop: Option<Mismatch>,
 }
 
 /// A file that is read through one buffer.
@@ -44,14 +44,70 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    pub(crate) fn new(file: Arc<dyn DiskFile>, path: PathBuf, size_bytes: u64) -> Self {
-        Self {
+    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
+        let file = disk.open(path)?;
+        Ok(Self {
+            size_bytes: file.size_bytes()?,
             file,
-            path,
-            size_bytes,
+            path: path.to_owned(),
             buf: Vec::new(),
             start: 0,
+        })
+    }
+
+    /// Ignores everything after the first `size_bytes` of the file.
+    pub(crate) fn limited_to(mut self, size_bytes: u64) -> Self {
+        self.size_bytes = self.size_bytes.min(size_bytes);
+        self
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the bytes of the segment's header, or `None` if the file is too short.
+    pub(crate) fn segment_header(&mut self) -> io::Result<Option<[u8; SEGMENT_HEADER_BYTES]>> {
+        Ok(self.get(0, SEGMENT_HEADER_BYTES)?.try_into().ok())
+    }
+
+    /// Returns the first valid frame header at or after `position`, with its position.
+    pub(crate) fn next_header(
+        &mut self,
+        seed: FrameSeed,
+        position: u64,
+    ) -> io::Result<Option<(u64, FrameHeader)>> {
+        let mut at = position.next_multiple_of(ALIGN_BYTES as u64);
+        // Most calls find a header at once, which the buffer has already.
+        let mut len = FRAME_HEADER_BYTES;
+        while at + FRAME_HEADER_BYTES as u64 <= self.size_bytes {
+            let bytes = self.get(at, len)?;
+            let tries = (bytes.len() - FRAME_HEADER_BYTES) / ALIGN_BYTES + 1;
+            for offset in (0..tries).map(|step| step * ALIGN_BYTES) {
+                if u32_at(bytes, offset) == FRAME_MAGIC
+                    && let Ok(frame) = FrameHeader::decode(&bytes[offset..], seed, at + offset as u64)
+                {
+                    return Ok(Some((at + offset as u64, frame)));
+                }
+            }
+            at += (tries * ALIGN_BYTES) as u64;
+            len = WINDOW_BYTES.min(len * 16);
         }
+        Ok(None)
+    }
+
+    /// Returns the entry of the frame at `position`, or `None` if it is damaged.
+    pub(crate) fn entry(&self, position: u64, frame: &FrameHeader) -> io::Result<Option<StoredEntry>> {
+        if position + frame.frame_bytes() as u64 > self.size_bytes {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; frame.entry_len as usize];
+        self.file
+            .read_at(&mut bytes, position + FRAME_HEADER_BYTES as u64)?;
+        Ok((crc32c::crc32c(&bytes) == frame.entry_crc).then(|| StoredEntry {
+            index: frame.index,
+            term: frame.term,
+            bytes: bytes.into(),
+        }))
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
@@ -91,41 +147,71 @@ impl Window {
     }
 }
 
-/// Scans the frames after `header`. Adds their positions to `segment` and their terms to `terms`.
+/// Scans the frames of `segment`, which is still empty. Adds their positions to `segment` and their terms to `terms`.
+/// Skips damage in the entries below `first_index`, because these are purged.
 pub(crate) fn scan_frames(
     window: &mut Window,
-    header: &SegmentHeader,
     segment: &mut Segment,
     terms: &mut TermRuns,
+    first_index: u64,
 ) -> io::Result<Scanned> {
-    let seed = FrameSeed::new(header.stamp, header.base_index);
+    let (header, seed) = (segment.header, segment.header.seed());
     let mut scanned = Scanned {
         end_index: header.base_index,
+        len_bytes: SEGMENT_HEADER_BYTES as u64,
         last_term: header.base_term,
         prefix_hash: header.prefix_hash,
         flushed_end: header.flushed_end,
         stop: None,
     };
-    let mut position = SEGMENT_HEADER_BYTES as u64;
-    while position < window.size_bytes {
-        match scan_frame(window, seed, position, &scanned)? {
-            Ok(frame) => {
-                segment.add_index_point(frame.index, position);
-                terms.push(frame.index, frame.term);
-                position += frame.frame_bytes() as u64;
-                scanned.end_index = frame.index + 1;
-                scanned.last_term = frame.term;
-                scanned.prefix_hash = frame.prefix_hash;
-                scanned.flushed_end = scanned.flushed_end.max(frame.flushed_end);
-            }
-            Err(mismatch) => {
-                scanned.stop = Some(Stop { position, mismatch });
-                break;
-            }
-        }
+    while scanned.len_bytes < window.size_bytes {
+        let position = scanned.len_bytes;
+        let frame = match scan_frame(window, seed, position, &scanned)? {
+            Ok(frame) => frame,
+            Err(mismatch) => match after_purged(window, seed, &scanned, first_index)? {
+                Some((at, frame)) if at == position => frame,
+                Some((at, frame)) => {
+                    segment.push_index_point(frame.index, at);
+                    (scanned.end_index, scanned.len_bytes) = (frame.index, at);
+                    scanned.prefix_hash = frame.hash_before();
+                    continue;
+                }
+                None => {
+                    scanned.stop = Some(mismatch);
+                    break;
+                }
+            },
+        };
+        segment.add_index_point(frame.index, position);
+        terms.push(frame.index, frame.term);
+        scanned.len_bytes += frame.frame_bytes() as u64;
+        scanned.end_index = frame.index + 1;
+        scanned.last_term = frame.term;
+        scanned.prefix_hash = frame.prefix_hash;
+        scanned.flushed_end = scanned.flushed_end.max(frame.flushed_end);
     }
-    segment.len_bytes = position;
+    (segment.len_bytes, segment.end_index) = (scanned.len_bytes, scanned.end_index);
+    segment.end_hash = scanned.prefix_hash;
     Ok(scanned)
+}
+
+/// Returns the header at which a scan continues if the invalid frame after `scanned` is purged. It is the frame's own
+/// header if only the entry is damaged.
+fn after_purged(
+    window: &mut Window,
+    seed: FrameSeed,
+    scanned: &Scanned,
+    first_index: u64,
+) -> io::Result<Option<(u64, FrameHeader)>> {
+    if scanned.end_index >= first_index {
+        return Ok(None);
+    }
+    let next = window.next_header(seed, scanned.len_bytes)?;
+    Ok(next.filter(|(at, frame)| {
+        let is_whole = at + frame.frame_bytes() as u64 <= window.size_bytes;
+        let follows = (*at == scanned.len_bytes) == (frame.index == scanned.end_index);
+        is_whole && follows && (scanned.end_index..=first_index).contains(&frame.index)
+    }))
 }
 
 /// Checks the frame at `position`. The outer error is a failed read, and the inner error an invalid frame.
@@ -183,19 +269,10 @@ pub(crate) fn flushed_end_after(
     seed: FrameSeed,
     position: u64,
 ) -> io::Result<Option<u64>> {
-    let mut highest = None;
-    let mut at = (position + 1).next_multiple_of(ALIGN_BYTES as u64);
-    while at + FRAME_HEADER_BYTES as u64 <= window.size_bytes {
-        let bytes = window.get(at, WINDOW_BYTES)?;
-        let tries = (bytes.len() - FRAME_HEADER_BYTES) / ALIGN_BYTES + 1;
-        for offset in (0..tries).map(|step| step * ALIGN_BYTES) {
-            if u32_at(bytes, offset) == FRAME_MAGIC
-                && let Ok(frame) = FrameHeader::decode(&bytes[offset..], seed, at + offset as u64)
-            {
-                highest = highest.max(Some(frame.flushed_end));
-            }
-        }
-        at += (tries * ALIGN_BYTES) as u64;
+    let (mut highest, mut at) = (None, position + 1);
+    while let Some((found, frame)) = window.next_header(seed, at)? {
+        highest = highest.max(Some(frame.flushed_end));
+        at = found + FRAME_HEADER_BYTES as u64;
     }
     Ok(highest)
 }

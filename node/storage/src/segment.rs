@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::format::SEGMENT_HEADER_BYTES;
+use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// The minimum distance between two frames in the sparse index, in bytes.
 pub(crate) const SPARSE_INDEX_SPACING_BYTES: u64 = 64 << 10;
@@ -18,7 +18,13 @@ pub(crate) struct SegmentId(pub(crate) u64);
 pub(crate) struct Segment {
     pub(crate) id: SegmentId,
     pub(crate) base_index: u64,
+    pub(crate) header: SegmentHeader,
     pub(crate) len_bytes: u64,
+    /// The index after the last flushed entry, and the hash of the log up to there.
+    pub(crate) end_index: u64,
+    pub(crate) end_hash: u64,
+    /// The error of a failed read, until a scan finds the segment intact.
+    pub(crate) suspicion: Option<String>,
     sparse_index: Vec<IndexPoint>,
 }
 
@@ -30,10 +36,14 @@ struct IndexPoint {
 }
 
 impl Segment {
-    pub(crate) fn new(id: SegmentId, base_index: u64) -> Self {
+    pub(crate) fn new(id: SegmentId, header: SegmentHeader) -> Self {
         Self {
             id,
-            base_index,
+            base_index: header.base_index,
+            header,
+            end_index: header.base_index,
+            end_hash: header.prefix_hash,
+            suspicion: None,
             len_bytes: SEGMENT_HEADER_BYTES as u64,
             sparse_index: Vec::new(),
         }
@@ -45,9 +55,13 @@ impl Segment {
             .sparse_index
             .last()
             .map_or(0, |point| u64::from(point.position));
-        if position - last < SPARSE_INDEX_SPACING_BYTES {
-            return;
+        if position.saturating_sub(last) >= SPARSE_INDEX_SPACING_BYTES {
+            self.push_index_point(index, position);
         }
+    }
+
+    /// Adds a frame to the sparse index. It must follow all frames there.
+    pub(crate) fn push_index_point(&mut self, index: u64, position: u64) {
         // Both values fit into 32 bits, because the segment size is limited.
         if let (Ok(index_from_base), Ok(position)) =
             (u32::try_from(index - self.base_index), u32::try_from(position))
@@ -57,6 +71,13 @@ impl Segment {
                 position,
             });
         }
+    }
+
+    /// Adds the sparse index of another scan of the same file.
+    pub(crate) fn add_points_of(&mut self, scanned: &Self) {
+        self.sparse_index.extend(&scanned.sparse_index);
+        self.sparse_index.sort_unstable_by_key(|point| point.position);
+        self.sparse_index.dedup_by_key(|point| point.position);
     }
 
     /// Returns the index and position of the nearest indexed frame at or before the entry at `index`. If there is none,
@@ -124,7 +145,13 @@ mod tests {
 
     #[test]
     fn the_nearest_indexed_frame_is_never_after_the_entry() {
-        let mut segment = Segment::new(SegmentId(1), 10);
+        let mut segment = Segment::new(
+            SegmentId(1),
+            SegmentHeader {
+                base_index: 10,
+                ..SegmentHeader::default()
+            },
+        );
         for (step, index) in (10..20).enumerate() {
             segment.add_index_point(index, 128 + step as u64 * 40_000);
         }

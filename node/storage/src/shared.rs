@@ -3,7 +3,12 @@
 //!
 //! While the queue is full, callers wait. The writer empties the queue after each flush.
 
-use std::{collections::VecDeque, io, sync::OnceLock, time::Duration};
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, OnceLock, atomic::AtomicBool},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -11,6 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use crate::{
     api::{Done, StoredEntry},
     format::frame_bytes,
+    gap::Patch,
     log::Mark,
     open_files::OpenFiles,
     state::State,
@@ -54,6 +60,14 @@ pub(crate) enum Task {
     RaiseVersion {
         done: Done,
     },
+    Patch {
+        patch: Box<Patch>,
+        is_written: Arc<AtomicBool>,
+        done: Done,
+    },
+    SettleLostTail {
+        done: Done,
+    },
     /// Checks that the disk accepts writes, by saving the log's start position again.
     Probe {
         done: Done,
@@ -76,6 +90,8 @@ impl Task {
             | Self::Truncate { done, .. }
             | Self::Purge { done, .. }
             | Self::RaiseVersion { done }
+            | Self::Patch { done, .. }
+            | Self::SettleLostTail { done }
             | Self::Probe { done }
             | Self::Barrier { done } => Some(done),
             Self::Committed { .. } => None,

@@ -12,6 +12,7 @@ use crate::{
     hot_tail::HotTail,
     segment::{Segment, SegmentId},
     stats::FlushTimes,
+    tail::Tail,
     terms::TermRuns,
 };
 
@@ -136,6 +137,7 @@ impl State {
         }
         self.end_index += entries.len() as u64;
         self.hot.trim(self.flushed_end);
+        self.assert_positions();
     }
 
     /// Drops entries at and beyond `end_index`. Returns the log's new end, which is never below its start.
@@ -149,6 +151,7 @@ impl State {
             self.generation += 1;
         }
         self.pending_truncations.push_back(end_index);
+        self.assert_positions();
         end_index
     }
 
@@ -169,6 +172,7 @@ impl State {
             self.terms.purge(first_index);
         }
         self.generation += 1;
+        self.assert_positions();
         true
     }
 
@@ -180,10 +184,13 @@ impl State {
         self.terms.clear();
     }
 
-    /// Records a flush: all entries below `flushed_end` are now on disk.
-    pub(crate) fn flushed(&mut self, flushed_end: u64, len_bytes: u64, index_points: &[(u64, u64)]) {
+    /// Records a flush: all entries of `tail` are now on disk.
+    pub(crate) fn flushed(&mut self, tail: &Tail, index_points: &[(u64, u64)]) {
+        let flushed_end = tail.end_index;
         if let Some(segment) = self.segments.last_mut() {
-            segment.len_bytes = len_bytes;
+            assert_eq!(segment.id, tail.id, "the last segment is the one that is written");
+            (segment.len_bytes, segment.end_index) = (tail.len_bytes(), flushed_end);
+            segment.end_hash = tail.prefix_hash;
             for (index, position) in index_points {
                 segment.add_index_point(*index, *position);
             }
@@ -192,6 +199,16 @@ impl State {
         let first_truncated = self.pending_truncations.iter().copied().min().unwrap_or(u64::MAX);
         self.flushed_end = flushed_end.min(first_truncated);
         self.hot.trim(self.flushed_end);
+        self.assert_positions();
+    }
+
+    fn assert_positions(&self) {
+        let (first, end, flushed) = (self.first_index, self.end_index, self.flushed_end);
+        assert!(
+            first <= end && flushed <= end && self.purged.is_none_or(|(_, purged)| purged < first),
+            "the log's positions are out of order: purged {:?}, first {first}, flushed below {flushed}, end {end}",
+            self.purged
+        );
     }
 
     /// Truncates the segment `last` to `len_bytes` and removes all later segments. Returns the removed segments, whose

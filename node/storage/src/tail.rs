@@ -17,6 +17,7 @@ use crate::{
         FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes,
     },
     segment::{SPARSE_INDEX_SPACING_BYTES, Segment, SegmentId, segment_path},
+    vote::Start,
 };
 
 /// If the buffer reaches this size, its frames are written before the next flush, to limit the memory.
@@ -29,6 +30,7 @@ pub(crate) struct Tail {
     pub(crate) id: SegmentId,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
+    pub(crate) header: SegmentHeader,
     seed: FrameSeed,
     /// Knows where the file's frames end, and has the frames that are not written yet.
     appender: Appender,
@@ -56,6 +58,18 @@ pub(crate) struct End {
     pub(crate) last_term: u64,
     pub(crate) prefix_hash: u64,
     pub(crate) chain_from: u64,
+}
+
+impl End {
+    /// Returns the end of a log that has no entries and no hash of earlier ones.
+    pub(crate) fn of_emptied_log(start: Start) -> Self {
+        Self {
+            index: start.first_index,
+            last_term: start.purged_term.unwrap_or(0),
+            prefix_hash: 0,
+            chain_from: start.first_index,
+        }
+    }
 }
 
 /// Disk space that was reserved for a segment but not used.
@@ -128,8 +142,8 @@ impl Tail {
         };
         let file = with_context("create", &path, disk.create(&path))?;
         with_context("write", &path, file.write_at(&header.encode(), 0))?;
-        let segment = Segment::new(id, end.index);
-        let mut tail = Self::resume(disk, path, file, stamp, &segment, end)?;
+        let segment = Segment::new(id, header);
+        let mut tail = Self::resume(disk, path, file, &segment, end)?;
         tail.reserve(reserve_bytes)?;
         with_context("fsync", &tail.path, tail.file.sync_all())?;
         with_context("fsync", dir, disk.sync_dir(dir))?;
@@ -187,7 +201,6 @@ impl Tail {
         disk: &dyn Disk,
         path: PathBuf,
         file: Arc<dyn DiskFile>,
-        stamp: Stamp,
         segment: &Segment,
         end: End,
     ) -> Result<Self, Failure> {
@@ -197,7 +210,8 @@ impl Tail {
             appender: with_context("read", &path, appender)?,
             path,
             file,
-            seed: FrameSeed::new(stamp, segment.base_index),
+            header: segment.header,
+            seed: segment.header.seed(),
             reserved_bytes: segment.len_bytes,
             filled_bytes: segment.len_bytes,
             index_points: Vec::new(),
@@ -207,6 +221,13 @@ impl Tail {
             prefix_hash: end.prefix_hash,
             chain_from: end.chain_from,
         })
+    }
+
+    /// Opens the file of `segment`, and continues it like [`Self::resume`].
+    pub(crate) fn reopen(disk: &dyn Disk, dir: &Path, segment: &Segment, end: End) -> Result<Self, Failure> {
+        let path = segment_path(dir, segment.base_index);
+        let file = with_context("open", &path, disk.open(&path))?;
+        Self::resume(disk, path, file, segment, end)
     }
 
     pub(crate) fn end(&self) -> End {
@@ -236,7 +257,11 @@ impl Tail {
 
     /// Adds the frame of the next entry to the buffer.
     pub(crate) fn stage(&mut self, entry: &StoredEntry, flushed_end: u64) -> Result<(), Failure> {
-        debug_assert_eq!(entry.index, self.end_index, "the log refuses appends with a gap");
+        assert_eq!(entry.index, self.end_index, "the log refuses appends with a gap");
+        assert!(
+            flushed_end <= entry.index,
+            "an entry is flushed only after it is written"
+        );
         let entry_crc = crc32c::crc32c(&entry.bytes);
         let prefix_hash = chain(self.prefix_hash, entry.index, entry.term, entry_crc);
         let header = FrameHeader {

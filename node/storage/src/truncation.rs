@@ -9,7 +9,7 @@ use std::{io, mem, path::Path, time::Duration};
 use crate::{
     disk::DiskFile,
     failure::{Failure, with_context},
-    format::{FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader},
+    format::SEGMENT_HEADER_BYTES,
     reader::{FrameRange, find_end_of},
     segment::{Segment, position_of, segment_path},
     tail::{End, Tail},
@@ -32,7 +32,7 @@ impl Writer {
         }
         let mut locked = self.shared.lock();
         locked.state.truncation_done();
-        locked.state.flushed(self.flushed_end, self.tail.len_bytes(), &[]);
+        locked.state.flushed(&self.tail, &[]);
         let flushed_index = locked.state.flushed_index();
         drop(locked);
         // Tells the observer that the deleted indexes are no longer flushed, because new entries will reuse them.
@@ -51,7 +51,7 @@ impl Writer {
         let path = segment_path(&self.dir, segment.base_index);
         let file = self.shared.open_files.get(&*self.disk, segment.id, &path);
         let file = with_context("open", &path, file)?;
-        let (len_bytes, end) = with_context("read", &path, self.end_at(&*file, &segment, &path, end_index))?;
+        let (len_bytes, end) = with_context("read", &path, Self::end_at(&*file, &segment, &path, end_index))?;
         let mut removed = self.shared.lock().state.truncate_segments(segment.id, len_bytes);
         while let Some(removed) = removed.pop() {
             self.shared.open_files.forget(removed.id);
@@ -63,27 +63,14 @@ impl Writer {
         with_context("fsync", &path, file.sync_all())?;
         let mut segment = segment;
         segment.len_bytes = len_bytes;
-        self.tail = Tail::resume(&*self.disk, path, file, self.options.stamp, &segment, end)?;
+        self.tail = Tail::resume(&*self.disk, path, file, &segment, end)?;
         self.must_roll = false;
         Ok(())
     }
 
     /// Returns the length in bytes that the segment keeps, and the new end of the log.
-    fn end_at(
-        &self,
-        file: &dyn DiskFile,
-        segment: &Segment,
-        path: &Path,
-        end_index: u64,
-    ) -> io::Result<(u64, End)> {
-        let mut bytes = [0; SEGMENT_HEADER_BYTES];
-        file.read_at(&mut bytes, 0)?;
-        let header = SegmentHeader::decode(&bytes, self.options.stamp).map_err(|mismatch| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("invalid segment header: {mismatch:?}"),
-            )
-        })?;
+    fn end_at(file: &dyn DiskFile, segment: &Segment, path: &Path, end_index: u64) -> io::Result<(u64, End)> {
+        let header = segment.header;
         let mut end = End {
             index: end_index,
             last_term: header.base_term,
@@ -93,15 +80,7 @@ impl Writer {
         if end_index == segment.base_index {
             return Ok((SEGMENT_HEADER_BYTES as u64, end));
         }
-        let (index, position) = segment.nearest(end_index - 1);
-        let seed = FrameSeed::new(self.options.stamp, segment.base_index);
-        let range = FrameRange {
-            path,
-            seed,
-            index,
-            position,
-            end_position: segment.len_bytes,
-        };
+        let range = FrameRange::from(segment, path, end_index - 1);
         let (len_bytes, last) = find_end_of(file, range, end_index - 1)?;
         end.last_term = last.term;
         end.prefix_hash = last.prefix_hash;
@@ -160,10 +139,7 @@ impl Writer {
             opened => opened?,
         }
         self.flushed_end = index;
-        self.shared
-            .lock()
-            .state
-            .flushed(index, self.tail.len_bytes(), &[]);
+        self.shared.lock().state.flushed(&self.tail, &[]);
         self.forget(removed);
         Ok(())
     }

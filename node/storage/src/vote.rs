@@ -1,7 +1,8 @@
 //! Saves the vote, the log's start and the commit position, each in its own file.
 //!
 //! Each file has two slots in different pages, and a save overwrites only the older slot. If a crash interrupts the
-//! save, the other slot is still valid. A new file gets its final name only when it is complete.
+//! save, the other slot is still valid. After the sync, the other slot gets a copy, so that damage to one slot does not
+//! bring the previous record back. A new file gets its final name only when it is complete.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,6 +17,7 @@ use crate::{
     error::OpenError,
     failure::{Failure, with_context},
     format::{FIRST_VERSION, HeaderError, Mismatch, NEWEST_VERSION, check_crc, u32_at, u64_at, u128_at},
+    lost_tail::LostTail,
 };
 
 const SLOT_MAGIC: u32 = u32::from_le_bytes(*b"WSLT");
@@ -24,6 +26,8 @@ const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
 const VERSION_AT: usize = 4;
 const PAYLOAD_AT: usize = 48;
+/// The stated length of a start. A [`LostTail`] follows it, where the released versions do not look.
+const START_BYTES: usize = 32;
 
 /// The kind of record in a file. The file contains it as a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +105,7 @@ impl Slots {
         let file = disk.open(&path).map_err(|error| io("open", error))?;
         let size = file.size_bytes().map_err(|error| io("size", error))?;
         let mut version = FIRST_VERSION;
-        let mut newest: Option<(u64, Bytes)> = None;
+        let mut newest: Option<((u64, bool), Bytes)> = None;
         let mut mismatch = Mismatch::new(format!("{FILE_BYTES} bytes"), format!("{size} bytes"));
         for slot in [0, 1] {
             let at = slot * SLOT_SPACING_BYTES;
@@ -110,7 +114,9 @@ impl Slots {
                 continue;
             }
             file.read_at(&mut bytes, at).map_err(|error| io("read", error))?;
-            match decode(&bytes, kind, stamp) {
+            // A copy counts as the next write, unless the original is valid, too.
+            let decoded = decode(&bytes, kind, stamp);
+            match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
                 Ok((sequence, payload)) if newest.as_ref().is_none_or(|(best, _)| *best < sequence) => {
                     newest = Some((sequence, payload));
                     version = u32_at(&bytes, VERSION_AT);
@@ -133,13 +139,14 @@ impl Slots {
                 }
             }
         }
-        let Some((sequence, payload)) = newest else {
+        let Some(((sequence, is_original), payload)) = newest else {
             let expected = format!("at least one valid slot ({})", mismatch.expected);
             return Err(OpenError::Damaged {
                 file: path,
                 position: 0,
                 expected,
                 found: mismatch.found,
+                damage: None,
             });
         };
         Ok((
@@ -148,15 +155,11 @@ impl Slots {
                 path,
                 kind,
                 stamp,
-                sequence,
+                sequence: sequence + u64::from(!is_original),
                 version,
             },
             payload,
         ))
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Writes `payload` to the slot with the older record. The new record is durable after [`Slots::sync`].
@@ -171,6 +174,25 @@ impl Slots {
         Ok(())
     }
 
+    /// Writes and syncs `payload`, and then copies it to the other slot. The copy is durable after the next sync.
+    pub(crate) fn save(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        self.write(payload)?;
+        self.sync()?;
+        let slot = encode(self.version, self.kind, self.stamp, self.sequence, payload);
+        let written = self.file.write_at(&slot, position(self.sequence + 1));
+        match with_context("write", &self.path, written) {
+            // The record is durable without its copy.
+            Err(failure) if failure.is_full() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Like [`Slots::save`], but also syncs the copy.
+    pub(crate) fn save_twice(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        self.save(payload)?;
+        self.sync()
+    }
+
     pub(crate) fn sync(&self) -> Result<(), Failure> {
         with_context("fdatasync", &self.path, self.file.sync_data())
     }
@@ -183,7 +205,12 @@ fn position(sequence: u64) -> u64 {
 fn encode(version: u32, kind: SlotKind, stamp: Stamp, sequence: u64, payload: &[u8]) -> [u8; SLOT_BYTES] {
     debug_assert!(payload.len() <= MAX_VOTE_BYTES, "the log refuses larger votes");
     let mut out = [0; SLOT_BYTES];
-    let len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+    let len = if kind == SlotKind::Start {
+        START_BYTES
+    } else {
+        payload.len()
+    };
+    let len = u32::try_from(len).unwrap_or(u32::MAX);
     out[0..4].copy_from_slice(&SLOT_MAGIC.to_le_bytes());
     out[4..8].copy_from_slice(&version.to_le_bytes());
     out[8..16].copy_from_slice(&sequence.to_le_bytes());
@@ -220,7 +247,12 @@ fn decode(bytes: &[u8; SLOT_BYTES], kind: SlotKind, expected: Stamp) -> Result<(
     if found_kind != kind as u32 {
         return Err(torn(&format!("a {} slot", kind.file_name()), found_kind));
     }
-    let len = u32_at(bytes, 40) as usize;
+    let len = u32_at(bytes, 40) as usize
+        + if kind == SlotKind::Start {
+            LostTail::BYTES
+        } else {
+            0
+        };
     if len > MAX_VOTE_BYTES {
         return Err(torn("a record of at most 64 bytes", u32_at(bytes, 40)));
     }
@@ -243,8 +275,9 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    pub(crate) fn encode(&self) -> [u8; 32] {
-        let mut out = [0; 32];
+    pub(crate) fn encode(&self, lost: Option<LostTail>) -> [u8; START_BYTES + LostTail::BYTES] {
+        let mut out = [0; START_BYTES + LostTail::BYTES];
+        out[START_BYTES..].copy_from_slice(&LostTail::encode(lost));
         out[0..8].copy_from_slice(&self.first_index.to_le_bytes());
         out[8..16].copy_from_slice(&u64::from(self.purged_term.is_some()).to_le_bytes());
         out[16..24].copy_from_slice(&self.purged_term.unwrap_or(0).to_le_bytes());
@@ -252,8 +285,20 @@ impl Start {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() != 32 || u64_at(bytes, 8) > 1 {
+    /// Decodes the record that [`Slots::open`] has returned with `slots`.
+    pub(crate) fn read(slots: &Slots, bytes: &[u8]) -> Result<(Self, Option<LostTail>), OpenError> {
+        let start = Self::decode(bytes).ok_or_else(|| OpenError::Damaged {
+            file: slots.path.clone(),
+            position: 0,
+            expected: "the log's start".to_owned(),
+            found: format!("{bytes:02x?}"),
+            damage: None,
+        })?;
+        Ok((start, LostTail::decode(&bytes[START_BYTES..])))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        if bytes.len() != START_BYTES + LostTail::BYTES || u64_at(bytes, 8) > 1 {
             return None;
         }
         Some(Self {
@@ -359,7 +404,7 @@ mod tests {
                 purged_term,
                 log_end: 7,
             };
-            assert_eq!(Start::decode(&start.encode()), Some(start));
+            assert_eq!(Start::decode(&start.encode(None)), Some(start));
         }
         assert_eq!(Start::decode(&[0; 31]), None);
         assert_eq!(

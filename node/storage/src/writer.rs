@@ -16,6 +16,7 @@ use crate::{
     api::{Done, LogOptions, Observer, StoredEntry},
     disk::Disk,
     failure::Failure,
+    lost_tail::LostTail,
     segment::{Segment, SegmentId},
     shared::{Command, DISK_SPACE_CHECK_INTERVAL, Phase, Shared, Task},
     tail::{End, Tail},
@@ -33,6 +34,7 @@ pub struct Writer {
     pub(crate) start_slots: Slots,
     pub(crate) committed: Slots,
     pub(crate) start: Start,
+    pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
@@ -140,6 +142,13 @@ impl Writer {
             Task::Truncate { end_index, .. } => self.truncate(*end_index),
             Task::Purge { term, index, .. } => self.purge(*term, *index),
             Task::RaiseVersion { .. } => self.raise_version(),
+            Task::Patch {
+                patch, is_written, ..
+            } => self.patch(patch, is_written),
+            Task::SettleLostTail { .. } => {
+                self.lost = None;
+                self.save_start(self.start)
+            }
             Task::Probe { .. } => self.save_start(self.start),
             Task::Committed { term, index } => self.save_committed(*term, *index),
             Task::Append { .. } | Task::Barrier { .. } => Ok(()),
@@ -223,9 +232,7 @@ impl Writer {
             let index_points = self.tail.take_index_points();
             {
                 let mut locked = self.shared.lock();
-                locked
-                    .state
-                    .flushed(self.flushed_end, self.tail.len_bytes(), &index_points);
+                locked.state.flushed(&self.tail, &index_points);
                 locked.unflushed_bytes = locked.unflushed_bytes.saturating_sub(bytes);
             }
             self.report_flush(bytes, elapsed_us);
@@ -256,17 +263,15 @@ impl Writer {
     }
 
     fn save_vote(&mut self, vote: &Bytes) -> Result<(), Failure> {
-        self.vote.write(vote)?;
         let start_us = self.disk.now_us();
-        self.vote.sync()?;
+        self.vote.save(vote)?;
         self.report_flush(SLOT_BYTES as u64, self.disk.now_us().saturating_sub(start_us));
         Ok(())
     }
 
     pub(crate) fn save_start(&mut self, start: Start) -> Result<(), Failure> {
-        self.start_slots.write(&start.encode())?;
         let start_us = self.disk.now_us();
-        self.start_slots.sync()?;
+        self.start_slots.save(&start.encode(self.lost))?;
         self.report_flush(SLOT_BYTES as u64, self.disk.now_us().saturating_sub(start_us));
         self.start = start;
         Ok(())
@@ -284,7 +289,7 @@ impl Writer {
             .lock()
             .state
             .segments
-            .push(Segment::new(id, end.index));
+            .push(Segment::new(id, self.tail.header));
         Ok(())
     }
 

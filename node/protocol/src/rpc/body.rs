@@ -280,6 +280,17 @@ pub struct HistoryReply {
     pub marks: Vec<Option<LogMark>>,
 }
 
+/// The response to [`Request::Entries`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntriesReply {
+    /// Whether the answering node is the leader.
+    pub leads: bool,
+    /// The last entry of the answering node. `None` if its log is empty or not open.
+    pub last: Option<LogId>,
+    /// The first of the requested entries, encoded. Empty if the log does not have the first one.
+    pub entries: Vec<Bytes>,
+}
+
 /// The body of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
@@ -301,6 +312,11 @@ pub enum Request {
     /// A leader asks for a follower's disk space, and says whether it refuses new records because of full disks.
     DiskSpace {
         refuses_records: bool,
+    },
+    /// A node asks for the log entries `from..to`, because its own copies are damaged.
+    Entries {
+        from: u64,
+        to: u64,
     },
 }
 
@@ -325,6 +341,7 @@ pub enum Response {
     DiskSpace {
         spare_bytes: u64,
     },
+    Entries(EntriesReply),
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -344,7 +361,7 @@ impl Request {
             Self::Forward(_) => RpcKind::Forward,
             Self::ReadIndex => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } => RpcKind::History,
         }
     }
 }
@@ -363,7 +380,7 @@ impl Response {
             Self::Forward(_) => RpcKind::Forward,
             Self::ReadIndex(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })
     }

@@ -21,9 +21,10 @@ mod wire;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use body::{
-    AppendReply, AppendRequest, FormedCluster, ForwardReply, ForwardRequest, Hello, HistoryReply,
-    HistoryRequest, JoinReply, JoinRequest, LogMark, MAX_LOG_MARKS, ProbeReply, ProbeRequest, PublishOutcome,
-    ReadIndexReply, Request, Response, SnapshotChunk, TransferReply, TransferRequest, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
+    HistoryReply, HistoryRequest, JoinReply, JoinRequest, LogMark, MAX_LOG_MARKS, ProbeReply, ProbeRequest,
+    PublishOutcome, ReadIndexReply, Request, Response, SnapshotChunk, TransferReply, TransferRequest,
+    VoteReply, VoteRequest,
 };
 
 use crate::{
@@ -42,11 +43,14 @@ const VERSION: u8 = 1;
 /// | 2 | and [`Hello`], [`HistoryRequest`] |
 /// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
 /// | 4 | and connections that carry the messages of NATS clients |
-pub const FRAMES: u32 = 4;
+/// | 5 | and entries and snapshots in log format 3, [`Request::Entries`] |
+pub const FRAMES: u32 = 5;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
 /// The first value of [`FRAMES`] that includes the connections for NATS messages.
 pub const NATS_FRAMES: u32 = 4;
+/// The first value of [`FRAMES`] that includes [`Request::Entries`].
+pub const REPAIR_FRAMES: u32 = 5;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;
 /// Maximum size of a frame, in bytes. An append with a single entry always fits, because nodes write

@@ -134,6 +134,7 @@ fn requests() -> Vec<Request> {
             records: Bytes::from_static(b"batch"),
         }),
         Request::ReadIndex,
+        Request::Entries { from: 3, to: 9 },
         Request::DiskSpace {
             refuses_records: true,
         },
@@ -193,6 +194,11 @@ fn responses() -> Vec<Response> {
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),
         Response::DiskSpace { spare_bytes: 7 },
+        Response::Entries(EntriesReply {
+            leads: true,
+            last: None,
+            entries: vec!["one".into(), "two".into()],
+        }),
         Response::History(HistoryReply {
             committed: log_id,
             marks: vec![

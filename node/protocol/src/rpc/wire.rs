@@ -10,8 +10,8 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     body::{
-        AppendReply, AppendRequest, ForwardReply, ForwardRequest, HistoryReply, HistoryRequest, JoinReply,
-        JoinRequest, ProbeReply, ProbeRequest, ReadIndexReply, Request, Response, SnapshotChunk,
+        AppendReply, AppendRequest, EntriesReply, ForwardReply, ForwardRequest, HistoryReply, HistoryRequest,
+        JoinReply, JoinRequest, ProbeReply, ProbeRequest, ReadIndexReply, Request, Response, SnapshotChunk,
         TransferReply, TransferRequest,
     },
     fields::{
@@ -39,6 +39,7 @@ const HEARTBEAT: u8 = 10;
 const HELLO: u8 = 11;
 const HISTORY: u8 = 12;
 const DISK_SPACE: u8 = 13;
+const ENTRIES: u8 = 14;
 const REFUSED: u8 = 255;
 
 impl Request {
@@ -57,6 +58,7 @@ impl Request {
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
+            Self::Entries { .. } => ENTRIES,
         }
     }
 
@@ -113,6 +115,10 @@ impl Request {
             }
             Self::ReadIndex => {}
             Self::DiskSpace { refuses_records } => out.put_u8(u8::from(*refuses_records)),
+            Self::Entries { from, to } => {
+                out.put_u64_le(*from);
+                out.put_u64_le(*to);
+            }
             Self::Hello(hello) => put_hello(out, hello),
             Self::History(history) => {
                 put_varint(out, history.at.len() as u64);
@@ -163,6 +169,10 @@ impl Request {
             DISK_SPACE => Self::DiskSpace {
                 refuses_records: reader.flag("refuses records")?,
             },
+            ENTRIES => Self::Entries {
+                from: reader.u64("first entry")?,
+                to: reader.u64("end of the entries")?,
+            },
             other => return Err(DecodeError::unknown("request kind", other)),
         })
     }
@@ -183,6 +193,7 @@ impl Response {
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
+            Self::Entries(_) => ENTRIES,
             Self::Refused(_) => REFUSED,
         }
     }
@@ -279,6 +290,7 @@ impl Response {
                 }
             }
             Self::DiskSpace { spare_bytes } => out.put_u64_le(*spare_bytes),
+            Self::Entries(reply) => put_entries(out, reply),
             Self::Refused(reason) => put_bytes(out, reason.as_bytes()),
         }
     }
@@ -355,10 +367,28 @@ impl Response {
             DISK_SPACE => Self::DiskSpace {
                 spare_bytes: reader.u64("spare bytes")?,
             },
+            ENTRIES => Self::Entries(read_entries(reader)?),
             REFUSED => Self::Refused(reader.string("refusal")?),
             other => return Err(DecodeError::unknown("response kind", other)),
         })
     }
+}
+
+fn put_entries(out: &mut BytesMut, reply: &EntriesReply) {
+    out.put_u8(u8::from(reply.leads));
+    put_log_id(out, reply.last);
+    put_varint(out, reply.entries.len() as u64);
+    for entry in &reply.entries {
+        put_bytes(out, entry);
+    }
+}
+
+fn read_entries(reader: &mut Reader) -> Result<EntriesReply, DecodeError> {
+    Ok(EntriesReply {
+        leads: reader.flag("leads")?,
+        last: read_log_id(reader)?,
+        entries: reader.list("entries", |reader| reader.bytes("entry"))?,
+    })
 }
 
 fn read_append(reader: &mut Reader) -> Result<AppendRequest, DecodeError> {

@@ -66,6 +66,12 @@ impl Reader {
         }
     }
 
+    pub(super) async fn read_once(mut self, host: usize, topic: &str) {
+        if self.again_to(host) {
+            self.strong(topic).await;
+        }
+    }
+
     /// Connects to the node `host` if the reader has no connection. Returns whether the reader is connected now.
     fn again_to(&mut self, host: usize) -> bool {
         if self.wire.is_none() {

@@ -1,102 +1,150 @@
-//! Damages the log on a node's disk. The node must then refuse to start. After that, the simulation starts the node
-//! with `--rebuild`, as an administrator would do.
+//! Flips bits in the log on a node's disk. The node must repair the damage without an operator.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::atomic::Ordering::Relaxed,
 };
 
-use wiber_node::replica::Replica;
-
-use super::Host;
+use super::{End, Host};
 use crate::{count::Count, say};
 
-/// The damage to a node's log.
+const SEGMENT_HEADER_BYTES: usize = 128;
+const FRAME_HEADER_BYTES: usize = 48;
+/// The bytes around a flipped bit, by which a repair is recognised.
+const CONTEXT_BYTES: usize = 8;
+
+/// Where a bit is flipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    AnySegment,
+    LastEntry,
+    /// One of the two copies of the vote or of the log's start.
+    Slot,
+}
+
+/// A flipped bit in a segment.
 pub(super) struct Damage {
-    /// The path of the log segment in which a byte was changed.
     file: PathBuf,
-    /// The contents of all log files before the node was started with the damaged log. The node must not change them.
-    before: BTreeMap<PathBuf, Vec<u8>>,
+    /// The damage no longer matters when this entry is purged.
+    index: u64,
+    position: usize,
+    /// The bytes from `position` on, with the damage.
+    bytes: Vec<u8>,
+}
+
+/// Returns the position and the entry's index of each frame in a segment.
+fn frames(segment: &[u8]) -> Vec<(usize, u64)> {
+    let (mut frames, mut position) = (Vec::new(), SEGMENT_HEADER_BYTES);
+    while let Some(header) = segment.get(position..position + FRAME_HEADER_BYTES) {
+        let number = |bytes: &[u8]| bytes.iter().rfold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        frames.push((position, number(&header[8..16])));
+        let entry_bytes = usize::try_from(number(&header[4..8])).unwrap_or(0);
+        position += (FRAME_HEADER_BYTES + entry_bytes).next_multiple_of(8);
+    }
+    frames
 }
 
 impl Host {
-    fn log_files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let folder = Path::new("/").join(&self.name).join("log");
-        let mut files = self.disk().contents();
-        files.retain(|path, _| path.starts_with(&folder));
-        files
+    fn log_file(&self, name: &str) -> PathBuf {
+        Path::new("/").join(&self.name).join("log").join(name)
     }
 
-    /// Changes a byte in a log segment that the node still needs. The last segment is never chosen, because it may not
-    /// be synced yet. Does nothing if there is no other segment.
-    pub(super) fn damage(&self, replica: &Replica) {
-        let files = self.log_files();
-        let base = |path: &Path| path.file_stem()?.to_str()?.parse::<u64>().ok();
-        let is_segment = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "seg");
-        let segments: Vec<(u64, &PathBuf)> = files
-            .keys()
-            .filter(is_segment)
-            .filter_map(|path| Some((base(path)?, path)))
-            .collect();
-        let purged = replica.log.log().purged().map_or(0, |(_, index)| index + 1);
-        let needed = segments.windows(2).filter(|pair| pair[1].0 > purged);
-        let needed: Vec<&PathBuf> = needed.map(|pair| pair[0].1).collect();
-        if needed.is_empty() {
-            return;
+    /// Flips a bit in the flushed part of the running node's log.
+    pub(crate) fn damage(&self, place: Place) {
+        let Some(replica) = self.replica() else { return };
+        if place == Place::Slot {
+            let file = self.log_file(self.dice.pick(&["vote", "start"]));
+            self.flip(&file, self.dice.pick(&[0, 4_096]) + self.dice.index(128));
+            // The next start repairs the copy. Damage to both copies would need `--rebuild`.
+            return self.order(End::Kill);
         }
-        let file = needed[self.dice.index(needed.len())].clone();
-        // The changed byte must lie before the preallocated zeros at the end of the file.
-        let written = files[&file].iter().rposition(|byte| *byte != 0);
-        let position = self.dice.index(written.map_or(1, |last| last + 1));
+        let segments = replica.log.log().segments();
+        let (base, len_bytes) = match place {
+            Place::LastEntry => segments[segments.len() - 1],
+            _ => self.dice.pick(&segments),
+        };
+        let file = self.log_file(&format!("{base:020}.seg"));
+        let contents = self.disk().contents();
+        let flushed = contents
+            .get(&file)
+            .and_then(|bytes| bytes.get(..usize::try_from(len_bytes).ok()?));
+        let Some(flushed) = flushed else { return };
+        let frames = frames(flushed);
+        let Some(&(last_position, last_index)) = frames.last() else {
+            return;
+        };
+        let from = if place == Place::LastEntry {
+            last_position
+        } else {
+            0
+        };
+        let position = from + self.dice.index(flushed.len() - from);
+        let frame = frames.iter().rfind(|(start, _)| *start <= position);
+        let mut bytes = flushed[position..flushed.len().min(position + CONTEXT_BYTES)].to_vec();
+        bytes[0] ^= 1;
+        self.flip(&file, position);
+        *self.damaged.lock() = Some(Damage {
+            index: frame.map_or(last_index, |(_, index)| *index),
+            file,
+            position,
+            bytes,
+        });
+    }
+
+    fn flip(&self, file: &Path, position: usize) {
         say!(
             self.world,
             "DISK",
-            "a byte changed at position {position} of {}",
+            "a bit flipped at position {position} of {}",
             file.display()
         );
         self.world.count(Count::Damaged);
-        self.disk().flip_byte(&file, position);
-        *self.damaged.lock() = Some(Damage {
-            file,
-            before: BTreeMap::new(),
-        });
+        self.disk().flip_byte(file, position);
     }
 
-    /// Saves the contents of a damaged log before the node starts, to check later that the node has not changed them.
-    pub(super) fn note_damaged_log(&self) {
-        let files = self.log_files();
-        if let Some(damage) = &mut *self.damaged.lock() {
-            damage.before = files;
-        }
-    }
-
-    /// Fails the simulation if the node has opened a damaged log. Called whenever the node's process ends.
-    pub(super) fn refuses_damage(&self) {
-        if let Some(damage) = &*self.damaged.lock()
-            && self.replica().is_some()
-        {
-            let (name, file) = (&self.name, damage.file.display());
-            self.world
-                .fail(format!("{name} opened its log although {file} is damaged"));
-        }
-    }
-
-    /// Returns whether the node's error message names the damaged file. If so, also checks that the node has not
-    /// changed the log.
-    pub(super) fn told_damage(&self, text: &str) -> bool {
-        let files = self.log_files();
+    /// Returns whether a flipped bit still matters: the entry is neither repaired nor purged, or the node has removed it
+    /// and does not have it again.
+    pub(crate) fn is_damaged(&self) -> bool {
         let mut damaged = self.damaged.lock();
-        let told = damaged.take_if(|damage| {
-            text.contains("is damaged at byte") && text.contains(&damage.file.display().to_string())
-        });
-        let Some(damage) = told else { return false };
-        self.world.count(Count::DamageRefused);
-        if damage.before != files {
-            self.world
-                .fail(format!("{} has changed a damaged log", self.name));
+        let (Some(damage), Some(replica)) = (&*damaged, self.replica()) else {
+            return damaged.is_some();
+        };
+        let is_purged = replica
+            .log
+            .log()
+            .purged()
+            .is_some_and(|(_, purged)| damage.index <= purged);
+        let is_flipped = || {
+            let contents = self.disk().contents();
+            let rest = contents
+                .get(&damage.file)
+                .and_then(|bytes| bytes.get(damage.position..));
+            rest.is_some_and(|rest| rest.starts_with(&damage.bytes))
+        };
+        if replica.log.tail_in_doubt().is_none() && (is_purged || !is_flipped()) {
+            self.world.count(Count::DamageRepaired);
+            *damaged = None;
         }
-        true
+        damaged.is_some()
+    }
+
+    /// Returns whether the node keeps its data and has no damage, so that another node may lose some.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.orders.lock().is_none() && !self.is_damaged()
+    }
+
+    /// Returns whether an error of the node is about the flipped bit. A truncation that meets it ends the node.
+    pub(super) fn has_met_damage(&self, text: &str) -> bool {
+        let damaged = self.damaged.lock();
+        let is_named =
+            |damage: &Damage| text.contains(&format!("{} is damaged at byte", damage.file.display()));
+        damaged.as_ref().is_some_and(is_named) && !text.contains("--rebuild")
+    }
+
+    /// Restarts the node with `--give-up-entry`.
+    pub(crate) fn give_up_entry(&self, index: u64) {
+        *self.given_up_entry.lock() = Some(index);
+        self.order(End::Kill);
     }
 
     /// Moves the data folder away, as `wiber-node --rebuild` does before the node starts.

@@ -97,6 +97,7 @@ impl Host {
             timings: self.timings,
             form_without: self.form_without.lock().clone(),
             join_only: self.join_only.swap(false, Relaxed),
+            given_up_entry: self.given_up_entry.lock().take(),
             identity,
             identity_path,
             log_dir: folder.join("log"),

@@ -31,6 +31,8 @@ struct State {
     last_at: Instant,
     end: End,
     reader_gone: bool,
+    /// Whether the next frame passes although the direction is blocked.
+    is_released: bool,
 }
 
 /// The state of the writing side of a connection.
@@ -55,6 +57,7 @@ impl Pipe {
             last_at: Instant::now(),
             end: End::Open,
             reader_gone: false,
+            is_released: false,
         };
         Arc::new(Self {
             connection,
@@ -90,6 +93,11 @@ impl Pipe {
         state.end = End::Reset;
         state.queue.clear();
         drop(state);
+        self.wake();
+    }
+
+    pub(super) fn release_one(&self) {
+        self.state.lock().is_released = true;
         self.wake();
     }
 
@@ -176,7 +184,7 @@ impl ReaderEnd {
         if state.end == End::Reset {
             return Next::End(Some(io::ErrorKind::ConnectionReset.into()));
         }
-        if is_blocked {
+        if is_blocked && !std::mem::take(&mut state.is_released) {
             return Next::Wait(None);
         }
         if let Some((at, _)) = state.queue.front() {

@@ -69,6 +69,7 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
         Request::Transfer(transfer) => write!(f, "transfer to {}", transfer.to),
         Request::Snapshot(chunk) => write!(f, "snapshot {} from byte {}", At(chunk.last), chunk.offset),
         Request::DiskSpace { .. } => f.write_str("disk space"),
+        Request::Entries { from, to } => write!(f, "entries {from}..{to}"),
         Request::ReadIndex => f.write_str("read index"),
         Request::Hello(_) => f.write_str("hello"),
         Request::History(history) => write!(f, "history at {:?}", history.at),
@@ -109,6 +110,7 @@ pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
         Response::Forward(ForwardReply::Unknown(_)) => f.write_str("forward: result unknown"),
         Response::Hello(hello) => write!(f, "hello of {}", hello.member.name),
         Response::DiskSpace { spare_bytes } => write!(f, "{spare_bytes} spare bytes"),
+        Response::Entries(reply) => write!(f, "{} entries", reply.entries.len()),
         Response::History(reply) => write!(f, "history up to {}", At(reply.committed)),
         Response::Refused(reason) => write!(f, "refused: {reason}"),
     }

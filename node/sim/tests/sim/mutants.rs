@@ -42,6 +42,21 @@ fn an_acknowledgement_before_a_majority_is_detected() {
 }
 
 #[test]
+fn a_strong_read_that_an_old_answer_confirms_is_detected() {
+    is_detected(Broken::ReadConfirmedEarly);
+}
+
+#[test]
+fn an_entry_that_is_lost_with_a_damaged_tail_is_detected() {
+    is_detected(Broken::LostTailForgotten);
+}
+
+#[test]
+fn damage_that_stays_on_a_running_node_is_detected() {
+    is_detected(Broken::DamageNotRepaired);
+}
+
+#[test]
 fn stored_duplicates_are_detected() {
     is_detected(Broken::DedupOff);
 }

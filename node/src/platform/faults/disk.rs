@@ -101,6 +101,10 @@ impl DiskFile for Slow<dyn DiskFile> {
         self.inner.read_at(buf, position)
     }
 
+    fn forget_cached(&self, from: u64, to: u64) {
+        self.inner.forget_cached(from, to);
+    }
+
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         self.inner.write_at(buf, position)
     }

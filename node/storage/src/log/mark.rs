@@ -4,7 +4,6 @@ use std::io;
 
 use super::Log;
 use crate::{
-    format::{FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader},
     reader::{FrameRange, find_end_of},
     segment::{Segment, position_of, segment_path},
 };
@@ -31,7 +30,11 @@ impl Log {
         loop {
             let (generation, segment) = self.segment_for_mark(index);
             let mark = match segment {
-                Some(segment) => self.read_mark(index, &segment),
+                Some(segment) => match self.read_mark(index, &segment) {
+                    // A purged entry is not repaired.
+                    Err(_) if self.purged().is_some_and(|(_, purged)| index <= purged) => Ok(None),
+                    read => read.map_err(|error| self.suspect(generation, index, error)),
+                },
                 None => Ok(None),
             };
             // If the log was truncated or purged during the read, read again.
@@ -67,19 +70,7 @@ impl Log {
     }
 
     fn read_mark(&self, index: u64, segment: &Segment) -> io::Result<Option<Mark>> {
-        let path = segment_path(&self.inner.dir, segment.base_index);
-        let file = self
-            .inner
-            .shared
-            .open_files
-            .get(&*self.inner.disk, segment.id, &path)?;
-        let stamp = self.inner.options.stamp;
-        let mut bytes = [0; SEGMENT_HEADER_BYTES];
-        file.read_at(&mut bytes, 0)?;
-        let header = SegmentHeader::decode(&bytes, stamp).map_err(|error| {
-            let text = format!("{} has an invalid header: {error:?}", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, text)
-        })?;
+        let header = segment.header;
         if index < segment.base_index {
             let mark = Mark {
                 index,
@@ -91,14 +82,10 @@ impl Log {
             // A log that was emptied has no hash over the entries before its start.
             return Ok(Some(mark).filter(|mark| mark.from <= index));
         }
-        let (near_index, position) = segment.nearest(index);
-        let range = FrameRange {
-            path: &path,
-            seed: FrameSeed::new(stamp, segment.base_index),
-            index: near_index,
-            position,
-            end_position: segment.len_bytes,
-        };
+        let path = segment_path(&self.inner.dir, segment.base_index);
+        let files = &self.inner.shared.open_files;
+        let file = files.get(&*self.inner.disk, segment.id, &path)?;
+        let range = FrameRange::from(segment, &path, index);
         let (_, frame) = find_end_of(&*file, range, index)?;
         Ok(Some(Mark {
             index,

@@ -10,5 +10,6 @@ mod marks;
 mod preallocation;
 mod races;
 mod recovery;
+mod repairs;
 mod support;
 mod truncation;

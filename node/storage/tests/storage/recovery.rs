@@ -11,17 +11,17 @@ use wiber_storage::{Disk as _, LogOptions, MemoryDisk, OpenError, Stamp};
 
 use crate::support::{Acks, DIR, Driven, STAMP, entries, entry, options};
 
-type Files = BTreeMap<PathBuf, Vec<u8>>;
+pub(crate) type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The size of a frame with an entry of 100 bytes.
-const FRAME: usize = 152;
-const HEADER: usize = 128;
+pub(crate) const FRAME: usize = 152;
+pub(crate) const HEADER: usize = 128;
 
-fn segment(base: u64) -> PathBuf {
+pub(crate) fn segment(base: u64) -> PathBuf {
     Path::new(DIR).join(format!("{base:020}.seg"))
 }
 
-fn disk_with(files: &Files) -> MemoryDisk {
+pub(crate) fn disk_with(files: &Files) -> MemoryDisk {
     let disk = MemoryDisk::new();
     for (path, bytes) in files {
         disk.put(path, bytes.clone());
@@ -31,7 +31,7 @@ fn disk_with(files: &Files) -> MemoryDisk {
 
 /// Returns the files of a log with a vote and `count` entries of 100 bytes. Each entry was flushed before the next one
 /// was written.
-fn flushed_one_by_one(count: u64, segment_bytes: u64) -> Files {
+pub(crate) fn flushed_one_by_one(count: u64, segment_bytes: u64) -> Files {
     let disk = MemoryDisk::new();
     let mut driven = Driven::open(&disk, options(segment_bytes, 0)).unwrap();
     driven
@@ -43,7 +43,7 @@ fn flushed_one_by_one(count: u64, segment_bytes: u64) -> Files {
     disk.contents()
 }
 
-fn refused(files: &Files) -> OpenError {
+pub(crate) fn refused(files: &Files) -> OpenError {
     let disk = disk_with(files);
     let Err(error) = Driven::open(&disk, options(1 << 20, 0)) else {
         panic!("opened")
@@ -159,7 +159,7 @@ fn zeros_after_the_last_frame_are_removed() {
 }
 
 /// Returns the files of a log with three segments of three entries each.
-fn three_segments() -> Files {
+pub(crate) fn three_segments() -> Files {
     let files = flushed_one_by_one(9, (HEADER + 3 * FRAME) as u64);
     let segments: Vec<_> = files
         .keys()
@@ -257,8 +257,7 @@ fn a_vote_survives_one_damaged_slot_but_not_two() {
             "opening repairs the torn slot"
         );
     }
-    votes.sort();
-    assert_eq!(votes, [&b"first"[..], b"second"]);
+    assert_eq!(votes, [&b"second"[..], b"second"], "the node could vote twice");
     let mut torn = files.clone();
     torn.get_mut(&vote_file).unwrap()[50] ^= 1;
     torn.get_mut(&vote_file).unwrap()[4096 + 50] ^= 1;

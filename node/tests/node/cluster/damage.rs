@@ -1,5 +1,5 @@
-//! Tests nodes with damaged files: such a node must report the damage and refuse to start, and the other nodes must
-//! continue. With `--rebuild`, the damaged node must start, and must not delete any file.
+//! Tests nodes with damaged files. A node repairs its segments from the others. With other damage it must refuse to start,
+//! and `--rebuild` must not delete any file.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     cluster::assert_complete,
-    support::{TIMEOUT, cluster::Cluster, node_id, rows::id_of, rows::rows, wait_for},
+    support::{TIMEOUT, cluster::Cluster, node_id, rows::rows, wait_for},
 };
 
 /// Publishes `count` small messages and returns their ids.
@@ -41,7 +41,7 @@ fn console(cluster: &Cluster, at: usize) -> String {
 }
 
 #[test]
-fn a_node_with_a_damaged_log_names_the_place_and_starts_only_with_rebuild() {
+fn a_node_with_a_damaged_vote_names_the_place_and_starts_only_with_rebuild() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let mut acknowledged = publish(&cluster, leader, 0, 50);
@@ -49,20 +49,14 @@ fn a_node_with_a_damaged_log_names_the_place_and_starts_only_with_rebuild() {
     let old_raft_id = cluster.status(damaged).expect("a status")["raft_id"].clone();
     cluster.settled_history("t");
     cluster.kill(damaged);
-    let segment = cluster.node_folder(damaged).join("log/00000000000000000000.seg");
-    // The damaged byte is near the start of the log, where no unfinished write can be. So the node must report damage.
-    flip_byte(&segment, 400);
-
+    for slot in [0, 4096] {
+        flip_byte(&cluster.node_folder(damaged).join("log/vote"), slot + 50);
+    }
     cluster.start_node(damaged);
     let status = cluster.wait_for_exit(damaged);
     assert!(!status.success(), "{status}");
     let said = console(&cluster, damaged);
-    for words in [
-        "00000000000000000000.seg is damaged at byte",
-        "expected",
-        "found",
-        "--rebuild",
-    ] {
+    for words in ["log/vote is damaged at byte", "expected", "found", "--rebuild"] {
         assert!(said.contains(words), "the log does not contain `{words}`: {said}");
     }
     let leader = cluster.wait_for_leader();
@@ -116,21 +110,95 @@ fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
     cluster.settled_history("t");
 }
 
+/// Flips a bit of the message with the id `id` in a node's first segment.
+fn damage_message(cluster: &Cluster, at: usize, id: &str) {
+    let segment = cluster.node_folder(at).join("log/00000000000000000000.seg");
+    let bytes = fs::read(&segment).expect("a segment");
+    let position = bytes.windows(id.len()).position(|found| found == id.as_bytes());
+    flip_byte(&segment, position.expect("the message") as u64);
+}
+
+/// Waits until the node's status has a text in this field of `storage`, and returns the text.
+fn await_storage(cluster: &Cluster, at: usize, field: &str) -> String {
+    wait_for(field, TIMEOUT, || {
+        Some(cluster.status(at)?["storage"][field].as_str()?.to_owned())
+    })
+}
+
 #[test]
-fn a_node_with_a_damaged_vote_refuses_to_start() {
-    let mut cluster = Cluster::start(3);
+fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_start() {
+    let mut cluster = Cluster::start_steady();
+    let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 30);
+    cluster.settled_history("t");
+    for at in 0..3 {
+        cluster.kill(at);
+        damage_message(&cluster, at, &acknowledged[5 * at]);
+    }
+    cluster.start_node(0);
+    let waiting = await_storage(&cluster, 0, "damage");
+    assert!(waiting.contains("waiting for a copy from n2 or n3"), "{waiting}");
+    cluster.start_node(1);
+    cluster.start_node(2);
+    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    for at in 0..3 {
+        assert_eq!(cluster.status(at).expect("a status")["storage"]["repairs"], 1);
+    }
+}
+
+#[test]
+fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
+    let mut cluster = Cluster::start_steady();
+    let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 100);
+    cluster.settled_history("t");
+    // After a restart, the entry is no longer in the node's memory.
     let damaged = cluster.follower();
     cluster.kill(damaged);
-    for slot in [0, 4096] {
-        flip_byte(&cluster.node_folder(damaged).join("log/vote"), slot + 50);
-    }
     cluster.start_node(damaged);
-    assert!(!cluster.wait_for_exit(damaged).success());
-    let said = console(&cluster, damaged);
-    assert!(said.contains("log/vote is damaged at byte"), "{said}");
-    let leader = cluster.wait_for_leader();
-    let answer = cluster.conn(leader).ask("PUB t the others go on");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    cluster.settled_history("t");
+    damage_message(&cluster, damaged, &acknowledged[0]);
+    wait_for("a repair", TIMEOUT, || {
+        (cluster.status(damaged)?["storage"]["repairs"] == 1).then_some(())
+    });
+    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+}
+
+/// Regression: the damaged node took its last entry for an interrupted write, and elected a leader without the entry.
+#[test]
+fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
+    for returns in [true, false] {
+        let mut cluster = Cluster::start(3);
+        let leader = cluster.wait_for_leader();
+        let (damaged, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.kill(behind);
+        let acknowledged = publish(&cluster, leader, 1_000, 1);
+        cluster.kill(damaged);
+        cluster.kill(leader);
+        damage_message(&cluster, damaged, &acknowledged[0]);
+        // Otherwise the node may know that the entry was flushed.
+        fs::remove_file(cluster.node_folder(damaged).join("log/committed")).expect("a file");
+        cluster.start_node(damaged);
+        cluster.start_node(behind);
+        let waiting = wait_for("the node waits only for the old leader", TIMEOUT, || {
+            let waiting = await_storage(&cluster, damaged, "lost_tail");
+            waiting
+                .contains(&format!("waits for {}.", node_id(leader)))
+                .then_some(waiting)
+        });
+        if returns {
+            wait_for("the wait has lasted several election timeouts", TIMEOUT, || {
+                console(&cluster, damaged)
+                    .contains("--give-up-entry")
+                    .then_some(())
+            });
+            cluster.start_node(leader);
+            assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+        } else {
+            let (_, index) = waiting.rsplit_once(' ').expect("the way out");
+            cluster.kill(damaged);
+            cluster.start_node_with(damaged, &["--give-up-entry", index]);
+            cluster.wait_for_leader();
+        }
+    }
 }
 
 #[test]

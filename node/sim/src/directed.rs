@@ -1,0 +1,167 @@
+//! Faults that consist of several steps in a certain order, which random faults would hardly ever produce.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use wiber_node::platform::runtime;
+
+use crate::{
+    clients::Clients,
+    cluster::Cluster,
+    count::Count,
+    dice::Dice,
+    host::{End, Host, Place},
+    say,
+};
+
+const TICK: Duration = Duration::from_millis(1);
+/// How often the operator looks for nodes that wait in vain.
+const OPERATOR_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns whether `holds` becomes true within `ms`.
+async fn within(ms: u64, mut holds: impl FnMut() -> bool) -> bool {
+    let held = async {
+        while !holds() {
+            sleep(TICK).await;
+        }
+    };
+    timeout(Duration::from_millis(ms), held).await.is_ok()
+}
+
+fn last_index(host: &Host) -> Option<u64> {
+    Some(host.replica()?.log.last()?.index)
+}
+
+/// Returns the leader, and the other hosts from a random one on.
+fn roles<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Host>)> {
+    let (leaders, mut others): (Vec<&Host>, Vec<&Host>) = cluster
+        .hosts
+        .iter()
+        .map(Arc::as_ref)
+        .partition(|host| host.leads());
+    let first = dice.index(others.len().max(1));
+    others.rotate_left(first);
+    Some((*leaders.first()?, others))
+}
+
+/// Holds back the answers to a leader's last appends until its successor has acknowledged a message. Then strong reads
+/// reach the old leader, and the answers arrive one by one.
+pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
+    let (cluster, network) = (&clients.cluster, &clients.cluster.network);
+    let Some((old, others)) = roles(cluster, dice) else {
+        return;
+    };
+    let before = last_index(old);
+    for other in &others {
+        network.block(other.index, old.index);
+    }
+    within(200, || others.iter().all(|other| last_index(other) > before)).await;
+    for other in &others {
+        network.block(old.index, other.index);
+    }
+    // The leader gives an append up after two seconds.
+    let succeeded = async {
+        within(1_500, || others.iter().any(|other| other.leads())).await;
+        let new = others.iter().find(|other| other.leads())?;
+        Some(clients.publish_once(new.index).await)
+    };
+    if matches!(
+        timeout(Duration::from_millis(1_600), succeeded).await,
+        Ok(Some(true))
+    ) {
+        cluster.world.count(Count::AnswersHeld);
+        clients.start_strong_reads(old.index);
+        tokio::spawn(check_read_index(cluster.clone(), old.index));
+        for _ in 0..8 * others.len() {
+            sleep(dice.pause(1, 6)).await;
+            network.release_answer(others[dice.index(others.len())].index, old.index);
+        }
+    }
+    network.unblock_all();
+}
+
+/// Checks that a node's read index covers all entries that were committed before. Every strong read rests on it, also
+/// those that no simulated client makes: backups and `/readyz`.
+pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
+    let (host, world) = (&cluster.hosts[host], &cluster.world);
+    let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
+        return;
+    };
+    cluster.look();
+    let (committed, process) = (world.oracle().committed(), process as Arc<dyn runtime::Process>);
+    let read = runtime::spawn_in(&process, async move { replica.read_index().await });
+    let Ok(Ok(at)) = read.await else { return };
+    world.count(Count::ReadIndex);
+    if at.index + 1 < committed {
+        let (name, index) = (&host.name, at.index);
+        world.fail(format!(
+            "{name} confirmed the read index {index} after {committed} entries were committed"
+        ));
+    }
+}
+
+/// Lets a bare majority commit an entry. Damages it on a follower that does not know of the commit yet, and keeps the other
+/// nodes that have it down for a while.
+pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
+    let Some((leader, others)) = roles(cluster, dice).filter(|_| cluster.may_lose_a_node()) else {
+        return;
+    };
+    let (followers, behind) = others.split_at(cluster.hosts.len() / 2);
+    let Some((damaged, intact)) = followers.split_first() else {
+        return;
+    };
+    for host in behind {
+        cluster.network.block(leader.index, host.index);
+    }
+    let is_newly_committed = || {
+        let (Some(leading), Some(following)) = (leader.replica(), damaged.replica()) else {
+            return false;
+        };
+        let last = following.log.last();
+        last_index(damaged) == Some(leading.applied_index())
+            && following.log.committed() < last
+            && behind.iter().all(|host| last_index(host) < last_index(damaged))
+    };
+    if within(400, is_newly_committed).await && cluster.may_lose_a_node() {
+        cluster.world.count(Count::LastEntryDamaged);
+        damaged.damage(Place::LastEntry);
+        damaged.order(End::Kill);
+        let down = || intact.iter().chain([&leader]);
+        for host in down() {
+            host.held_down.store(true, Relaxed);
+            host.order(End::PowerLoss);
+        }
+        within(3_000, || {
+            damaged.leads() || behind.iter().any(|host| host.leads())
+        })
+        .await;
+        // At the end of the faults, another node may be meant to stay down.
+        down()
+            .filter(|host| !host.hurry.load(Relaxed))
+            .for_each(|host| host.release());
+    }
+    cluster.network.unblock_all();
+}
+
+/// Acts as the operator of nodes that wait for a member that stays away or has lost its data. Their logs were only torn
+/// by a power failure, which they cannot know.
+pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
+    let doubt = |host: &Arc<Host>| host.replica()?.log.tail_in_doubt();
+    loop {
+        let before: Vec<_> = cluster.hosts.iter().map(doubt).collect();
+        sleep(OPERATOR_PAUSE).await;
+        let is_stuck = !cluster.is_whole() && !cluster.hosts.iter().any(|host| host.leads());
+        if !is_stuck || cluster.hosts.iter().any(|host| host.is_damaged()) {
+            continue;
+        }
+        for (host, before) in cluster.hosts.iter().zip(before) {
+            if let Some(index) = doubt(host).filter(|index| Some(*index) == before) {
+                say!(cluster.world, "RUN", "{} gives up entry {index}", host.name);
+                host.give_up_entry(index);
+            }
+        }
+    }
+}

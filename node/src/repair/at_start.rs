@@ -1,0 +1,97 @@
+//! Repairs a log that does not open because a segment is damaged.
+//!
+//! If another node has the damaged entries, they are replaced in place. Otherwise they were never committed, or the other
+//! nodes have deleted them. The log is then cut at the damage, and the leader sends the rest again.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use tokio::time::sleep;
+use wiber_protocol::{ids::LogId, membership::Member};
+use wiber_storage::{Damage, LogOptions};
+
+use super::{
+    Repairs,
+    copies::{self, Answers, ClosedLog},
+};
+use crate::{
+    platform::{data_dir::REBUILD, runtime},
+    rpc::links::Links,
+    timings::Timings,
+};
+
+/// The pause between two questions to the other nodes.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Connecting takes a moment, so the first rounds without an answer are not reported.
+const QUIET_ROUNDS: u32 = 5;
+
+/// What a repair at the start needs.
+pub(crate) struct AtStart<'a> {
+    pub log: ClosedLog,
+    pub options: &'a LogOptions,
+    pub links: &'a Links,
+    /// The other nodes in `cluster.yaml`. The members are unknown until the log is open.
+    pub others: Vec<Member>,
+    pub timings: &'a Timings,
+    pub repairs: &'a Repairs,
+    /// The value of `--give-up-entry`.
+    pub given_up: Option<u64>,
+}
+
+impl AtStart<'_> {
+    /// Repairs the first `damage` of the log, which `text` describes. Waits while a node that may help does not answer.
+    pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
+        let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
+        let give_up = format!(
+            "If no intact copy is left, restore a backup, or save a copy of the data folder and start this node with \
+             --give-up-entry {from}, which deletes this log entry and all later ones"
+        );
+        for round in 0.. {
+            let found = match gap.and_then(|gap| gap.patch(&[])) {
+                Some(header) => Ok((header, "the rest of the log".to_owned())),
+                None => copies::find(self.links, &self.others, gap, self.timings).await,
+            };
+            match (found, gap) {
+                (Ok((patch, source)), Some(gap)) => {
+                    let disk = self.log.disk.clone();
+                    runtime::blocking(move || patch.write_closed(&*disk)).await??;
+                    self.repairs.repaired(gap, &source);
+                    break;
+                }
+                (Err(answers), _) if !self.may_cut(&damage, &answers) => {
+                    if answers.silent.is_empty() {
+                        let rebuild = if self.others.is_empty() {
+                            String::new()
+                        } else {
+                            format!("; {REBUILD}")
+                        };
+                        bail!("{text}, and no other node can send a copy{rebuild}. {give_up}");
+                    }
+                    if round >= QUIET_ROUNDS {
+                        let silent = answers.silent.join(" or ");
+                        self.repairs
+                            .wait(&format!("{text}; waiting for a copy from {silent}. {give_up}"));
+                    }
+                    sleep(PAUSE).await;
+                }
+                _ => {
+                    tracing::warn!(target: "storage", "{text}: deleting the log from entry {from} on");
+                    let (ClosedLog { dir, disk }, options) = (self.log.clone(), self.options.clone());
+                    runtime::blocking(move || damage.cut(&dir, &options, &*disk)).await??;
+                    self.repairs.0.lock().repairs += 1;
+                    break;
+                }
+            }
+        }
+        self.repairs.end_wait();
+        Ok(())
+    }
+
+    /// Returns whether the other nodes have every committed entry that a cut would delete.
+    fn may_cut(&self, damage: &Damage, answers: &Answers) -> bool {
+        let committed = damage.committed.map(|(term, index)| LogId { term, index });
+        let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();
+        let is_backed = (answers.has_leader || have_all_answered) && answers.last >= committed;
+        is_backed || self.given_up == Some(damage.lost.from)
+    }
+}

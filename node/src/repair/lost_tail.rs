@@ -1,0 +1,151 @@
+//! Settles whether the entries that recovery has removed from the end of the log were acknowledged.
+//!
+//! Until then, the node votes as if it still had them: only for a log that reaches the *bound*, which is the highest log
+//! id that they can have had. Its own log does not, so it cannot lead. Two things lower the bound. A current leader has
+//! all entries that count, so its last entry is enough. And once every member has answered, the longest of their logs
+//! has every entry that is left anywhere. The second rule ends a power failure that tore the logs of all nodes.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use wiber_protocol::{
+    ids::{LogId, RaftId, Vote},
+    membership::Member,
+    rpc::{ReadIndexReply, Request, Response, VoteReply, VoteRequest},
+};
+use wiber_storage::LostTail;
+
+use super::Repairs;
+use crate::{
+    platform::mutant::{self, Mutant},
+    replica::Replica,
+};
+
+/// The pause between two rounds of questions.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The wait is logged after this many rounds. Usually it ends sooner.
+const QUIET_ROUNDS: u32 = 20;
+
+/// The bound of a node that may have lost entries.
+pub(crate) struct Bound(Mutex<Option<LogId>>);
+
+impl Bound {
+    pub(crate) fn of(lost: Option<LostTail>) -> Self {
+        let lost = lost.filter(|_| !mutant::is_broken(Mutant::LostTailForgotten));
+        Self(Mutex::new(lost.map(
+            |LostTail {
+                 last: (term, index), ..
+             }| LogId { term, index },
+        )))
+    }
+
+    /// Returns whether a log that ends at `last` may lack entries that this node has acknowledged.
+    pub(crate) fn is_above(&self, last: Option<LogId>) -> bool {
+        *self.0.lock() > last
+    }
+
+    fn lower_to(&self, last: Option<LogId>) {
+        let mut bound = self.0.lock();
+        *bound = last.min(*bound);
+    }
+}
+
+/// Lowers the bound until this node's log reaches it, and then forgets the loss. `given_up` is the value of
+/// `--give-up-entry`.
+pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
+    let (bound, from) = (replica.log.bound(), lost.from);
+    if given_up == Some(from) {
+        tracing::warn!(target: "storage", "gave up the log entries from {from} on, as --give-up-entry says; remove the option");
+        bound.lower_to(None);
+    }
+    let mut ends = BTreeMap::new();
+    for round in 0.. {
+        let silent = ask_members(&replica, &mut ends).await;
+        if !bound.is_above(replica.log.last()) {
+            break;
+        }
+        let text = waiting(from, &silent);
+        if round == QUIET_ROUNDS {
+            tracing::warn!(target: "storage", "{text}");
+        }
+        repairs.0.lock().lost_tail = Some(text);
+        tokio::time::sleep(PAUSE).await;
+    }
+    bound.lower_to(None);
+    // After an error the log has failed, which stops the node.
+    if replica.log.settle_lost_tail().await.is_ok() {
+        repairs.0.lock().lost_tail = None;
+        tracing::info!(target: "storage", "the removed end of the log is settled: no other member has an entry of it that this node lacks");
+    }
+}
+
+fn waiting(from: u64, silent: &[String]) -> String {
+    let cause = format!(
+        "this node's log was damaged or incomplete from entry {from} on, which may have been acknowledged"
+    );
+    if silent.is_empty() {
+        return format!("{cause}; waiting for a leader to send the entries again");
+    }
+    format!(
+        "{cause}. It helps to elect no leader that may lack the entry, and waits for {}. Start these nodes. If they are \
+         lost for good, restart this node with --give-up-entry {from}",
+        silent.join(" and ")
+    )
+}
+
+/// Asks the other members for their last entries, adds these to `ends`, and lowers the bound. Returns the names of the
+/// members that have never answered.
+async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId>>) -> Vec<String> {
+    let (bound, members) = (replica.log.bound(), replica.other_members());
+    let asked = members.iter().map(|(id, member)| async move {
+        let reply = last_of(replica, *id, member).await?;
+        if leads(replica, *id, member, reply.vote).await {
+            bound.lower_to(reply.last);
+        }
+        Some((*id, reply.last))
+    });
+    ends.extend(join_all(asked).await.into_iter().flatten());
+    let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
+    let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
+    silent.sort();
+    // A log that has lost all entries does not know the members.
+    if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
+        bound.lower_to(ends.values().copied().max().flatten());
+    }
+    silent
+}
+
+/// Asks for a pre-vote that nobody grants. Nodes of all versions answer it with their last entry.
+async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
+    let request = Request::PreVote(VoteRequest {
+        vote: Vote {
+            voted_for: replica.own,
+            ..Vote::default()
+        },
+        last: None,
+        leadership_transfer: false,
+    });
+    match replica
+        .links
+        .to(member)
+        .call(request, Some(id), replica.timings.comparison)
+        .await
+    {
+        Ok(Response::PreVote(reply)) => Some(reply),
+        _ => None,
+    }
+}
+
+/// Returns whether the member that answered with `vote` still leads in that term. The vote alone does not show it: a
+/// former leader keeps its vote over a restart, and may have lost entries itself.
+async fn leads(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
+    if !vote.committed || vote.voted_for != id || vote.term < replica.log.voted_term() {
+        return false;
+    }
+    let link = replica.links.to(member);
+    let answer = link
+        .call(Request::ReadIndex, Some(id), replica.timings.read_index)
+        .await;
+    matches!(answer, Ok(Response::ReadIndex(ReadIndexReply::Ready(at))) if at.term == vote.term)
+}

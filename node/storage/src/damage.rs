@@ -1,0 +1,101 @@
+//! What can be done with a log that does not open because a segment is damaged: its intact entries can be read for
+//! another copy, a [`Gap`] can be filled, or the log can be cut at the damage.
+
+use std::{io, ops::Range, path::Path};
+
+use crate::{
+    api::{LogOptions, Stamp, StoredEntry},
+    disk::Disk,
+    error::OpenError,
+    failure::with_context,
+    format::{FrameSeed, SEGMENT_HEADER_BYTES},
+    gap::Gap,
+    lost_tail::LostTail,
+    recovery::segment_bases,
+    scan::Window,
+    segment::{SegmentId, segment_path},
+    tail::{End, Tail},
+    vote::{SlotKind, Slots, Start},
+};
+
+/// The first damage in the segments of a log that is not open.
+#[derive(Clone, Debug)]
+pub struct Damage {
+    /// `None` if nothing in the files tells which entries are missing.
+    pub gap: Option<Gap>,
+    /// `(term, index)` of an entry that is known to be committed.
+    pub committed: Option<(u64, u64)>,
+    /// The entries that [`Damage::cut`] gives up.
+    pub lost: LostTail,
+    /// The base index and the valid length of the last segment that a cut keeps. `None` if it keeps no entry.
+    pub(crate) kept: Option<(u64, u64)>,
+}
+
+impl Damage {
+    /// Deletes the damaged entry and all later ones. The log then opens with a [`LostTail`]. After a crash in between,
+    /// the log reports damage again.
+    pub fn cut(&self, dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<(), OpenError> {
+        let (mut slots, saved) = Slots::open(disk, dir, SlotKind::Start, options.stamp)?;
+        let (mut start, earlier) = Start::read(&slots, &saved)?;
+        let kept = self.kept.filter(|_| self.lost.from > start.first_index);
+        start.log_end = start.log_end.min(self.lost.from).max(start.first_index);
+        slots.save_twice(&start.encode(Some(self.lost.and(earlier))))?;
+        // The saved commit position may lie in the deleted part.
+        let committed = dir.join(SlotKind::Committed.file_name());
+        match disk.unlink(&committed) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            unlinked => with_context("unlink", &committed, unlinked)?,
+        }
+        with_context("fsync", dir, disk.sync_dir(dir))?;
+        let bases = with_context("list", dir, segment_bases(dir, disk))?;
+        let deleted = bases.into_iter().rev();
+        for base in deleted.filter(|base| kept.is_none_or(|(kept, _)| *base > kept)) {
+            let path = segment_path(dir, base);
+            with_context("unlink", &path, disk.unlink(&path))?;
+            with_context("fsync", dir, disk.sync_dir(dir))?;
+        }
+        if let Some((base, len_bytes)) = kept {
+            let path = segment_path(dir, base);
+            let file = with_context("open", &path, disk.open(&path))?;
+            with_context("truncate", &path, file.set_len(len_bytes))?;
+            with_context("fsync", &path, file.sync_all())?;
+        } else {
+            let end = End::of_emptied_log(start);
+            Tail::create(disk, dir, options.stamp, slots.version, SegmentId(0), end, 0)?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the first of the `wanted` entries from a log that is not open. Stops at damage, at the end of a segment, and
+/// after `max_bytes`. The entries may be ones that recovery would remove.
+pub fn read_closed(
+    dir: &Path,
+    stamp: Stamp,
+    disk: &dyn Disk,
+    wanted: Range<u64>,
+    max_bytes: usize,
+) -> io::Result<Vec<StoredEntry>> {
+    let bases = segment_bases(dir, disk)?;
+    let Some(base) = bases.into_iter().rfind(|base| *base <= wanted.start) else {
+        return Ok(Vec::new());
+    };
+    let mut window = Window::open(disk, &segment_path(dir, base))?;
+    let (seed, mut position) = (FrameSeed::new(stamp, base), SEGMENT_HEADER_BYTES as u64);
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    while bytes < max_bytes
+        && let Some((at, frame)) = window.next_header(seed, position)?
+    {
+        position = at + frame.frame_bytes() as u64;
+        if frame.index < wanted.start {
+            continue;
+        }
+        let is_next = frame.index == wanted.start + entries.len() as u64 && frame.index < wanted.end;
+        let Some(entry) = window.entry(at, &frame)?.filter(|_| is_next) else {
+            break;
+        };
+        bytes += entry.bytes.len();
+        entries.push(entry);
+    }
+    Ok(entries)
+}

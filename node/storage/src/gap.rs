@@ -1,0 +1,142 @@
+//! Replaces damaged frames in place, with entries from another copy of the log.
+//!
+//! The chain of hashes makes this safe. The hash before the damage and the hash after it are known, so other entries
+//! than the original ones are refused. The same entries have the same size, so they fill the gap exactly.
+
+use std::{
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    api::StoredEntry,
+    disk::Disk,
+    failure::{Failure, with_context},
+    format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain},
+    scan::{Scanned, Window},
+};
+
+/// A damaged part of a segment: its header, or consecutive entries.
+#[derive(Clone, Debug)]
+pub struct Gap {
+    file: PathBuf,
+    header: SegmentHeader,
+    /// The position of the first damaged frame, or 0 for the segment's header.
+    position: u64,
+    entries: Range<u64>,
+    hash_before: u64,
+    hash_after: u64,
+    /// The [`crate::state::State::generation`] of an open log when the gap was found.
+    pub(crate) generation: u64,
+}
+
+/// The bytes that fill a [`Gap`].
+#[derive(Debug)]
+pub struct Patch {
+    pub(crate) gap: Gap,
+    bytes: Vec<u8>,
+}
+
+impl Gap {
+    /// Returns the gap of a segment that lacks `header`.
+    pub(crate) fn of_header(file: &Path, header: SegmentHeader) -> Self {
+        Self {
+            file: file.to_owned(),
+            header,
+            position: 0,
+            entries: header.base_index..header.base_index,
+            hash_before: header.prefix_hash,
+            hash_after: header.prefix_hash,
+            generation: 0,
+        }
+    }
+
+    /// Returns the gap after the valid frames of a segment. `end` is the index and the hash at the segment's end, if
+    /// they are known. Returns `None` if nothing tells where the gap ends.
+    pub(crate) fn after(
+        scanned: &Scanned,
+        window: &mut Window,
+        header: SegmentHeader,
+        end: Option<(u64, u64)>,
+    ) -> io::Result<Option<Self>> {
+        let first = scanned.end_index;
+        let after = match window.next_header(header.seed(), scanned.len_bytes)? {
+            Some((_, frame)) if frame.index == first => Some((first + 1, frame.prefix_hash)),
+            Some((_, frame)) => Some((frame.index, frame.hash_before())),
+            None => end,
+        };
+        let after = after.filter(|(end, _)| *end > first);
+        Ok(after.map(|(end, hash_after)| Self {
+            position: scanned.len_bytes,
+            entries: first..end,
+            hash_before: scanned.prefix_hash,
+            hash_after,
+            ..Self::of_header(window.path(), header)
+        }))
+    }
+
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    pub(crate) fn base_index(&self) -> u64 {
+        self.header.base_index
+    }
+
+    /// Returns the indexes of the missing entries. There are none if only the segment's header is damaged.
+    pub fn entries(&self) -> Range<u64> {
+        self.entries.clone()
+    }
+
+    /// Returns the bytes that fill the gap, or `None` unless `entries` are exactly the missing ones.
+    pub fn patch(&self, entries: &[StoredEntry]) -> Option<Patch> {
+        if !entries.iter().map(|entry| entry.index).eq(self.entries()) {
+            return None;
+        }
+        let (mut bytes, mut hash) = (Vec::new(), self.hash_before);
+        if self.position == 0 {
+            bytes.extend(self.header.encode());
+        }
+        let seed = self.header.seed();
+        for entry in entries {
+            let entry_crc = crc32c::crc32c(&entry.bytes);
+            hash = chain(hash, entry.index, entry.term, entry_crc);
+            let frame = FrameHeader {
+                entry_len: u32::try_from(entry.bytes.len()).ok()?,
+                index: entry.index,
+                term: entry.term,
+                flushed_end: self.entries.start,
+                prefix_hash: hash,
+                entry_crc,
+            };
+            bytes.extend(frame.encode(seed, self.position + bytes.len() as u64));
+            bytes.extend_from_slice(&entry.bytes);
+            let padding_bytes = frame.frame_bytes() - FRAME_HEADER_BYTES - entry.bytes.len();
+            bytes.resize(bytes.len() + padding_bytes, 0);
+        }
+        let gap = self.clone();
+        (hash == self.hash_after).then_some(Patch { gap, bytes })
+    }
+}
+
+impl Patch {
+    /// Writes the patch into the files of a log that is not open. For an open log, use [`crate::Log::patch`].
+    pub fn write_closed(&self, disk: &dyn Disk) -> Result<(), crate::OpenError> {
+        Ok(self.write(disk)?)
+    }
+
+    /// Writes and syncs the patch. Creates the segment's file if it is missing.
+    pub(crate) fn write(&self, disk: &dyn Disk) -> Result<(), Failure> {
+        let path = &self.gap.file;
+        let file = match disk.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path),
+            opened => opened,
+        };
+        let file = with_context("open", path, file)?;
+        with_context("write", path, file.write_at(&self.bytes, self.gap.position))?;
+        with_context("fsync", path, file.sync_all())?;
+        let dir = path.parent().unwrap_or(path);
+        with_context("fsync", dir, disk.sync_dir(dir))
+    }
+}

@@ -1,0 +1,220 @@
+//! Finds damage in the files of an open log, and repairs it.
+//!
+//! A read that fails marks its segment as *suspect*. [`Log::find_gaps`] then scans this segment, and [`Log::patch`] fills
+//! the gap. The segment stays suspect until a scan finds nothing.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use super::Log;
+use crate::{
+    api::Done,
+    failure::Failure,
+    format::{SEGMENT_HEADER_BYTES, SegmentHeader},
+    gap::{Gap, Patch},
+    reader::{FrameRange, read_entries},
+    scan::{Window, scan_frames},
+    segment::{Segment, position_of, segment_path},
+    shared::Task,
+    tail::Tail,
+    terms::TermRuns,
+    writer::Writer,
+};
+
+/// The error of a read that has marked its segment as suspect.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Suspected(io::Error);
+
+/// Returns whether a read failed because of damage, so that it may succeed after a repair.
+pub fn is_damage(error: &io::Error) -> bool {
+    error
+        .get_ref()
+        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<Suspected>)
+}
+
+/// The result of [`Log::scrub`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scrubbed {
+    pub bytes: u64,
+    /// The index at which to continue. `None` at the end of the log.
+    pub next: Option<u64>,
+}
+
+impl Log {
+    /// Sets the function that is called whenever a read finds damage. Can be set once.
+    pub fn on_damage(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        drop(self.inner.on_damage.set(wake));
+    }
+
+    /// Returns the error of a read that has found damage, until [`Log::find_gaps`] finds the segment intact.
+    pub fn damage(&self) -> Option<String> {
+        let locked = self.inner.shared.lock();
+        locked
+            .state
+            .segments
+            .iter()
+            .find_map(|segment| segment.suspicion.clone())
+    }
+
+    /// Marks the segment with the entry `index` as suspect, unless a truncation or purge after `generation` explains the
+    /// error. Returns the error for the reader.
+    pub(super) fn suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
+        {
+            let state = &mut self.inner.shared.lock().state;
+            let at = position_of(&state.segments, index).filter(|_| state.generation == generation);
+            let Some(at) = at else { return error };
+            state.segments[at]
+                .suspicion
+                .get_or_insert_with(|| error.to_string());
+        }
+        if let Some(wake) = self.inner.on_damage.get() {
+            wake();
+        }
+        io::Error::new(error.kind(), Suspected(error))
+    }
+
+    /// Checks about `max_bytes` of flushed entries from the index `from` on, in the files. Damage shows in
+    /// [`Log::damage`], and the next index is then in the following segment. May block.
+    pub fn scrub(&self, from: u64, max_bytes: usize) -> Scrubbed {
+        let (generation, from, segment) = {
+            let state = &self.inner.shared.lock().state;
+            let from = from.max(state.first_index);
+            let segment = position_of(&state.segments, from).map(|at| state.segments[at].clone());
+            (state.generation, from, segment)
+        };
+        let Some(segment) = segment.filter(|segment| from < segment.end_index) else {
+            return Scrubbed { bytes: 0, next: None };
+        };
+        let (bytes, next) = self.check(&segment, from, max_bytes).unwrap_or_else(|error| {
+            drop(self.suspect(generation, from, error));
+            (0, segment.end_index)
+        });
+        let next = Some(next);
+        Scrubbed { bytes, next }
+    }
+
+    /// Returns the size of the checked entries, and the index after them.
+    fn check(&self, segment: &Segment, from: u64, max_bytes: usize) -> io::Result<(u64, u64)> {
+        let path = segment_path(&self.inner.dir, segment.base_index);
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        // A handle that is open already would not notice a deleted file.
+        let file = self.inner.disk.open(&path).map_err(named)?;
+        let mut header = [0; SEGMENT_HEADER_BYTES];
+        file.read_at(&mut header, 0).map_err(named)?;
+        if SegmentHeader::decode(&header, self.inner.options.stamp).is_err() {
+            return Err(named(io::Error::other("the header is damaged")));
+        }
+        let range = FrameRange::from(segment, &path, from);
+        let entries = read_entries(&*file, range, from, segment.end_index, max_bytes)?;
+        let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
+        let next = from + entries.len() as u64;
+        // The next check must read the disk, not the cache.
+        let end = segment.nearest(next).1;
+        file.forget_cached(
+            range.position,
+            if next < segment.end_index {
+                end
+            } else {
+                segment.len_bytes
+            },
+        );
+        Ok((bytes, next))
+    }
+
+    /// Scans the suspect segments, and returns the first gap of each one that is damaged. May block.
+    pub fn find_gaps(&self) -> io::Result<Vec<Gap>> {
+        let (generation, first_index, suspects) = {
+            let state = &self.inner.shared.lock().state;
+            let suspects = state
+                .segments
+                .iter()
+                .filter(|segment| segment.suspicion.is_some());
+            (
+                state.generation,
+                state.first_index,
+                suspects.cloned().collect::<Vec<_>>(),
+            )
+        };
+        let mut gaps = Vec::new();
+        for segment in suspects {
+            let mut scanned = Segment::new(segment.id, segment.header);
+            if let Some(mut gap) = self.find_gap(&segment, &mut scanned, first_index)? {
+                gap.generation = generation;
+                gaps.push(gap);
+                continue;
+            }
+            self.inner.shared.open_files.forget(segment.id);
+            let state = &mut self.inner.shared.lock().state;
+            let is_current = state.generation == generation;
+            let known = state.segments.iter_mut().find(|known| known.id == segment.id);
+            if let Some(known) = known.filter(|_| is_current) {
+                known.suspicion = None;
+                // The new points lead readers past damage in purged entries.
+                known.add_points_of(&scanned);
+            }
+        }
+        Ok(gaps)
+    }
+
+    fn find_gap(
+        &self,
+        segment: &Segment,
+        scanned: &mut Segment,
+        first_index: u64,
+    ) -> io::Result<Option<Gap>> {
+        let path = segment_path(&self.inner.dir, segment.base_index);
+        let of_header = Ok(Some(Gap::of_header(&path, segment.header)));
+        let mut window = match Window::open(&*self.inner.disk, &path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return of_header,
+            window => window?.limited_to(segment.len_bytes),
+        };
+        if window.segment_header()? != Some(segment.header.encode()) {
+            return of_header;
+        }
+        let scanned = scan_frames(&mut window, scanned, &mut TermRuns::default(), first_index)?;
+        if segment.end_index <= scanned.end_index.max(first_index) {
+            return Ok(None);
+        }
+        let end = Some((segment.end_index, segment.end_hash));
+        Gap::after(&scanned, &mut window, segment.header, end)
+    }
+
+    /// Writes a patch, and sets `is_written` before it calls `done`. Writes nothing if the log was truncated or purged
+    /// after the gap was found, or if the disk is full.
+    pub fn patch(&self, patch: Patch, is_written: Arc<AtomicBool>, done: Done) {
+        self.command(done, |_, done| Task::Patch {
+            patch: Box::new(patch),
+            is_written,
+            done,
+        });
+    }
+}
+
+impl Writer {
+    pub(crate) fn patch(&mut self, patch: &Patch, is_written: &AtomicBool) -> Result<(), Failure> {
+        let segment = {
+            let state = &self.shared.lock().state;
+            let at = position_of(&state.segments, patch.gap.base_index());
+            let at = at.filter(|_| state.generation == patch.gap.generation);
+            at.map(|at| state.segments[at].clone())
+        };
+        let Some(segment) = segment else { return Ok(()) };
+        match patch.write(&*self.disk) {
+            Err(failure) if failure.is_full() => return Ok(()),
+            written => written?,
+        }
+        is_written.store(true, Ordering::SeqCst);
+        self.shared.open_files.forget(segment.id);
+        if segment.id == self.tail.id {
+            // The tail keeps a copy of the file's last block, which may have been read with the damage.
+            self.tail = Tail::reopen(&*self.disk, &self.dir, &segment, self.tail.end())?;
+        }
+        Ok(())
+    }
+}

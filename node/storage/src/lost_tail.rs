@@ -1,0 +1,78 @@
+//! Remembers that entries were removed from the end of the log, although they may have been acknowledged.
+//!
+//! An invalid last frame is either a write that a crash interrupted, or a flushed entry that was damaged later. The files
+//! cannot tell which (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, 3.3.3). So
+//! the log removes the frame and reports a [`LostTail`] at every opening, until the caller has settled the question.
+
+use std::io;
+
+use crate::{
+    format::{FRAME_HEADER_BYTES, FrameSeed, u64_at},
+    scan::{Window, is_zero_from},
+};
+
+/// Entries that the log may have had on disk, and no longer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostTail {
+    /// The index of the first removed entry.
+    pub from: u64,
+    /// No removed entry has a higher `(term, index)`. The index is `u64::MAX` if the number of entries is unknown.
+    pub last: (u64, u64),
+}
+
+impl LostTail {
+    pub(crate) const BYTES: usize = 32;
+
+    /// Returns the loss of any number of entries from `from` on, whose terms are at most `term`.
+    pub(crate) fn open_ended(from: u64, term: u64) -> Self {
+        Self {
+            from,
+            last: (term, u64::MAX),
+        }
+    }
+
+    /// Returns a loss that covers this one and an `earlier` one.
+    pub(crate) fn and(self, earlier: Option<Self>) -> Self {
+        earlier.map_or(self, |earlier| Self {
+            from: self.from.min(earlier.from),
+            last: self.last.max(earlier.last),
+        })
+    }
+
+    /// Encodes a loss. Zeros stand for none.
+    pub(crate) fn encode(lost: Option<Self>) -> [u8; Self::BYTES] {
+        let words = lost.map_or([0; 4], |lost| [1, lost.from, lost.last.0, lost.last.1]);
+        let mut out = [0; Self::BYTES];
+        for (place, word) in out.chunks_exact_mut(8).zip(words) {
+            place.copy_from_slice(&word.to_le_bytes());
+        }
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        (bytes.len() == Self::BYTES && u64_at(bytes, 0) == 1).then(|| Self {
+            from: u64_at(bytes, 8),
+            last: (u64_at(bytes, 16), u64_at(bytes, 24)),
+        })
+    }
+}
+
+/// Returns `(term, index)` of the last frame from `position` on, if it is certain that no further frame followed it.
+pub(crate) fn last_frame(
+    window: &mut Window,
+    seed: FrameSeed,
+    position: u64,
+) -> io::Result<Option<(u64, u64)>> {
+    let (mut last, mut end) = (None, position);
+    while let Some((at, frame)) = window.next_header(seed, end)? {
+        end = at + frame.frame_bytes() as u64;
+        last = Some((at, frame));
+    }
+    let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
+        return Ok(None);
+    };
+    // Zeros that begin within the frame may have replaced further frames.
+    let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
+    let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
+    Ok(is_certain.then_some((frame.term, frame.index)))
+}

@@ -1,0 +1,236 @@
+//! Tests the repair of damaged segments with the entries of another copy, and the memory of a lost tail.
+
+use std::{path::Path, sync::Arc};
+
+use wiber_storage::{Damage, Disk as _, Gap, LostTail, MemoryDisk, OpenError, Patch, is_damage, read_closed};
+
+use crate::{
+    recovery::{FRAME, Files, HEADER, disk_with, flushed_one_by_one, refused, segment, three_segments},
+    support::{Acks, DIR, Driven, STAMP, entries, entry, options},
+};
+
+fn open(disk: &MemoryDisk) -> Result<Driven, OpenError> {
+    Driven::open(disk, options(1 << 20, 0))
+}
+
+fn damage_of(error: OpenError) -> Damage {
+    match error {
+        OpenError::Damaged {
+            damage: Some(damage), ..
+        } => *damage,
+        other => panic!("{other}"),
+    }
+}
+
+fn patch_for(gap: &Gap) -> Patch {
+    gap.patch(&entries(gap.entries(), 1, 100))
+        .expect("the original entries")
+}
+
+fn flipped(files: &Files, base: u64, at: usize) -> Files {
+    let mut files = files.clone();
+    files.get_mut(&segment(base)).unwrap()[at] ^= 0x10;
+    files
+}
+
+/// Repairs the files of [`three_segments`] until they open, and checks all entries.
+fn repair_closed(files: &Files) {
+    let disk = disk_with(files);
+    for _ in 0..5 {
+        match open(&disk) {
+            Ok(driven) => {
+                assert_eq!(driven.recovered.lost, None);
+                return assert_eq!(driven.read_all(), entries(0..9, 1, 100));
+            }
+            Err(error) => patch_for(&damage_of(error).gap.unwrap())
+                .write_closed(&disk)
+                .unwrap(),
+        }
+    }
+    panic!("the repairs do not end");
+}
+
+/// Scrubs the whole log and fills its gaps. Returns the number of patches.
+fn repair_open(driven: &mut Driven) -> usize {
+    let (mut next, mut patches) = (Some(0), 0);
+    while let Some(from) = next {
+        next = driven.log.scrub(from, 200).next;
+    }
+    while driven.log.damage().is_some() {
+        for gap in driven.log.find_gaps().unwrap() {
+            driven
+                .log
+                .patch(patch_for(&gap), Arc::default(), Acks::default().done());
+            driven.turn();
+            patches += 1;
+        }
+        assert!(patches < 10, "the repairs do not end");
+    }
+    patches
+}
+
+#[test]
+fn any_flipped_byte_of_a_closed_log_is_repaired_in_place() {
+    let files = three_segments();
+    for (base, frames) in [(0, 3), (3, 3), (6, 2)] {
+        for at in 0..HEADER + frames * FRAME {
+            repair_closed(&flipped(&files, base, at));
+        }
+    }
+}
+
+#[test]
+fn missing_shortened_and_zeroed_segments_are_repaired() {
+    for base in [0, 3] {
+        let mut files = three_segments();
+        files.get_mut(&segment(base)).unwrap()[..HEADER + FRAME + 70].fill(0);
+        repair_closed(&files);
+        files.get_mut(&segment(base)).unwrap().truncate(10);
+        repair_closed(&files);
+        files.remove(&segment(base));
+        repair_closed(&files);
+    }
+}
+
+#[test]
+fn other_entries_than_the_original_ones_fill_no_gap() {
+    for at in [HEADER + FRAME + 8, HEADER + FRAME + 60] {
+        let gap = damage_of(refused(&flipped(&three_segments(), 3, at)))
+            .gap
+            .unwrap();
+        assert_eq!(gap.entries(), 4..5);
+        for wrong in [
+            vec![],
+            vec![entry(4, 2, 100, 0)],
+            vec![entry(4, 1, 100, 1)],
+            entries(4..6, 1, 100),
+        ] {
+            assert!(gap.patch(&wrong).is_none());
+        }
+    }
+}
+
+#[test]
+fn the_scrubber_finds_any_flipped_byte_of_an_open_log() {
+    let files = three_segments();
+    for base in [3, 6] {
+        for at in 0..HEADER + 3 * FRAME {
+            let disk = disk_with(&files);
+            let mut driven = open(&disk).unwrap();
+            disk.flip_byte(&segment(base), at);
+            assert_eq!(repair_open(&mut driven), 1, "byte {at} of {base}");
+            driven.store(entries(9..10, 1, 100));
+            assert_eq!(open(&disk).unwrap().read_all(), entries(0..10, 1, 100));
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_is_deleted_under_an_open_log_is_written_again() {
+    for base in [3, 6] {
+        let disk = disk_with(&three_segments());
+        let mut driven = open(&disk).unwrap();
+        disk.unlink(&segment(base)).unwrap();
+        assert_eq!(repair_open(&mut driven), 2);
+        driven.store(entries(9..10, 1, 100));
+        assert_eq!(open(&disk).unwrap().read_all(), entries(0..10, 1, 100));
+    }
+}
+
+#[test]
+fn a_patch_is_not_written_after_a_truncation() {
+    let disk = disk_with(&three_segments());
+    let mut driven = open(&disk).unwrap();
+    disk.flip_byte(&segment(6), HEADER + FRAME + 60);
+    assert!(is_damage(&driven.log.read(7, 8, 1_000).unwrap_err()));
+    let gaps = driven.log.find_gaps().unwrap();
+    driven.log.truncate_after(Some(6), Acks::default().done());
+    driven.store(entries(7..9, 2, 40));
+    driven
+        .log
+        .patch(patch_for(&gaps[0]), Arc::default(), Acks::default().done());
+    driven.turn();
+    assert_eq!(open(&disk).unwrap().read_all()[7..], entries(7..9, 2, 40));
+}
+
+#[test]
+fn damage_in_a_purged_entry_needs_no_repair() {
+    for at in HEADER..HEADER + 2 * FRAME {
+        let disk = disk_with(&three_segments());
+        let mut driven = open(&disk).unwrap();
+        driven.log.purge(1, 4, Acks::default().done());
+        driven.turn();
+        disk.flip_byte(&segment(3), at);
+        assert_eq!(repair_open(&mut driven), 0, "byte {at}");
+        assert_eq!(driven.read_all(), entries(5..9, 1, 100), "byte {at}");
+        assert_eq!(
+            open(&disk).unwrap().read_all(),
+            entries(5..9, 1, 100),
+            "byte {at}"
+        );
+    }
+}
+
+#[test]
+fn a_closed_log_gives_its_intact_entries_to_another_copy() {
+    let disk = disk_with(&flipped(&three_segments(), 3, HEADER + FRAME + 8));
+    let read = |wanted| read_closed(Path::new(DIR), STAMP, &disk, wanted, 1_000).unwrap();
+    assert_eq!(read(1..2), entries(1..2, 1, 100));
+    assert_eq!(read(3..9), entries(3..4, 1, 100));
+    assert_eq!(read(4..9), []);
+    assert_eq!(read(5..9), entries(5..6, 1, 100));
+}
+
+/// Regression: a flipped bit in the last entry passed for an interrupted write, and the message was lost.
+#[test]
+fn a_removed_tail_is_reported_until_it_is_settled() {
+    let files = flushed_one_by_one(3, 1 << 20);
+    let mut cut_off = files.clone();
+    cut_off
+        .get_mut(&segment(0))
+        .unwrap()
+        .truncate(HEADER + 2 * FRAME + 60);
+    let mut zeroed = files.clone();
+    zeroed.get_mut(&segment(0)).unwrap()[HEADER + 2 * FRAME + 60..].fill(0);
+    let unknown = (u64::MAX, u64::MAX);
+    for (files, last) in [
+        (flipped(&files, 0, HEADER + 2 * FRAME + 60), (1, 2)),
+        (flipped(&files, 0, HEADER + 2 * FRAME + 8), unknown),
+        (cut_off, unknown),
+        (zeroed, unknown),
+    ] {
+        let (disk, lost) = (disk_with(&files), Some(LostTail { from: 2, last }));
+        assert_eq!(open(&disk).unwrap().recovered.lost, lost);
+        disk.crash(1);
+        let mut driven = open(&disk).unwrap();
+        assert_eq!((driven.recovered.lost, driven.recovered.cut_bytes), (lost, 0));
+        driven.log.settle_lost_tail(Acks::default().done());
+        driven.turn();
+        assert_eq!(open(&disk).unwrap().recovered.lost, None);
+    }
+}
+
+#[test]
+fn a_cut_at_the_damage_survives_a_power_failure_at_any_step() {
+    let mut without_start = three_segments();
+    without_start.remove(&segment(0));
+    for (files, kept) in [
+        (flipped(&three_segments(), 3, HEADER + FRAME), 4),
+        (without_start, 0),
+    ] {
+        for steps in 0..20 {
+            let disk = disk_with(&files);
+            let cut = |error| damage_of(error).cut(Path::new(DIR), &options(1 << 20, 0), &disk);
+            disk.cut_power_after(steps);
+            let is_done = cut(refused(&files)).is_ok();
+            disk.crash(steps);
+            if let Err(error) = open(&disk) {
+                assert!(!is_done);
+                cut(error).unwrap();
+            }
+            let driven = open(&disk).unwrap();
+            assert_eq!(driven.read_all(), entries(0..kept, 1, 100), "after {steps} steps");
+            assert_eq!(driven.recovered.lost.map(|lost| lost.from), Some(kept));
+        }
+    }
+}
