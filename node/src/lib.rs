@@ -25,6 +25,7 @@ pub mod nats;
 pub mod new_cluster;
 pub mod node;
 pub mod origin;
+pub mod output_budget;
 pub mod peer;
 pub mod platform;
 mod program;

@@ -3,11 +3,12 @@
 mod capacity;
 mod clock;
 mod groups;
+mod load;
 mod members;
 mod nats;
 mod times;
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use wiber_protocol::status::{Activity, NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Histogram, Kind, Page};
@@ -18,7 +19,7 @@ pub use self::times::render_older;
 /// than the lease of any network.
 const MAJORITY_LOST_MS: u64 = 5_000;
 
-/// The counters since the process started. All of them only rise, except for those of open connections.
+/// The counters since the process started. All of them only rise, except for those of open connections and waiting output.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// The number of committed records that clients published on this node.
@@ -36,6 +37,10 @@ pub struct Counters {
     pub delivered: AtomicU64,
     pub connections_open: AtomicU64,
     pub connections_total: AtomicU64,
+    /// The memory of the output that waits for the clients of all ports.
+    pub output_bytes: AtomicUsize,
+    /// The number of clients of all ports that were disconnected because they read too slowly.
+    pub slow_clients: AtomicU64,
     /// The number of RPC frames accepted from other nodes.
     pub rpc_received: AtomicU64,
     /// The number of refused RPC requests: they were for another cluster or Raft id, or this node was still starting.
@@ -101,6 +106,7 @@ pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> P
     capacity::render(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
+    load::render(&mut page, counters);
     nats::render(&mut page, counters);
     times::render(&mut page, status, counters);
     page

@@ -43,6 +43,7 @@ use crate::{
         rejoin,
     },
     nats,
+    output_budget::OutputBudget,
     peer::{self, handlers::Handlers, server::Server},
     platform::{
         connection_limits::ConnectionLimits, faults::FaultyProbes, machine::Machine, ports::Ports,
@@ -217,7 +218,7 @@ impl Node {
             disk: start.machine.disk.clone(),
         };
         Self {
-            server: server(&configured, &local, &links, &operator, closed_log),
+            server: server(&configured, &local, &links, &operator, &clients, closed_log),
             machine: start.machine,
             log_dir: start.log_dir,
             log_options: start.log_options,
@@ -518,6 +519,7 @@ fn clients(local: &Local, replica: &ReplicaCell, config: &ClusterConfig, lag_rec
         cursors: Arc::default(),
         lines: LineCache::default(),
         memory_budget: MemoryBudget::new(),
+        output: Arc::new(OutputBudget::new(local.counters.clone())),
         max_message_bytes: config.limits.max_message_bytes,
         lag_records,
     })
@@ -528,6 +530,7 @@ fn server(
     local: &Arc<Local>,
     links: &Arc<Links>,
     operator: &Operator,
+    clients: &Clients,
     closed_log: ClosedLog,
 ) -> Arc<Server> {
     let (names, replica) = (&operator.names, &operator.replica);
@@ -542,7 +545,7 @@ fn server(
         local: local.clone(),
         names: names.clone(),
         inbound: Inbound::default(),
-        nats: nats::Hub::new(local.counters.clone()),
+        nats: nats::Hub::new(clients.output.clone()),
         replica: replica.clone(),
         handlers: Handlers {
             local: local.clone(),

@@ -5,13 +5,17 @@
 
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
 use wiber_protocol::{
     event::EventKind,
+    ids::LogId,
     line::{Ended, HandedOut, Reply},
 };
 
-use super::{Clients, responder::Delivery, subscription::Form};
+use super::{
+    Clients,
+    responder::{Delivery, Pages},
+    subscription::Form,
+};
 use crate::{
     consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
     metrics::count_many,
@@ -35,7 +39,7 @@ pub(super) struct Member {
     pub group: String,
     /// Identifies this subscription on its connection. Later subscriptions of the connection have higher numbers.
     pub number: u64,
-    pub deliveries: mpsc::Sender<Delivery>,
+    pub deliveries: Pages,
 }
 
 impl Member {
@@ -79,6 +83,7 @@ impl Member {
                 end: rest[span - 1].offset + 1,
                 ..Query::new(&self.key.0, Start::AtLeast(first.offset))
             };
+            let room = self.deliveries.room().await;
             let (page, next) = match self.replica.query(&query, PAGE_BYTES).await {
                 Ok((page, _)) if page.is_empty() => (page, query.end),
                 Ok((page, unread)) => (page, unread.next_offset()),
@@ -91,14 +96,18 @@ impl Member {
                 }
             };
             let (passed, later) = rest.split_at(rest.partition_point(|delivered| delivered.offset < next));
-            self.write(&page, passed, handle.receipt(passed)).await?;
-            for DeliveredRecord { offset, .. } in passed {
-                if page
-                    .binary_search_by_key(offset, |committed| committed.offset)
-                    .is_err()
-                {
-                    handle.report_deleted(*offset).await;
-                }
+            let deleted: Vec<u64> = passed
+                .iter()
+                .map(|delivered| delivered.offset)
+                .filter(|offset| {
+                    page.binary_search_by_key(offset, |committed| committed.offset)
+                        .is_err()
+                })
+                .collect();
+            drop(room);
+            self.write(page, passed, handle.receipt(passed)).await?;
+            for offset in deleted {
+                handle.report_deleted(offset).await;
             }
             rest = later;
         }
@@ -123,9 +132,14 @@ impl Member {
     }
 
     /// Delivers the records of a page that belong to this member.
-    async fn write(&self, page: &[Committed], delivered: &[DeliveredRecord], receipt: Receipt) -> Option<()> {
+    async fn write(
+        &self,
+        page: Vec<Committed>,
+        delivered: &[DeliveredRecord],
+        receipt: Receipt,
+    ) -> Option<()> {
         let (mut lines, mut count, mut last) = (Vec::new(), 0, None);
-        for (committed, wanted) in page.iter().zip(self.wanted(page, delivered)) {
+        for (committed, wanted) in page.iter().zip(self.wanted(&page, delivered)) {
             let Some(wanted) = wanted else { continue };
             let how = HandedOut {
                 group: Some((&self.group, wanted.delivery)),
@@ -136,10 +150,12 @@ impl Member {
             last = Some(committed);
         }
         let Some(last) = last else { return Some(()) };
+        // Only the lines may wait for the client.
+        let [first, last] = [&page[0], last].map(Place::of);
+        drop(page);
         self.deliver(Some(lines), false, Some(receipt)).await?;
         count_many(&self.clients.counters.delivered, count);
         let trace = &self.clients.trace;
-        let first = page.first().unwrap_or(last);
         if trace.allow_step(
             EventKind::Deliver,
             trace.follows(&(first.log_id.index..=last.log_id.index)),
@@ -168,7 +184,24 @@ impl Member {
             last,
             receipt,
         };
-        self.deliveries.send(delivery).await.ok()
+        self.deliveries.send(delivery).await
+    }
+}
+
+/// The position of a record, for the trace.
+struct Place {
+    offset: u64,
+    lamport: u64,
+    log_id: LogId,
+}
+
+impl Place {
+    fn of(committed: &Committed) -> Self {
+        Self {
+            offset: committed.offset,
+            lamport: committed.lamport,
+            log_id: committed.log_id,
+        }
     }
 }
 

@@ -26,6 +26,7 @@ pub use subscription::LAG_RECORDS;
 use crate::{
     consumer_groups::Coordinators,
     metrics::Counters,
+    output_budget::OutputBudget,
     publish::Stamper,
     replica::{Replica, ReplicaCell},
     security::Gate,
@@ -45,8 +46,10 @@ pub struct Clients {
     /// The number of running subscriptions of all connections.
     pub cursors: Arc<AtomicUsize>,
     pub lines: LineCache,
-    /// Limits the memory that all connections together use.
+    /// Limits the memory of the input of all connections.
     pub memory_budget: MemoryBudget,
+    /// Limits the memory of their output.
+    pub output: Arc<OutputBudget>,
     /// Maximum size of a message body, in bytes.
     pub max_message_bytes: usize,
     /// The lag, in records, above which a subscriber gets a `LAG` line.

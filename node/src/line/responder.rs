@@ -23,7 +23,13 @@ use super::{
     connection::{self, Output},
     subscription::{Cursor, Form, Subscription, SubscriptionContext, TopicCursor},
 };
-use crate::{consumer_groups::Membership, replica::Replica, security::Rights};
+use crate::{
+    consumer_groups::Membership,
+    output_budget::{Account, Charge},
+    platform::pauses::share_thread,
+    replica::Replica,
+    security::Rights,
+};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -57,18 +63,26 @@ pub(super) async fn run(
     address: Option<SocketAddr>,
 ) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
+    let account = Account::open(&clients.output);
     let mut responder = Responder {
         write,
         out: Vec::new(),
         clients,
         rights,
         address,
-        pages,
+        pages: Pages {
+            queue: pages,
+            account: account.clone(),
+        },
         subscriptions: BTreeMap::new(),
         last_number: 0,
         own_writes: OwnWrites::default(),
     };
-    let finished = responder.answer_all(steps, deliveries).await;
+    let finished = tokio::select! {
+        biased;
+        finished = responder.answer_all(steps, deliveries) => finished,
+        () = account.disconnected() => Err(Disconnected),
+    };
     if finished.is_ok() {
         connection::close(responder.write).await;
     }
@@ -81,7 +95,7 @@ struct Responder {
     rights: Rights,
     /// The client's address, if it has one.
     address: Option<SocketAddr>,
-    pages: mpsc::Sender<Delivery>,
+    pages: Pages,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
@@ -114,18 +128,45 @@ pub(super) struct Delivery {
     pub receipt: Option<crate::consumer_groups::Receipt>,
 }
 
+/// The way from the subscriptions of a connection to its responder.
+#[derive(Clone)]
+pub(super) struct Pages {
+    queue: mpsc::Sender<Queued>,
+    account: Arc<Account>,
+}
+
+/// A page that counts towards the output budget while it waits.
+type Queued = (Delivery, Charge);
+
+impl Pages {
+    /// Waits until the next page may be read. The result must be kept until the page is complete.
+    pub(super) async fn room(&self) -> Charge {
+        share_thread().await;
+        self.account.room_for_page().await
+    }
+
+    /// Returns `None` if the connection is closed.
+    pub(super) async fn send(&self, delivery: Delivery) -> Option<()> {
+        let charge = self
+            .account
+            .charge(delivery.page.as_ref().map_or(0, Vec::capacity));
+        self.queue.send((delivery, charge)).await.ok()
+    }
+}
+
 impl Responder {
     async fn answer_all(
         &mut self,
         mut steps: mpsc::Receiver<Step>,
-        mut deliveries: mpsc::Receiver<Delivery>,
+        mut deliveries: mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         loop {
+            share_thread().await;
             let step = tokio::select! {
                 biased;
                 step = steps.recv() => step,
                 Some(delivery) = deliveries.recv() => {
-                    self.deliver(&delivery)?;
+                    self.deliver(delivery)?;
                     self.flush_if_idle(&steps, &deliveries).await?;
                     continue;
                 }
@@ -162,14 +203,14 @@ impl Responder {
             }
             // A client that keeps sending commands must still get the records of its subscriptions.
             if let Ok(delivery) = deliveries.try_recv() {
-                self.deliver(&delivery)?;
+                self.deliver(delivery)?;
             }
             self.flush_if_idle(&steps, &deliveries).await?;
         }
     }
 
     /// Adds a page to the output, unless its subscription has ended or was replaced.
-    fn deliver(&mut self, delivery: &Delivery) -> Result<(), Disconnected> {
+    fn deliver(&mut self, (delivery, _charge): Queued) -> Result<(), Disconnected> {
         let is_current = self
             .subscriptions
             .get(&delivery.key)
@@ -190,7 +231,7 @@ impl Responder {
     async fn flush_if_idle(
         &mut self,
         steps: &mpsc::Receiver<Step>,
-        deliveries: &mpsc::Receiver<Delivery>,
+        deliveries: &mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         if self.out.len() >= FLUSH_BYTES || (steps.is_empty() && deliveries.is_empty()) {
             self.flush().await?;
@@ -200,8 +241,11 @@ impl Responder {
 
     async fn flush(&mut self) -> Result<(), Disconnected> {
         if !self.out.is_empty() {
+            let account = &self.pages.account;
+            let _charge = (self.out.capacity() > KEPT_OUT_BYTES).then(|| account.charge(self.out.capacity()));
             self.write.write_all(&self.out).await?;
             self.write.flush().await?;
+            account.written(self.out.len());
             self.out.clear();
             self.out.shrink_to(KEPT_OUT_BYTES);
         }

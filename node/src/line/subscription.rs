@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::mpsc, time::Instant};
+use tokio::time::Instant;
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     ids::LogId,
@@ -28,7 +28,11 @@ use wiber_protocol::{
 pub use self::lag::LAG_RECORDS;
 use self::lag::Lag;
 pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCursor};
-use super::{Clients, lines::Lines, responder::Delivery};
+use super::{
+    Clients,
+    lines::Lines,
+    responder::{Delivery, Pages},
+};
 use crate::{
     metrics::count_many,
     read::fetch::{Committed, FetchError},
@@ -70,7 +74,7 @@ pub(super) struct SubscriptionContext {
     pub key: (String, Form),
     /// The number of this subscription on its connection. Later subscriptions have higher numbers.
     pub number: u64,
-    pub deliveries: mpsc::Sender<Delivery>,
+    pub deliveries: Pages,
 }
 
 /// A subscription that is ready to run as a task.
@@ -211,7 +215,10 @@ impl SubscriptionContext {
             // This call must come before the read, so that a record that arrives during the read wakes the
             // subscription.
             cursor.mark_unchanged();
-            let page = match cursor.page(self).await {
+            let room = self.deliveries.room().await;
+            let page = cursor.page(self).await;
+            drop(room);
+            let page = match page {
                 Ok(page) => page,
                 Err(FetchError::Incomplete) => continue,
                 Err(error) => return self.end(error, &cursor.place()).await,
@@ -225,8 +232,11 @@ impl SubscriptionContext {
                 }
                 continue;
             };
-            self.tell_lag(&mut lag, &cursor, page.count).await?;
-            self.deliver(Some(page.lines), false).await?;
+            let mut lines = page.lines;
+            if let Some(line) = self.lag_line(&mut lag, &cursor, page.count) {
+                lines.splice(..0, line);
+            }
+            self.deliver(Some(lines), false).await?;
             let first_index = next_index
                 .replace(page.last.index + 1)
                 .unwrap_or(u64::MAX)
@@ -259,17 +269,14 @@ impl SubscriptionContext {
         Ok(lines.inspect(|lines| cache.put(*form, name, lines.clone())))
     }
 
-    /// Sends a `LAG` line if the client is too far behind. `page` is the number of records in the next page.
-    async fn tell_lag(&self, lag: &mut Lag, cursor: &Cursor, page: usize) -> Option<()> {
+    /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.
+    fn lag_line(&self, lag: &mut Lag, cursor: &Cursor, page: usize) -> Option<Vec<u8>> {
         let now = Instant::now();
         if self.key.1 != Form::Record || !lag.is_due(now) || !cursor.has_more(&self.replica) {
-            return Some(());
+            return None;
         }
         let behind = cursor.behind(&self.replica) + page as u64;
-        match lag.check(now, &self.key.0, behind) {
-            Some(line) => self.deliver(Some(line), false).await,
-            None => Some(()),
-        }
+        lag.check(now, &self.key.0, behind)
     }
 
     /// Ends the subscription and tells the client the reason.
@@ -304,7 +311,7 @@ impl SubscriptionContext {
             last,
             receipt: None,
         };
-        self.deliveries.send(delivery).await.ok()
+        self.deliveries.send(delivery).await
     }
 
     /// Pauses if the node has many subscriptions. Meanwhile, more records arrive and share a page, which saves CPU

@@ -34,6 +34,7 @@ fn clients() -> Arc<Clients> {
         cursors: Arc::default(),
         lines: LineCache::default(),
         memory_budget: MemoryBudget::new(),
+        output: Arc::default(),
         max_message_bytes: MAX_BODY_BYTES,
         lag_records: LAG_RECORDS,
     })

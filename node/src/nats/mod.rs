@@ -31,7 +31,8 @@ use self::{
 };
 use crate::{
     line::Clients,
-    metrics::{Counters, count, uncount},
+    metrics::{count, uncount},
+    output_budget::OutputBudget,
     platform::runtime,
     security::Gate,
 };
@@ -47,8 +48,8 @@ pub struct Hub {
 }
 
 impl Hub {
-    pub fn new(counters: Arc<Counters>) -> Arc<Self> {
-        let router = Mutex::new(Router::new(counters));
+    pub fn new(budget: Arc<OutputBudget>) -> Arc<Self> {
+        let router = Mutex::new(Router::new(budget));
         let subscribed = Notify::new();
         Arc::new(Self { router, subscribed })
     }

@@ -1,28 +1,26 @@
 //! The bytes that wait to be sent on one connection. Adding bytes never waits, so the caller must watch the backlog.
 
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::op::Message;
+use crate::{
+    metrics::{Counters, count},
+    output_budget::{Holder, OutputBudget},
+};
 
 /// Small writes are collected into chunks of about this size.
 const CHUNK_BYTES: usize = 32 << 10;
 /// A body of at least this size is copied only once, and all outboxes share the copy.
 const SHARED_BODY_BYTES: usize = 16 << 10;
 
-/// The memory of the chunks in all outboxes. Clones share the count.
-#[derive(Clone, Default)]
-pub(super) struct Memory(Arc<AtomicUsize>);
+/// Counts the chunks of all outboxes towards the node's budget.
+#[derive(Clone)]
+pub(super) struct Memory(pub Arc<OutputBudget>);
 
 /// Bytes that count towards a [`Memory`] until they are dropped.
 struct Counted(Vec<u8>, Memory);
@@ -35,17 +33,13 @@ impl AsRef<[u8]> for Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.1.0.fetch_sub(self.0.capacity(), Relaxed);
+        self.1.0.release(self.0.capacity());
     }
 }
 
 impl Memory {
-    pub(super) fn bytes(&self) -> usize {
-        self.0.load(Relaxed)
-    }
-
     fn count(&self, bytes: Vec<u8>) -> Bytes {
-        self.0.fetch_add(bytes.capacity(), Relaxed);
+        self.0.add(bytes.capacity());
         Bytes::from_owner(Counted(bytes, self.clone()))
     }
 
@@ -68,6 +62,8 @@ struct Queue {
     chunks: VecDeque<(Bytes, u64)>,
     /// The total size of `chunks`.
     bytes: usize,
+    /// Since when the first chunk has waited without progress. `None` if there are no chunks.
+    since: Option<Instant>,
     /// The bytes after the last chunk.
     open: Vec<u8>,
     open_messages: u64,
@@ -78,6 +74,7 @@ struct Queue {
 impl Queue {
     fn push(&mut self, chunk: Bytes) {
         self.bytes += chunk.len();
+        self.since.get_or_insert_with(Instant::now);
         self.chunks
             .push_back((chunk, std::mem::take(&mut self.open_messages)));
     }
@@ -86,6 +83,18 @@ impl Queue {
         let mut open = std::mem::take(&mut self.open);
         open.shrink_to_fit();
         self.push(memory.count(open));
+    }
+}
+
+impl Holder for Outbox {
+    fn waiting(&self) -> Option<(usize, Instant)> {
+        let queue = self.queue.lock();
+        Some((queue.bytes, queue.since?))
+    }
+
+    fn disconnect(&self, counters: &Counters) {
+        count(&counters.nats_slow_consumers);
+        self.close();
     }
 }
 
@@ -146,6 +155,7 @@ impl Outbox {
         let taken = Bytes::copy_from_slice(&chunk.split_to(chunk.len().min(2 * CHUNK_BYTES)));
         queue.chunks.pop_front_if(|(chunk, _)| chunk.is_empty());
         queue.bytes -= taken.len();
+        queue.since = (!queue.chunks.is_empty()).then(Instant::now);
         Some(taken)
     }
 

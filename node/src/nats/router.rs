@@ -19,7 +19,7 @@ use super::{
     outbox::{Memory, Outbox},
     subjects::Patterns,
 };
-use crate::metrics::{Counters, count};
+use crate::{metrics::Counters, output_budget::OutputBudget};
 
 /// Maximum number of subscriptions of this node's clients, and the maximum total size of their subjects, queue groups
 /// and ids. Further subscriptions are refused.
@@ -27,8 +27,6 @@ const MAX_SUBSCRIPTIONS: usize = 100_000;
 const MAX_SUBSCRIPTION_BYTES: usize = 16 << 20;
 /// A client with a larger backlog is disconnected as a slow consumer.
 const MAX_CLIENT_BACKLOG: usize = 64 << 20;
-/// While all outboxes together take more memory, the client with the largest backlog is disconnected.
-const MAX_MEMORY: usize = 256 << 20;
 /// While another node has a larger backlog, messages for it are dropped. Changes of subscriptions must not be dropped,
 /// so at twice this size the connection is closed, and the next one repeats all subscriptions.
 const MAX_NODE_BACKLOG: usize = 32 << 20;
@@ -126,7 +124,7 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(counters: Arc<Counters>) -> Self {
+    pub(super) fn new(budget: Arc<OutputBudget>) -> Self {
         Self {
             subscribers: Patterns::default(),
             connections: BTreeMap::new(),
@@ -134,13 +132,14 @@ impl Router {
             subscribed: (0, 0),
             last_id: 0,
             work_bytes: 0,
-            memory: Memory::default(),
-            counters,
+            counters: budget.counters.clone(),
+            memory: Memory(budget),
         }
     }
 
     pub(super) fn add_client(&mut self) -> (ConnectionId, Arc<Outbox>) {
         let outbox = Outbox::new(self.memory.clone());
+        self.memory.0.register(Arc::<Outbox>::downgrade(&outbox));
         (
             self.add(Party::Client(outbox.clone(), Options::default())),
             outbox,
@@ -290,33 +289,16 @@ impl Router {
         });
     }
 
-    /// Disconnects slow consumers until the backlog of `outbox` and the memory of all outboxes are within their limits.
+    /// Disconnects slow consumers until the backlog of `outbox` and the output of all ports are within their limits.
     pub(super) fn limit_backlog(&self, outbox: &Outbox) {
         if outbox.backlog() > MAX_CLIENT_BACKLOG {
-            self.disconnect(outbox);
+            self.memory.0.disconnect(outbox);
         }
-        while self.memory.bytes() > MAX_MEMORY {
-            let outboxes = self
-                .connections
-                .values()
-                .filter_map(|connection| match &connection.party {
-                    Party::Client(outbox, _) => Some((outbox.backlog(), outbox)),
-                    Party::Node(_) => None,
-                });
-            match outboxes.max_by_key(|(backlog, _)| *backlog) {
-                Some((1.., largest)) => self.disconnect(largest),
-                _ => return,
-            }
-        }
+        self.memory.0.enforce();
     }
 
     pub(super) fn count_dropped(&self, messages: u64) {
         self.counters.nats_dropped.fetch_add(messages, Relaxed);
-    }
-
-    fn disconnect(&self, slow: &Outbox) {
-        count(&self.counters.nats_slow_consumers);
-        slow.close();
     }
 }
 

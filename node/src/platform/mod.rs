@@ -6,6 +6,7 @@ pub mod data_dir;
 pub mod faults;
 pub mod machine;
 pub mod mutant;
+pub mod pauses;
 pub mod ports;
 pub mod probe_socket;
 pub mod runtime;

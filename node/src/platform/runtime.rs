@@ -8,6 +8,7 @@ use std::{
     fmt,
     future::Future,
     io,
+    panic::Location,
     pin::pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -16,6 +17,8 @@ use std::{
 use futures_util::future::BoxFuture;
 use rand::TryRng;
 use tokio::task::{AbortHandle, JoinHandle};
+
+use super::pauses;
 
 /// A simulated process: all tasks of one node between its start and its end.
 pub trait Process: Send + Sync {
@@ -31,19 +34,25 @@ tokio::task_local! {
 }
 
 /// Spawns a task in the current process.
+#[track_caller]
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    spawn_boxed(Box::pin(future))
+    spawn_boxed(Box::pin(future), Location::caller())
 }
 
 /// Tokio's code for a task is compiled again for each type of future. Boxed futures have one type for each output.
-fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
+fn spawn_boxed<T: Send + 'static>(
+    mut future: BoxFuture<'static, T>,
+    origin: &'static Location<'static>,
+) -> JoinHandle<T> {
     match PROCESS.try_with(Arc::clone) {
         Ok(process) => spawn_in(&process, future),
-        Err(_) => tokio::spawn(future),
+        Err(_) => tokio::spawn(std::future::poll_fn(move |context| {
+            pauses::measure(origin, || future.as_mut().poll(context))
+        })),
     }
 }
 

@@ -13,7 +13,7 @@ use wiber_protocol::{
 
 use super::{
     super::named::{Named, Request},
-    Delivery, Disconnected, PublishStep, Responder,
+    Disconnected, PublishStep, Queued, Responder,
 };
 use crate::{
     metrics::{count, count_many},
@@ -30,7 +30,7 @@ impl Responder {
     pub(super) async fn publish(
         &mut self,
         step: PublishStep,
-        deliveries: &mut mpsc::Receiver<Delivery>,
+        deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         let PublishStep {
             named,
@@ -50,7 +50,7 @@ impl Responder {
                     Ok(Ok(result)) => break result,
                     Ok(Err(_)) | Err(_) => break PublishResult::Unknown,
                 },
-                Some(delivery) = deliveries.recv() => self.deliver(&delivery)?,
+                Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
             }
         };
         // Refusals are left out: they are fast, and would make an outage look like low latency.

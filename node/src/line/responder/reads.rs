@@ -155,6 +155,7 @@ impl Responder {
         let (mut left_bytes, mut unread, mut shown) = (max_bytes, Selection::default(), None::<ReadEnd>);
         loop {
             let page_bytes = left_bytes.min(PAGE_BYTES);
+            let room = self.pages.account.room_for_answer(0).await;
             let fetched = if unread.is_empty() {
                 replica.query(&query, page_bytes).await
             } else {
@@ -192,6 +193,7 @@ impl Responder {
             if ends_table || left_bytes == 0 || query.limit == 0 || end.next_offset > end.high_watermark {
                 return Ok(Ok(end));
             }
+            drop((page, room));
             if self.out.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }
@@ -206,12 +208,14 @@ impl Responder {
         max_bytes: usize,
         write: Write,
     ) -> Result<Result<ReadEnd, FetchError>, Disconnected> {
-        let (pages, end) = match newest_pages(replica, query, max_bytes, write).await {
+        let account = self.pages.account.clone();
+        let (pages, end) = match newest_pages(replica, &account, query, max_bytes, write).await {
             Ok(read) => read,
             Err(error) => return Ok(Err(error)),
         };
-        for page in pages {
+        for (page, charge) in pages {
             self.out.extend_from_slice(&page);
+            drop((page, charge));
             if self.out.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }

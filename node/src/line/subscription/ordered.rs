@@ -89,7 +89,10 @@ impl SubscriptionContext {
         let mut lag = Lag::new(self.clients.lag_records);
         loop {
             cursor.mark_unchanged();
-            let records = match cursor.records(self).await {
+            let room = self.deliveries.room().await;
+            let records = cursor.records(self).await;
+            drop(room);
+            let records = match records {
                 Ok(records) => records,
                 Err(FetchError::Incomplete) => {
                     let now_us = ordered.now_us();
@@ -102,11 +105,12 @@ impl SubscriptionContext {
                 }
             };
             let is_at_end = records.is_empty();
-            if !is_at_end {
-                self.tell_lag(&mut lag, &cursor, records.len()).await?;
-            }
+            let count = records.len();
             for record in records {
                 ordered.take(&record);
+            }
+            if !is_at_end && let Some(line) = self.lag_line(&mut lag, &cursor, count) {
+                self.deliver(Some(line), false).await?;
             }
             let now_us = ordered.now_us();
             ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;

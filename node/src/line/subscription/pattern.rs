@@ -11,6 +11,7 @@ use wiber_protocol::pattern::Pattern;
 use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext};
 use crate::{
     line::lines::Lines,
+    platform::pauses::share_thread,
     read::fetch::{Committed, FetchError, LogPlace},
     replica::Replica,
     state::{Matched, State, Topic},
@@ -129,6 +130,7 @@ impl PatternCursor {
     /// If `found` is empty, fills it with the next log entries. Where the index cannot tell the entries, returns the
     /// next records instead and moves the cursor past them. Both stay empty only at the end of the log.
     async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
+        share_thread().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }

@@ -62,6 +62,7 @@ impl SubscriptionContext {
         let (topic, form) = &self.key;
         cursor.move_to(&unread);
         while unread.next_offset() <= last {
+            let room = self.deliveries.room().await;
             let mut read = self
                 .replica
                 .read_selected(topic, unread.clone(), PAGE_BYTES)
@@ -80,6 +81,7 @@ impl SubscriptionContext {
                 };
                 read = self.replica.query(&query, PAGE_BYTES).await;
             }
+            drop(room);
             let records;
             (records, unread) = match read {
                 Ok(read) => read,
@@ -90,7 +92,9 @@ impl SubscriptionContext {
                 }
             };
             cursor.move_to(&unread);
-            if let Some(page) = Page::of(&records, *form) {
+            let page = Page::of(&records, *form);
+            drop(records);
+            if let Some(page) = page {
                 self.deliver(Some(page.lines), false).await?;
                 self.note(page.count, page.last.index, page.last, |event| {
                     event.detail = Some(cursor.place());

@@ -137,7 +137,7 @@ fn a_stalled_client_is_disconnected_and_messages_for_a_stalled_node_are_dropped(
         (1, 70 - 32)
     );
     to_node.close();
-    assert_eq!(router.memory.bytes(), 0);
+    assert_eq!(router.memory.0.bytes(), 0);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn many_stalled_clients_together_stay_within_the_memory_limit() {
     let body = vec![b'x'; 1 << 20];
     for (subject, (id, _)) in clients.iter().cycle().take(6 * 45) {
         router.publish(*id, OPTIONS, &message(subject, &body));
-        assert!(router.memory.bytes() <= MAX_MEMORY);
+        assert!(router.memory.0.bytes() <= crate::output_budget::MAX_BYTES);
     }
     assert_eq!(router.counters.nats_slow_consumers.load(Relaxed), 1);
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use socket2::{Domain, Socket, Type};
 
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
@@ -123,4 +124,45 @@ fn an_idle_subscriber_needs_little_memory() {
         "{} bytes for each subscriber after a record",
         each(before)
     );
+}
+
+fn metric(cluster: &Cluster, name: &str) -> u64 {
+    let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    value.expect("a whole number")
+}
+
+#[test]
+fn subscribers_that_do_not_read_share_one_budget_and_make_room_for_one_that_does() {
+    const RECORDS: usize = 16;
+    let cluster = Cluster::start(1);
+    let mut conn = cluster.conn(0);
+    for _ in 0..RECORDS {
+        conn.send(format!("PUBLISH big {}\n{}\n", 1 << 20, "x".repeat(1 << 20)));
+        assert!(conn.line().starts_with("OK published "));
+    }
+    let subscribe = |_| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        socket.set_recv_buffer_size(16 << 10).expect("a small buffer");
+        socket
+            .connect(&cluster.address(0).into())
+            .expect("a node that listens");
+        socket
+            .send(b"SUBSCRIBE big --start\n")
+            .expect("an open connection");
+        socket
+    };
+    let stalled: Vec<_> = (0..250).map(subscribe).collect();
+    wait_for("a subscriber is disconnected", TIMEOUT, || {
+        assert!(metric(&cluster, "wiber_output_bytes ") <= 256 << 20);
+        (metric(&cluster, "wiber_slow_clients_total ") > 0).then_some(())
+    });
+    conn.check("SUBSCRIBE big --start", "OK subscribed big 1");
+    (0..RECORDS).for_each(|_| assert!(conn.line().starts_with("RECORD ")));
+    drop(stalled);
+    wait_for("the memory is released", TIMEOUT, || {
+        (metric(&cluster, "wiber_output_bytes ") == 0).then_some(())
+    });
 }

@@ -1,9 +1,10 @@
 //! Finds the last records of a topic, for `READ --last` and `HISTORY`.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use super::{ReadEnd, Write};
 use crate::{
+    output_budget::{Account, Charge},
     read::fetch::{FetchError, PAGE_BYTES},
     replica::Replica,
     state::{Filter, Query, SELECTION_STEPS, Start},
@@ -31,10 +32,36 @@ pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64
 /// Reads backwards until it reaches `max_bytes`, the query's limit or the topic's start. Returns the lines, oldest first.
 pub(super) async fn newest_pages(
     replica: &Replica,
-    mut query: Query<'_>,
+    account: &Arc<Account>,
+    query: Query<'_>,
     max_bytes: usize,
     write: Write,
-) -> Result<(VecDeque<Vec<u8>>, ReadEnd), FetchError> {
+) -> Result<(Vec<(Vec<u8>, Charge)>, ReadEnd), FetchError> {
+    // Most answers are short. A long one reserves all its memory at once, because reads that wait for more while they
+    // hold some would block each other.
+    let mut kept_bytes = 0;
+    loop {
+        let _room = account.room_for_answer(kept_bytes).await;
+        let room_bytes = kept_bytes.max(PAGE_BYTES);
+        if let Some((pages, end)) = read_back(replica, query, max_bytes, room_bytes, write).await? {
+            let charged = pages.into_iter().map(|page| {
+                let charge = account.charge(page.capacity());
+                (page, charge)
+            });
+            return Ok((charged.collect(), end));
+        }
+        kept_bytes = max_bytes;
+    }
+}
+
+/// Returns `None` if it would read on while it keeps more than `room_bytes`.
+async fn read_back(
+    replica: &Replica,
+    mut query: Query<'_>,
+    max_bytes: usize,
+    room_bytes: usize,
+    write: Write,
+) -> Result<Option<(VecDeque<Vec<u8>>, ReadEnd)>, FetchError> {
     let (mut pages, mut shown) = (VecDeque::new(), None);
     let (mut left_bytes, mut step) = (max_bytes, BACK_STEP);
     loop {
@@ -61,7 +88,10 @@ pub(super) async fn newest_pages(
         pages.push_front(lines);
         query.limit -= count;
         if kept_from > 0 || query.limit == 0 || (page.len() as u64) < count {
-            return Ok((pages, end));
+            return Ok(Some((pages, end)));
+        }
+        if max_bytes - left_bytes > room_bytes {
+            return Ok(None);
         }
         (query.end, query.created_index) = (page[0].offset, unread.created_index);
         step = (step * 2).min(BACK_STEP);

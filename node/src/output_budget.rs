@@ -1,0 +1,169 @@
+//! Limits the memory of the output that waits for clients, on all ports together.
+//!
+//! Output that is read from the log can wait until there is room: see [`Account`]. A message between NATS clients cannot
+//! wait, so its port calls [`OutputBudget::enforce`]. In both cases, a client that does not read is disconnected when
+//! others need its memory.
+
+mod account;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    pin::pin,
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::{Instant, timeout_at},
+};
+
+pub(crate) use self::account::{Account, Charge};
+use crate::metrics::{Counters, count};
+
+/// Maximum total size of the output that waits for clients, in bytes.
+pub(crate) const MAX_BYTES: usize = 256 << 20;
+/// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
+/// messages, so that they never queue behind a crowd of large reads.
+const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
+/// While another client waits for memory, a client that has not taken its output for this long is disconnected.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A client's connection with the output that waits for it.
+pub(crate) trait Holder: Send + Sync {
+    /// Returns the size of the waiting output, and the time since which the client has taken none. Returns `None` if
+    /// nothing waits.
+    fn waiting(&self) -> Option<(usize, Instant)>;
+
+    /// Ends the connection. Its output stops counting at once.
+    fn disconnect(&self, counters: &Counters);
+}
+
+/// The budget of one node.
+pub struct OutputBudget {
+    /// [`Counters::output_bytes`] is the total.
+    pub(crate) counters: Arc<Counters>,
+    holders: Mutex<Vec<Weak<dyn Holder>>>,
+    /// Those who wait for memory take turns. Only the first of them watches the total.
+    turn: Semaphore,
+    released: Notify,
+}
+
+impl Default for OutputBudget {
+    fn default() -> Self {
+        Self::new(Arc::default())
+    }
+}
+
+impl OutputBudget {
+    pub fn new(counters: Arc<Counters>) -> Self {
+        Self {
+            counters,
+            holders: Mutex::default(),
+            turn: Semaphore::new(1),
+            released: Notify::new(),
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.counters.output_bytes.load(Relaxed)
+    }
+
+    /// Counts memory that is in use already, even beyond the limit.
+    pub(crate) fn add(&self, bytes: usize) {
+        self.counters.output_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    pub(crate) fn release(&self, bytes: usize) {
+        self.counters.output_bytes.fetch_sub(bytes, Relaxed);
+        if self.is_awaited() {
+            self.released.notify_one();
+        }
+    }
+
+    pub(crate) fn register(&self, holder: Weak<dyn Holder>) {
+        let mut holders = self.holders.lock();
+        if holders.len() == holders.capacity() {
+            holders.retain(|holder| holder.strong_count() > 0);
+            // Without room for as many again, each further connection could search the whole list.
+            let open = holders.len();
+            holders.reserve(open);
+        }
+        holders.push(holder);
+    }
+
+    /// Disconnects clients until the total is within the limit: first those that have stopped reading, and among equals
+    /// the one with the most waiting output.
+    pub(crate) fn enforce(&self) {
+        while self.bytes() > MAX_BYTES {
+            let now = Instant::now();
+            let slowest = self
+                .waiting()
+                .max_by_key(|(_, bytes, since)| (*since + PATIENCE <= now, *bytes));
+            let Some((slowest, ..)) = slowest else { return };
+            self.disconnect(&*slowest);
+        }
+    }
+
+    pub(crate) fn disconnect(&self, slow: &dyn Holder) {
+        count(&self.counters.slow_clients);
+        slow.disconnect(&self.counters);
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.turn.available_permits() == 0
+    }
+
+    fn try_add(&self, bytes: usize, max_bytes: usize) -> bool {
+        let within = |total: usize| Some(total + bytes).filter(|total| *total <= max_bytes);
+        let total = &self.counters.output_bytes;
+        total.fetch_update(Relaxed, Relaxed, within).is_ok()
+    }
+
+    /// Adds `bytes` if there is room. A large page must not overtake those that wait.
+    fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
+        if is_small {
+            self.try_add(bytes, MAX_BYTES)
+        } else {
+            !self.is_awaited() && self.try_add(bytes, LARGE_PAGES_BYTES)
+        }
+    }
+
+    /// Waits for room and adds `bytes`.
+    async fn reserve(&self, bytes: usize) {
+        let _turn = self.turn.acquire().await;
+        let mut next_search = Instant::now();
+        while !self.try_add(bytes, LARGE_PAGES_BYTES) {
+            let now = Instant::now();
+            if now >= next_search {
+                next_search = self.disconnect_stalled(now);
+            } else {
+                // Both outcomes lead to another attempt.
+                drop(timeout_at(next_search, pin!(self.released.notified())).await);
+            }
+        }
+    }
+
+    /// Disconnects the client that has not read for the longest time, if that is long enough. Returns the earliest time
+    /// at which another one can follow.
+    fn disconnect_stalled(&self, now: Instant) -> Instant {
+        match self.waiting().min_by_key(|(.., since)| *since) {
+            Some((stalled, _, since)) if since + PATIENCE <= now => {
+                self.disconnect(&*stalled);
+                now
+            }
+            Some((.., since)) => since + PATIENCE,
+            None => now + PATIENCE,
+        }
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = (Arc<dyn Holder>, usize, Instant)> {
+        let holders: Vec<_> = self.holders.lock().iter().filter_map(Weak::upgrade).collect();
+        holders.into_iter().filter_map(|holder| {
+            let (bytes, since) = holder.waiting()?;
+            Some((holder, bytes, since))
+        })
+    }
+}

@@ -1,0 +1,72 @@
+use futures_util::FutureExt;
+
+use super::{account::READ_BYTES, *};
+
+/// Opens accounts that each hold a page, until the next large page has to wait.
+async fn stall(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, Charge)> {
+    let mut stalled = Vec::new();
+    for _ in 0..LARGE_PAGES_BYTES / READ_BYTES {
+        let account = Account::open(budget);
+        let page = account.room_for_page().await;
+        stalled.push((account, page));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    stalled
+}
+
+fn disconnected(accounts: &[(Arc<Account>, Charge)]) -> Vec<usize> {
+    let is_disconnected = |at: &usize| accounts[*at].0.disconnected().now_or_never().is_some();
+    (0..accounts.len()).filter(is_disconnected).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_client_that_has_not_read_for_longest_makes_room_and_only_when_it_is_needed() {
+    let budget = Arc::default();
+    let stalled = stall(&budget).await;
+    tokio::time::sleep(10 * PATIENCE).await;
+    assert!(disconnected(&stalled).is_empty());
+
+    stalled[0].0.written(READ_BYTES);
+    let page = Account::open(&budget).room_for_page().await;
+    assert_eq!(disconnected(&stalled), [1]);
+    assert_eq!(budget.bytes(), LARGE_PAGES_BYTES);
+    assert_eq!(budget.counters.slow_clients.load(Relaxed), 1);
+    drop((page, stalled));
+    assert_eq!(budget.bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_read_take_turns_and_stay_connected() {
+    let budget = Arc::default();
+    let mut reading = stall(&budget).await;
+    let account = Account::open(&budget);
+    let mut room = pin!(account.room_for_page());
+    assert!(room.as_mut().now_or_never().is_none());
+    reading.pop();
+    assert!(room.now_or_never().is_some());
+    assert!(disconnected(&reading).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_of_small_pages_does_not_queue_behind_large_ones() {
+    let budget = Arc::default();
+    let _stalled = stall(&budget).await;
+    let (large, small) = (Account::open(&budget), Account::open(&budget));
+    let mut queued = pin!(large.room_for_page());
+    assert!(queued.as_mut().now_or_never().is_none());
+    small.written(100);
+    assert!(small.room_for_page().now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_subscriptions_of_one_client_share_one_limit() {
+    let budget = Arc::default();
+    let account = Account::open(&budget);
+    let mut pages: Vec<_> = std::iter::from_fn(|| account.room_for_page().now_or_never()).collect();
+    assert_eq!(pages.len(), 4);
+    let mut next = pin!(account.room_for_page());
+    assert!(next.as_mut().now_or_never().is_none());
+    assert!(account.room_for_answer(0).now_or_never().is_some());
+    pages.pop();
+    assert!(next.now_or_never().is_some());
+}
