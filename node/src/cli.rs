@@ -17,6 +17,7 @@ use wiber_protocol::{
     config::{ConfigError, ConfigFile, NodeEntry},
     lock::StartedBy,
     status::ClockFault,
+    upkeep::NEWEST_LOG_FORMAT,
 };
 use wiber_telemetry::log::LogFormat;
 
@@ -79,6 +80,9 @@ pub(crate) struct Args {
         default_value_t
     )]
     pub log_format: LogFormat,
+    /// The log format in which a new cluster begins. Tests of the switch need an older one
+    #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
+    pub first_log_format: u32,
     /// The starter of this process. A gateway that exits stops only the nodes that a gateway started
     #[arg(long, hide = true, default_value_t = StartedBy::Hand, value_parser = started_by())]
     pub started_by: StartedBy,

@@ -75,6 +75,8 @@ pub struct Start {
     pub config: ClusterConfig,
     /// The limits that this node gives the cluster while it leads.
     pub cluster_limits: ClusterLimits,
+    /// The log format in which a new cluster begins.
+    pub first_log_format: u32,
     pub timings: &'static Timings,
     pub own: Member,
     /// The names of this node's host. Its HTTP port refuses requests to other names.
@@ -130,6 +132,7 @@ pub struct Node {
     state_limits: StateLimits,
     retention: Retention,
     cluster_limits: ClusterLimits,
+    first_log_format: u32,
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
     host_names: Vec<String>,
@@ -226,6 +229,7 @@ impl Node {
             state_limits: start.state_limits,
             retention: start.config.retention,
             cluster_limits: start.cluster_limits,
+            first_log_format: start.first_log_format,
             disk_space: watch::Sender::new(true),
             host_names: start.host_names,
             nats: start.nats,

@@ -174,6 +174,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         index_dir: folder.index_dir(),
         state_limits: StateLimits::default(),
         lag_records: LAG_RECORDS,
+        first_log_format: args.first_log_format,
         lamport,
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
         run_seed: rng.next_u64(),

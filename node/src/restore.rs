@@ -11,7 +11,6 @@ use anyhow::{Context as _, anyhow, bail};
 use rand::Rng;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
-    entry::EntryKind,
     ids::{ClusterId, LogId},
     lock::StartedBy,
 };
@@ -27,6 +26,7 @@ use crate::{
         atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
         data_dir::DataDir,
     },
+    raft::raise_version_for,
 };
 
 /// Maximum size of the log entries that are appended at once, in bytes.
@@ -181,6 +181,7 @@ fn write_data(backup: Backup, folder: &DataDir, cluster_id: ClusterId) -> anyhow
         let index_dir = folder.index_dir();
         fs::create_dir_all(&index_dir).with_context(|| format!("cannot create {}", index_dir.display()))?;
         OsFiles.replace(&index_dir.join(index::CUT), &backup.snapshot)?;
+        log.raise_version(backup.log_format, Box::new(|_| ()));
         log.purge(cut.term, cut.index, Box::new(|_| ()));
     }
     write_log(backup, &log, reserve_bytes)
@@ -196,10 +197,7 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
     };
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     while let Some(entry) = backup.next_entry()? {
-        // This also covers a snapshot of format 2: the entry that decided its cut is in the backup.
-        if entry.kind == EntryKind::Upkeep && log.version() == 1 {
-            log.raise_version(Box::new(|_| ()));
-        }
+        raise_version_for(log, &entry);
         batch_bytes += entry.bytes().len();
         batch.push(StoredEntry {
             index: entry.log_id.index,
@@ -236,6 +234,8 @@ mod tests {
     use bytes::Bytes;
     use wiber_protocol::{entry::Entry, ids::GroupId};
     use wiber_storage::MemoryDisk;
+
+    use wiber_protocol::entry::EntryKind;
 
     use super::*;
 

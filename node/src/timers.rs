@@ -40,7 +40,9 @@ const RELEASES: usize = 256;
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut applied = replica.watermarks.applied();
     loop {
-        let has_timers = |state: &State| state.due_ms().is_some() || state.delayed.count() > 0;
+        let has_timers = |state: &State| {
+            state.due_ms().is_some() || state.delayed.count() > 0 || state.dedup.due_ms().is_some()
+        };
         applied.mark_unchanged();
         if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
             return;
@@ -129,6 +131,10 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
 }
 
 fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {
+    // Otherwise the first publish after a quiet time would have to forget all ids at once.
+    if state.is_format_2() && state.dedup.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
+        return true;
+    }
     let delayed_ms = match state
         .delayed
         .in_order((Due::ClockMs(0), Origin::default()))

@@ -28,6 +28,7 @@ use crate::{
     restore::RestoreOptions,
     status::StatusOptions,
     sub::SubOptions,
+    switch_format::SwitchFormatOptions,
     topics::{TopicsOptions, cancel::CancelOptions},
     up::UpOptions,
 };
@@ -104,6 +105,8 @@ pub(crate) enum Command {
     Backup(BackupOptions),
     /// Make a new cluster of a backup
     Restore(RestoreOptions),
+    /// Switch the cluster to the newest log format, after an upgrade
+    SwitchFormat(SwitchFormatOptions),
     /// Make certificates for the nodes, or a password for a user
     Certs(CertsOptions),
     /// Measure how fast the cluster stores messages

@@ -25,6 +25,7 @@ mod restore;
 mod screen;
 mod status;
 mod sub;
+mod switch_format;
 mod topic;
 mod topics;
 mod units;
@@ -53,6 +54,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Topics(options) => topics::run(&options),
         cli::Command::Groups(options) => groups::run(&options),
         cli::Command::Members(options) => members::run(&options),
+        cli::Command::SwitchFormat(options) => switch_format::run(&options),
         cli::Command::Request(options) => request::run(&options),
         cli::Command::Reply(options) => reply::run(&options),
         cli::Command::Backup(options) => backup::run(&options),

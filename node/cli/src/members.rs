@@ -11,7 +11,7 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use wiber_protocol::{
-    config::is_node_id,
+    config::{NodeSpec, is_node_id},
     members::{Action, ChangeRequest, Members},
 };
 
@@ -153,6 +153,14 @@ pub(crate) fn run(options: &MembersOptions) -> ExitCode {
         Ok(false) => cli::interrupted("the change may not be complete; repeat the command to continue it"),
         Err(error) => cli::fail(format!("{error:#}")),
     }
+}
+
+/// Returns the one of `nodes` that leads.
+pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
+    let leader = request::list(nodes, LIST_TIMEOUT).await?.leader;
+    let leader = leader.context("there is no leader: a majority of the voters must run")?;
+    let node = nodes.iter().find(|node| node.id == leader).cloned();
+    node.with_context(|| format!("the leader {leader} is not among the given nodes: add its address"))
 }
 
 fn show(members: &Members, json: bool) -> anyhow::Result<()> {

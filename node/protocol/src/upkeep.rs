@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! upkeep = step: u8 · by step:
-//!          limits          topics: varint · tracked_records: varint · delayed_records: varint
+//!          limits, format 3
+//!                          topics: varint · tracked_records: varint · delayed_records: varint
 //!          expire, cut     last_index: varint
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
 //! place  = log_index - first_index: varint · ordinal: varint · term: varint · offset: varint
@@ -21,6 +22,10 @@ const LIMITS: u8 = 0;
 const EXPIRE: u8 = 1;
 const CHUNK: u8 = 2;
 const CUT: u8 = 3;
+const FORMAT_3: u8 = 4;
+
+/// The log format of new clusters.
+pub const NEWEST_LOG_FORMAT: u32 = 3;
 
 /// The limits of a cluster. They are in the log, so that nodes of all versions refuse the same records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +41,8 @@ pub struct ClusterLimits {
 pub enum Upkeep {
     /// Sets the limits. The first such entry switches the log to format 2.
     Limits(ClusterLimits),
+    /// Sets the limits, and switches the log to format 3.
+    Format3(ClusterLimits),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
     Expire {
@@ -110,6 +117,10 @@ impl Upkeep {
                 out.put_u8(LIMITS);
                 limits.put(&mut out);
             }
+            Self::Format3(limits) => {
+                out.put_u8(FORMAT_3);
+                limits.put(&mut out);
+            }
             Self::Expire { last_index } => {
                 out.put_u8(EXPIRE);
                 put_varint(&mut out, last_index);
@@ -130,6 +141,7 @@ impl Upkeep {
         let mut reader = Reader::new(payload);
         let step = match reader.u8("upkeep step")? {
             LIMITS => Self::Limits(ClusterLimits::read(&mut reader)?),
+            FORMAT_3 => Self::Format3(ClusterLimits::read(&mut reader)?),
             EXPIRE => Self::Expire {
                 last_index: reader.varint("expiry index")?,
             },
@@ -141,6 +153,11 @@ impl Upkeep {
         };
         reader.finish("upkeep")?;
         Ok(step)
+    }
+
+    /// Returns the oldest log format that has this encoded decision.
+    pub fn log_format(payload: &[u8]) -> u32 {
+        if payload.first() == Some(&FORMAT_3) { 3 } else { 2 }
     }
 
     /// Returns whether an encoded decision is a [`Chunk`], without decoding it.

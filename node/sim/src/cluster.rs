@@ -44,9 +44,13 @@ impl Cluster {
             retention,
             window,
             has_latecomer,
+            first_log_format,
             ..
         } = *world.settings();
         let mut cluster = Self::calm(world, size, retention, window);
+        for host in cluster.hosts.iter() {
+            host.first_log_format.store(first_log_format, Relaxed);
+        }
         if has_latecomer {
             cluster.forms_without_the_last();
         }

@@ -8,7 +8,7 @@ pub use self::life::{LAG_RECORDS, STATE_LIMITS};
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 use std::time::Duration;
 
@@ -67,6 +67,7 @@ pub struct Host {
     pub config: ClusterConfig,
     pub timings: &'static Timings,
     pub window: WindowLimits,
+    pub first_log_format: AtomicU32,
     pub index: usize,
     pub name: String,
     pub clock: Arc<SimClock>,
@@ -128,6 +129,7 @@ impl Host {
     ) -> Arc<Self> {
         Arc::new(Self {
             window,
+            first_log_format: AtomicU32::new(1),
             name: config.nodes[index].id.clone(),
             clock: Arc::new(clock(&world, index)),
             dice: Dice::new(world.seed(), "host", index as u64),

@@ -89,6 +89,7 @@ impl Broken {
             faults: faults.to_vec(),
             fault_pause_ms,
             format_2_after: needs_format_2.then_some(Duration::ZERO),
+            first_log_format: if needs_format_2 { 3 } else { 1 },
             interrupts_cleaning: false,
         };
         match self {

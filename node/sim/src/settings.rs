@@ -24,6 +24,8 @@ pub(crate) struct Settings {
     pub fault_pause_ms: u64,
     /// When clients begin to use log format 2, counted from the first fault. `None` if the log stays in format 1.
     pub format_2_after: Option<Duration>,
+    /// The log format in which the cluster begins.
+    pub first_log_format: u32,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -55,6 +57,11 @@ impl Settings {
             faults: mixture(&dice),
             fault_pause_ms: dice.pick(fault_pauses_ms),
             format_2_after,
+            first_log_format: if format_2_after == Some(Duration::ZERO) {
+                dice.pick(&[1, 3, 3])
+            } else {
+                1
+            },
             interrupts_cleaning,
         }
     }

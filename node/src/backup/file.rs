@@ -136,6 +136,8 @@ pub struct Reader<R> {
     pub header: Header,
     /// The state as of the retention cut, encoded. Empty if retention has not deleted anything.
     pub snapshot: Bytes,
+    /// The log format that the snapshot needs.
+    pub log_format: u32,
     /// The position of the last entry that was read, or of the retention cut.
     pub last: Option<LogId>,
 }
@@ -169,7 +171,7 @@ impl<R: Read> Reader<R> {
         let snapshot_len = u64::from(bytes.get_u32_le()) << 32 | lower_half;
         let snapshot_len = usize::try_from(snapshot_len).map_err(io::Error::other)?;
         let snapshot = read(&mut input, &mut sum, snapshot_len)?;
-        let mut last = None;
+        let (mut last, mut log_format) = (None, 1);
         if !snapshot.is_empty() {
             let decoded = Snapshot::decode(&snapshot).map_err(|error| damaged(sum, error.to_string()))?;
             if decoded.checkpoint.cut_entry > Some(header.last_index) {
@@ -178,7 +180,7 @@ impl<R: Read> Reader<R> {
                     "the log ends before the copies of the snapshot's records",
                 ));
             }
-            last = decoded.checkpoint.applied;
+            (last, log_format) = (decoded.checkpoint.applied, decoded.log_format());
         }
         if last.map_or(0, |last| last.index + 1) != header.first_index {
             return Err(damaged(sum, "the log does not continue the snapshot"));
@@ -188,6 +190,7 @@ impl<R: Read> Reader<R> {
             sum,
             header,
             snapshot,
+            log_format,
             last,
         })
     }

@@ -7,7 +7,7 @@ use super::LogFormat;
 impl LogFormat {
     /// Returns the limits that a publisher would meet. Those of format 1 count only while a member prevents the switch.
     pub(crate) fn limits(&self) -> LimitsStatus {
-        let would_switch = !self.is_format_2() && self.obstacle().is_none();
+        let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
         let state = self.state.read();
         let max = if would_switch {
             self.configured
@@ -28,7 +28,7 @@ impl LogFormat {
         limits
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
             .map(|(name, LimitUse { used, max })| {
-                let way_out = match self.obstacle().filter(|_| !self.is_format_2()) {
+                let way_out = match self.obstacle(2).filter(|_| !self.is_format_2()) {
                     Some(obstacle) => format!("more need log format 2, but {obstacle}"),
                     None => format!("delete some, or raise limits.max_{name} in cluster.yaml"),
                 };

@@ -1,7 +1,8 @@
-//! Switches the log to format 2, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
+//! Switches the log to a newer format, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
 //!
-//! Older versions cannot read format 2, and there is no way back. So the leader switches only when a batch has a use for
-//! the format ([`Demand`]), and only if every member has said that it reads the format.
+//! Older versions cannot read a newer format, and there is no way back. So a cluster that has stored something switches
+//! only on request or when a batch has a use for the format ([`Demand`]). It never switches before every member has said
+//! that it reads the format.
 
 mod demand;
 mod limits;
@@ -12,7 +13,7 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use wiber_protocol::{
     ids::RaftId,
-    upkeep::{ClusterLimits, Upkeep},
+    upkeep::{ClusterLimits, NEWEST_LOG_FORMAT, Upkeep},
 };
 use wiber_storage::Log;
 
@@ -37,16 +38,18 @@ pub struct LogFormat {
     pub(crate) local: Arc<Local>,
     /// The limits in this node's `cluster.yaml`.
     pub(crate) configured: ClusterLimits,
+    /// The format to which a log without any record is switched.
+    pub(crate) first: u32,
     /// Held during the switch and while a learner is added, so that an older node cannot join after the members were
     /// checked.
     pub(crate) members_lock: Mutex<()>,
 }
 
-/// The result of an attempt to switch to format 2.
+/// The result of an attempt to switch the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Switch {
     Done,
-    /// A member has not said that it reads format 2.
+    /// A member has not said that it reads the format.
     Blocked,
     /// This node does not lead with a majority yet, or no longer.
     Undecided,
@@ -57,20 +60,37 @@ impl LogFormat {
         self.state.read().is_format_2()
     }
 
-    /// Returns whether `cluster.yaml` has limits of its own. They take effect only in format 2.
-    pub(crate) fn has_own_limits(&self) -> bool {
-        self.configured != ClusterLimits::default()
+    pub(crate) fn current(&self) -> u32 {
+        self.state.read().log_format()
     }
 
-    /// Returns which member prevents the switch, and what to do.
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    /// Returns the format that the log should have, whatever is published.
+    pub(crate) fn standing_demand(&self) -> u32 {
+        let state = self.state.read();
+        let is_new = state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2();
+        // Limits of its own in `cluster.yaml` take effect only from format 2 on.
+        let for_limits = if self.configured == ClusterLimits::default() {
+            1
+        } else {
+            2
+        };
+        drop(state);
+        if is_new && self.obstacle(self.first).is_none() {
+            self.first.max(for_limits)
+        } else {
+            for_limits
+        }
+    }
+
+    /// Returns which member prevents the switch to `format`, and what to do.
+    pub(crate) fn obstacle(&self, format: u32) -> Option<String> {
         let own = self.local.identity.raft_id();
         self.raft.state(|state| {
             state.members().filter(|(id, _)| *id != own).find_map(|(id, member)| {
                 let name = &member.name;
-                match self.local.peer_formats.reads_format_2(id) {
-                    Some(true) => None,
-                    Some(false) => Some(format!("{name} runs an older version: upgrade it")),
+                match self.local.peer_formats.newest_format(id) {
+                    Some(newest) if newest >= format => None,
+                    Some(_) => Some(format!("{name} runs an older version: upgrade it")),
                     None => Some(format!(
                         "the version of {name} is unknown: start it with this version, or run `wiber members remove {name}`"
                     )),
@@ -79,9 +99,14 @@ impl LogFormat {
         })
     }
 
+    /// Returns the newest format if the log is older and every member reads it.
+    pub(crate) fn open_switch(&self) -> Option<u32> {
+        Some(NEWEST_LOG_FORMAT).filter(|newest| self.current() < *newest && self.obstacle(*newest).is_none())
+    }
+
     /// Returns the reason for a client whose record had the outcome `NeedsFormat2`.
     pub fn refusal(&self) -> String {
-        let obstacle = self.obstacle();
+        let obstacle = self.obstacle(2);
         let obstacle = obstacle
             .as_deref()
             .unwrap_or("the leader does not know that every member reads it: upgrade and start all members");
@@ -91,30 +116,36 @@ impl LogFormat {
     /// Returns why the node `id` must not become a member.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
         // The files have the new version even while the switch is not applied yet.
-        (self.log.version() > 1 && self.local.peer_formats.reads_format_2(id) != Some(true)).then(|| {
-            format!("this cluster uses log format 2, which the version of {name} cannot read; upgrade {name}")
+        let format = self.log.version();
+        (self.local.peer_formats.newest_format(id).unwrap_or(1) < format).then(|| {
+            format!("this cluster uses log format {format}, which the version of {name} cannot read; upgrade {name}")
         })
     }
 
-    /// Switches to format 2 as the leader of `term`, unless the log has this format already.
-    pub(crate) async fn switch(&self, term: u64) -> Switch {
+    /// Switches to `format` as the leader of `term`, unless the log has this format or a newer one.
+    pub(crate) async fn switch(&self, term: u64, format: u32) -> Switch {
         let attempt = async {
             let _members = self.members_lock.lock().await;
             // Until a leader has applied an entry of its own term, an earlier switch may still be unapplied.
             let is_current = self.state.read().applied.is_some_and(|at| at.term >= term);
-            if self.is_format_2() {
+            if self.current() >= format {
                 return Switch::Done;
             }
             if !is_current {
                 return Switch::Undecided;
             }
-            if self.obstacle().is_some() {
+            if self.obstacle(format).is_some() {
                 return Switch::Blocked;
             }
-            if !self.commit_limits(term).await {
+            let step = if format >= 3 {
+                Upkeep::Format3
+            } else {
+                Upkeep::Limits
+            };
+            if !self.commit(step(self.configured), term).await {
                 return Switch::Undecided;
             }
-            tracing::info!(target: "storage", "switched to log format 2: older versions can no longer open this cluster's data");
+            tracing::info!(target: "storage", "switched to log format {format}: older versions can no longer open this cluster's data");
             Switch::Done
         };
         tokio::time::timeout(COMMIT_TIMEOUT, attempt)
@@ -122,11 +153,8 @@ impl LogFormat {
             .unwrap_or(Switch::Undecided)
     }
 
-    async fn commit_limits(&self, term: u64) -> bool {
-        let decision = self
-            .raft
-            .commit(Upkeep::Limits(self.configured).into(), term)
-            .await;
+    async fn commit(&self, step: Upkeep, term: u64) -> bool {
+        let decision = self.raft.commit(step.into(), term).await;
         matches!(decision, Decision::Applied(_))
     }
 }
@@ -147,11 +175,13 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             continue;
         };
         let limits = replica.state.read().cluster_limits();
-        if !format.is_format_2() {
-            if format.has_own_limits() {
-                format.switch(term).await;
-            }
-        } else if limits != format.configured && format.commit_limits(term).await {
+        let wanted = format.standing_demand();
+        if format.current() < wanted {
+            format.switch(term, wanted).await;
+        } else if format.is_format_2()
+            && limits != format.configured
+            && format.commit(Upkeep::Limits(format.configured), term).await
+        {
             let ClusterLimits {
                 topics,
                 tracked_records,

@@ -5,7 +5,7 @@ use wiber_telemetry::metrics::{Kind, Page};
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     if let Some(format) = status.log_format {
-        let help = "The format of the log. Older versions read only format 1.";
+        let help = "The format of the log. A version reads the formats up to its own.";
         page.single(Kind::Gauge, "wiber_log_format", help, format);
     }
     if let Some(cleaning) = status.cleaning {

@@ -112,6 +112,7 @@ impl Node {
             state: state.clone(),
             local: self.local.clone(),
             configured: self.cluster_limits,
+            first: self.first_log_format,
             members_lock: tokio::sync::Mutex::default(),
         })
     }

@@ -166,8 +166,8 @@ impl Batcher {
         }
     }
 
-    /// Switches the log to format 2 if the batch has a use for that. Returns the part of the batch that the log can store,
-    /// or `None` if all submitters are answered.
+    /// Switches the log to a newer format if the batch has a use for that. Returns the part of the batch that the log can
+    /// store, or `None` if all submitters are answered.
     async fn fit_format(
         &self,
         term: u64,
@@ -175,17 +175,25 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        if format.is_format_2() {
-            return Some(batch);
-        }
-        let demand = new_topics.demand(&batch.records, &format.state.read().topics);
-        let is_preferred = demand == Demand::Preferred || format.has_own_limits();
-        if !(demand == Demand::Required || (is_preferred && format.obstacle().is_none())) {
+        let (wanted, is_required) = match format.current() {
+            1 => {
+                let demand = new_topics.demand(&batch.records, &format.state.read().topics);
+                let for_batch = if demand == Demand::None { 1 } else { 2 };
+                (
+                    format.standing_demand().max(for_batch),
+                    demand == Demand::Required,
+                )
+            }
+            2 if Demand::wants_sweep(&batch.records, &format.state.read()) => (3, false),
+            _ => return Some(batch),
+        };
+        if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
             return Some(batch);
         }
         while self.raft.votes_in(term) && !batch.is_abandoned() {
-            match format.switch(term).await {
+            match format.switch(term, wanted).await {
                 Switch::Done => return Some(batch),
+                Switch::Blocked if format.is_format_2() => return Some(batch),
                 Switch::Blocked => return batch.without_format_2(),
                 Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
             }

@@ -397,13 +397,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().map(LogEntry::encoded).collect();
-        if entries
-            .iter()
-            .any(|entry| entry.encode().kind == EntryKind::Upkeep)
-            && self.log.version() == 1
-        {
-            // If this fails, the append fails with the same error.
-            self.log.raise_version(Box::new(drop));
+        for entry in &entries {
+            raise_version_for(&self.log, &entry.encode());
         }
         let stored = entries.iter().map(|entry| stored(&entry.encode())).collect();
         self.mark(&entries);
@@ -493,4 +488,15 @@ fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
     };
     reader.finish("vote")?;
     Ok(convert::vote(vote))
+}
+
+/// Raises the version of the log's files if `entry` needs a newer format. If that fails, the append of the entry fails with
+/// the same error.
+pub(crate) fn raise_version_for(log: &Log, entry: &wiber_protocol::entry::Entry) {
+    if entry.kind == EntryKind::Upkeep {
+        let format = wiber_protocol::upkeep::Upkeep::log_format(&entry.payload());
+        if format > log.version() {
+            log.raise_version(format, Box::new(drop));
+        }
+    }
 }

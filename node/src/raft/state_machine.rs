@@ -8,7 +8,7 @@ use openraft::{
     OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_protocol::{
     entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
@@ -26,6 +26,7 @@ use crate::{
     index::Index,
     platform::{
         mutant::{self, Mutant},
+        pauses::share_thread,
         runtime,
     },
     rates::{Amount, Rates},
@@ -65,15 +66,23 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 }
 
 impl StateMachine {
-    fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
+    async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;
-        let (mut applied, lamport, garbage) = {
+        let (mut applied, mut is_unfinished, lamport, garbage) = {
             let mut state = self.state.write();
-            let applied = state.apply(at, entry.bytes().len() as u64, &change);
-            (applied, state.lamport, state.take_garbage())
+            let applied = state.begin(at, entry.bytes().len() as u64, &change);
+            (applied, state.is_walking(), state.lamport, state.take_garbage())
         };
+        while is_unfinished {
+            tokio::task::yield_now().await;
+            let mut state = self.state.write();
+            state.walk_on();
+            is_unfinished = state.is_walking();
+            // Without this, readers on other threads would not get the lock before the next step.
+            RwLockWriteGuard::unlock_fair(state);
+        }
         if !garbage.is_empty() {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
         }
@@ -191,11 +200,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = self.apply_one(&entry.encode())?;
+            let applied = self.apply_one(&entry.encode()).await?;
             if let Some(responder) = responder {
                 responder.send(applied);
             }
             self.await_index_writer().await;
+            share_thread().await;
         }
         Ok(())
     }
@@ -218,7 +228,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         if snapshot.is_format_2() {
             let (done, wait) = done();
-            self.index.log().raise_version(done);
+            self.index.log().raise_version(snapshot.log_format(), done);
             flushed(wait).await?;
         }
         let index = self.index.clone();

@@ -7,3 +7,4 @@ pub(crate) mod live;
 mod read_index;
 
 pub use read_index::ReadIndexError;
+mod sweeps;

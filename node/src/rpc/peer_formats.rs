@@ -1,10 +1,13 @@
-//! Remembers which other nodes read log format 2, also across restarts. So a member that is down does not keep the
+//! Remembers which log formats the other nodes read, also across restarts. So a member that is down does not keep the
 //! cluster from switching the format.
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
-use wiber_protocol::{ids::RaftId, rpc::FORMAT_2_FRAMES};
+use wiber_protocol::{
+    ids::RaftId,
+    rpc::{FORMAT_2_FRAMES, FORMAT_3_FRAMES},
+};
 
 use crate::platform::{atomic_file::AtomicFiles, runtime};
 
@@ -31,12 +34,13 @@ impl PeerFormats {
         });
     }
 
-    /// Returns `None` if this node has never heard from `peer`.
-    pub(crate) fn reads_format_2(&self, peer: RaftId) -> Option<bool> {
-        self.0
-            .borrow()
-            .get(&peer)
-            .map(|frames| *frames >= FORMAT_2_FRAMES)
+    /// Returns the newest log format that `peer` reads, or `None` if this node has never heard from it.
+    pub(crate) fn newest_format(&self, peer: RaftId) -> Option<u32> {
+        self.0.borrow().get(&peer).map(|frames| match *frames {
+            FORMAT_3_FRAMES.. => 3,
+            FORMAT_2_FRAMES.. => 2,
+            _ => 1,
+        })
     }
 
     /// Loads the file at `path`, and then saves every change to it. Runs forever.

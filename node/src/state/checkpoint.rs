@@ -9,11 +9,13 @@ use wiber_protocol::{
     upkeep::ClusterLimits,
 };
 
-use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups, streams::Streams};
+use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups, streams::Streams, sweeps::Sweeps};
 
 const VERSION: u8 = 4;
 /// The version from the first stream on. It ends with the streams.
 const VERSION_WITH_STREAMS: u8 = 6;
+/// The version in log format 3. It ends with the streams and the sweeps.
+const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
 
@@ -34,6 +36,8 @@ pub struct Checkpoint {
     pub groups: Groups,
     pub producers: Forgotten,
     pub streams: Streams,
+    /// `None` before log format 3.
+    pub sweeps: Option<Sweeps>,
 }
 
 impl Checkpoint {
@@ -47,6 +51,7 @@ impl Checkpoint {
     pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
         let version = match ends {
             Some(_) => VERSION_WITH_ENDS,
+            None if self.sweeps.is_some() => VERSION_WITH_SWEEPS,
             None if self.streams.streams_revision > 0 => VERSION_WITH_STREAMS,
             None => VERSION,
         };
@@ -76,8 +81,11 @@ impl Checkpoint {
         }
         self.groups.put(out);
         self.producers.encode(out);
-        if version == VERSION_WITH_STREAMS {
+        if version >= VERSION_WITH_STREAMS {
             self.streams.put(out);
+        }
+        if let Some(sweeps) = &self.sweeps {
+            sweeps.put(out);
         }
     }
 
@@ -90,7 +98,14 @@ impl Checkpoint {
 
     pub(super) fn read(reader: &mut Reader) -> Result<(Self, Option<Vec<TopicEnd>>), DecodeError> {
         let version = reader.u8("checkpoint version")?;
-        if ![VERSION, VERSION_WITH_ENDS, VERSION_WITH_STREAMS].contains(&version) {
+        if ![
+            VERSION,
+            VERSION_WITH_ENDS,
+            VERSION_WITH_STREAMS,
+            VERSION_WITH_SWEEPS,
+        ]
+        .contains(&version)
+        {
             return Err(DecodeError::Unknown {
                 what: "checkpoint version",
                 found: u64::from(version),
@@ -127,8 +142,11 @@ impl Checkpoint {
         }
         checkpoint.groups = Groups::read(reader)?;
         checkpoint.producers = Forgotten::read(reader)?;
-        if version == VERSION_WITH_STREAMS {
+        if version >= VERSION_WITH_STREAMS {
             checkpoint.streams = Streams::read(reader)?;
+        }
+        if version == VERSION_WITH_SWEEPS {
+            checkpoint.sweeps = Some(Sweeps::read(reader)?);
         }
         Ok((checkpoint, ends))
     }

@@ -169,6 +169,13 @@ impl DedupWindow {
         }
     }
 
+    /// Returns the time at which so many ids have expired that forgetting more at once would be a noticeable pause.
+    pub fn due_ms(&self) -> Option<u64> {
+        const IDS_AT_ONCE: usize = 32_768;
+        let id = self.queue.get(IDS_AT_ONCE)?;
+        Some(id.clock_ms.saturating_add(self.limits.age_ms).saturating_add(1))
+    }
+
     pub fn len(&self) -> usize {
         self.queue.len()
     }

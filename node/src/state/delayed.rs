@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::record::Origin;
 
-use super::{journal::Journaled, survey::weight};
+use super::{journal::Journaled, survey::weight, topic::Work};
 
 /// The topic and the message id of a delayed record.
 pub(super) type Name = (Arc<str>, Arc<str>);
@@ -96,14 +96,17 @@ impl Delayed {
         true
     }
 
-    pub(super) fn remove_topic(&mut self, topic: &Arc<str>) {
+    /// Removes records of a topic as far as `work` allows. Returns whether none is left.
+    pub(super) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
         let names = self
             .by_name
             .range((topic.clone(), "".into())..)
-            .map(|(name, _)| name.clone());
-        for name in names.take_while(|name| name.0 == *topic).collect::<Vec<_>>() {
+            .map(|(name, _)| name);
+        let names = names.take_while(|name| name.0 == *topic && work.take(2 * Work::REMOVAL));
+        for name in names.cloned().collect::<Vec<_>>() {
             self.remove(&name);
         }
+        self.count_in(topic) == 0
     }
 }
 

@@ -26,6 +26,7 @@ mod selection;
 mod snapshot;
 mod streams;
 mod survey;
+mod sweeps;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,7 @@ pub use streams::{
     Streams,
 };
 pub use survey::{Survey, Usage};
+pub use sweeps::{SMALL_RECORDS, Sweeps};
 pub use table::{Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
 pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
@@ -135,6 +137,7 @@ pub struct State {
     pub cut_entry: Option<u64>,
     /// The cluster's limits, once the log has format 2.
     format_2: Option<ClusterLimits>,
+    is_format_3: bool,
     /// The size of all chunks that cleaning has written since the log began.
     pub copied_bytes: u64,
     /// The Lamport time of the newest record.
@@ -150,6 +153,12 @@ pub struct State {
     pub delayed: Delayed,
     pub chunks: Chunks,
     pub ages: Ages,
+    sweeps: Sweeps,
+    ended_sweeps: sweeps::Ended,
+    /// The work that is left for the requests of the current entry.
+    work: topic::Work,
+    /// The rest of the current entry, see [`Self::begin`].
+    walk: Option<upkeep::Walk>,
     garbage: Vec<Table>,
     pub limits: StateLimits,
     growing: GrowingSegment,
@@ -181,6 +190,8 @@ impl State {
             cut: checkpoint.cut,
             cut_entry: checkpoint.cut_entry,
             format_2: checkpoint.format_2,
+            is_format_3: checkpoint.sweeps.is_some(),
+            sweeps: checkpoint.sweeps.unwrap_or_default(),
             copied_bytes: checkpoint.copied_bytes,
             lamport: checkpoint.lamport,
             clock_ms: checkpoint.clock_ms,
@@ -216,6 +227,20 @@ impl State {
 
     /// Applies the next log entry. `entry_bytes` is the size of the encoded entry.
     pub fn apply(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
+        let applied = self.begin(log_id, entry_bytes, change);
+        while self.is_walking() {
+            self.walk_on();
+        }
+        applied
+    }
+
+    /// Like [`Self::apply`], but an entry that changes every topic changes only the first ones. The caller must then call
+    /// [`Self::walk_on`] while [`Self::is_walking`], and may release the lock in between.
+    ///
+    /// # Panics
+    /// If the previous entry is unfinished.
+    pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
+        assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
         self.applied = Some(log_id);
         if self.growing.is_empty() {
             self.growing.uncleaned = self.chunks.uncleaned;
@@ -232,11 +257,22 @@ impl State {
             Change::Cut(cut) => self.apply_cut(*cut),
             Change::Upkeep(step) => self.apply_upkeep(log_id.index, entry_bytes, step),
         }
-        let changes = self.topics.changed() + self.delayed.by_name.changed();
-        if self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT {
-            self.seal(log_id);
-        }
+        self.walk_on();
         applied
+    }
+
+    /// Does the next part of the current entry.
+    pub fn walk_on(&mut self) {
+        self.walk = self.walk.take().and_then(|walk| self.walk_some(&walk));
+        let changes = self.topics.changed() + self.delayed.by_name.changed();
+        let is_full = self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT;
+        if let Some(last) = self.applied.filter(|_| is_full && !self.is_walking()) {
+            self.seal(last);
+        }
+    }
+
+    pub fn is_walking(&self) -> bool {
+        self.walk.is_some()
     }
 
     /// Seals the growing segment, which ends with the log entry `last`, and begins a new one.
@@ -313,6 +349,7 @@ impl State {
             },
             groups: self.groups.clone(),
             streams: self.streams.clone(),
+            sweeps: self.is_format_3.then(|| self.sweeps.clone()),
         }
     }
 }

@@ -16,13 +16,16 @@ use super::{
     dedup::content,
     next_lamport,
     survey::{share, weight},
-    topic::Now,
+    sweeps::WORK_PER_ENTRY,
+    topic::{Now, Work},
 };
 use crate::platform::mutant::{self, Mutant};
 
 /// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
 /// leader appends further entries until nothing is overdue.
-const EXPIRIES_PER_ENTRY: usize = 8_192;
+const EXPIRIES_PER_ENTRY: usize = 2_048;
+/// The same before log format 3.
+const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 
 impl State {
     pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
@@ -33,6 +36,8 @@ impl State {
         self.advance_clock(batch.clock_ms);
         self.expire_records(&mut applied.trimmed);
         self.forget_deleted_topics(&mut applied.trimmed);
+        self.sweep(&mut applied.trimmed);
+        self.work = WORK_PER_ENTRY;
         let mut origin = Origin {
             log_index,
             ordinal: 0,
@@ -50,7 +55,10 @@ impl State {
                     None if is_single => self.apply_record(origin, record, &mut applied.deliveries),
                     None => self.store(log_index, record),
                 };
-                if matches!(outcome, PublishOutcome::TopicChanged { .. }) {
+                if matches!(
+                    outcome,
+                    PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
+                ) {
                     applied.trimmed.push(record.topic.clone());
                 }
                 if !matches!(outcome, PublishOutcome::Published { .. }) {
@@ -74,12 +82,23 @@ impl State {
     }
 
     fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
-        trimmed.extend((0..EXPIRIES_PER_ENTRY).map_while(|_| self.topics.expire_next(self.clock_ms)));
+        let (steps, in_steps) = (0..self.expiries_per_entry(), self.is_format_3);
+        trimmed.extend(steps.map_while(|_| self.topics.expire_next(self.clock_ms, in_steps)));
+    }
+
+    fn expiries_per_entry(&self) -> usize {
+        if self.is_format_3 {
+            EXPIRIES_PER_ENTRY
+        } else {
+            EARLIER_EXPIRIES_PER_ENTRY
+        }
     }
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let limit = self.cluster_limits().topics;
-        for name in (0..EXPIRIES_PER_ENTRY).map_while(|_| self.topics.forget_next(self.clock_ms, limit)) {
+        for name in
+            (0..self.expiries_per_entry()).map_while(|_| self.topics.forget_next(self.clock_ms, limit))
+        {
             self.groups.restart_topic(&name);
             trimmed.push(name);
         }
@@ -142,10 +161,14 @@ impl State {
             log_index,
             segment: self.growing.first_index,
             clock_ms: self.clock_ms,
+            is_hurried: self.is_format_3 && self.work.0 == 0,
         };
+        let tracked = self.topics.totals().tracked_records;
         let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
             (topic.add(record, now), topic.high_watermark, topic.id_scope())
         });
+        let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
+        self.work.spend(displaced * Work::REMOVAL);
         if is_first {
             self.growing.add_run(log_index, offset, record.topic.clone());
         }

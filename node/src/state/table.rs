@@ -14,6 +14,9 @@ use std::{
 pub use rows::Row;
 use rows::Rows;
 
+/// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
+const FEW_ROWS: usize = if cfg!(test) { 2 } else { 256 };
+
 /// The offsets of the stored records of one key.
 #[derive(Clone, Debug)]
 pub struct Versions {
@@ -164,6 +167,27 @@ impl Table {
         {
             self.take(offset);
         }
+    }
+
+    pub(super) fn has_few_from(&self, start: u64) -> bool {
+        self.starting_at(start).nth(FEW_ROWS).is_none()
+    }
+
+    /// Like [`Self::trim`], if that leaves few of many rows. Returns the old rows then, and otherwise does nothing.
+    pub(super) fn keep_few_from(&mut self, start: u64) -> Option<Self> {
+        if self.records() <= 2 * FEW_ROWS as u64 || !self.has_few_from(start) {
+            return None;
+        }
+        let mut kept = Self {
+            sweep_offset: self.sweep_offset,
+            saved_offset: self.saved_offset,
+            removed: std::mem::take(&mut self.removed),
+            ..Self::default()
+        };
+        for row in self.starting_at(start) {
+            kept.push(row.clone());
+        }
+        Some(std::mem::replace(self, kept))
     }
 
     /// Deletes the oldest records of `key` that are below the offset `before`, but keeps at least `keep` records.

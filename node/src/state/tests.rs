@@ -1,6 +1,7 @@
 //! Tests of the decisions that `apply` makes.
 
 mod settings;
+mod sweeps;
 
 use proptest::prelude::*;
 use wiber_protocol::record::Record;

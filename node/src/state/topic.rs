@@ -7,6 +7,7 @@
 mod change;
 mod form;
 mod lookup;
+mod purge;
 mod walk;
 
 use std::{collections::VecDeque, ops::Range};
@@ -15,7 +16,11 @@ use wiber_protocol::topic_op::{Discard, TopicSettings};
 
 use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
-pub(super) use self::{change::Now, form::Since};
+pub(super) use self::{
+    change::Now,
+    form::Since,
+    purge::{Keys, Purge, Work},
+};
 use super::{Table, index_segment::Run};
 
 const DEFAULT_SETTINGS: &TopicSettings = &TopicSettings {

@@ -8,7 +8,11 @@ use wiber_protocol::{
     topic_op::{TopicOp, TopicSettings},
 };
 
-use super::{State, Table, Topic};
+use super::{
+    State, Table, Topic,
+    sweeps::{Task, Unfinished},
+    topic::{Keys, Purge},
+};
 
 /// The scope in which the ids of changes are remembered. Unlike message ids, they outlive a deletion, so that a
 /// late retry cannot delete the topic's successor.
@@ -25,21 +29,21 @@ impl State {
             .filter(|_| record.client_id)
         {
             Some(PublishOutcome::Duplicate { offset: removed }) => {
-                return PublishOutcome::TopicChanged { removed };
+                let is_unfinished = self.sweeps.has(&record.topic, log_index);
+                return self.change_outcome(removed, is_unfinished.then_some(0));
             }
             Some(refusal) => return refusal,
             None => {}
         }
         let name = &record.topic;
-        let count =
-            |state: &Self| state.topics.get(name).map_or(0, Topic::records) + state.delayed.count_in(name);
-        let before = count(self);
-        if let Err(refusal) = self.try_change(log_index, name, op) {
-            return refusal;
-        }
-        let removed = before - count(self);
-        self.remember(record, CHANGES, removed);
-        PublishOutcome::TopicChanged { removed }
+        let before = self.records_of(name);
+        let unfinished = match self.try_change(log_index, name, op) {
+            Ok(unfinished) => unfinished,
+            Err(refusal) => return refusal,
+        };
+        let removed = before - self.records_of(name);
+        self.remember(record, CHANGES, removed + unfinished.unwrap_or(0));
+        self.change_outcome(removed, unfinished)
     }
 
     pub(super) fn try_change(
@@ -47,7 +51,7 @@ impl State {
         log_index: u64,
         name: &Arc<str>,
         op: &TopicOp,
-    ) -> Result<(), PublishOutcome> {
+    ) -> Result<Unfinished, PublishOutcome> {
         match op {
             TopicOp::Create { settings, from_one } => self.create(log_index, name, settings, *from_one)?,
             TopicOp::Set(changes) => {
@@ -61,16 +65,16 @@ impl State {
                 self.topics
                     .edit(name, log_index, |topic| topic.configure(settings));
             }
-            TopicOp::Purge { before, key } => self.purge(name, before.unwrap_or(u64::MAX), key.as_deref())?,
+            TopicOp::Purge { before, key } => {
+                self.check_purge(name)?;
+                let keys = key.clone().map_or(Keys::All, Keys::One);
+                return Ok(self.purge(name, Purge::new(keys, before.unwrap_or(u64::MAX), 0), false));
+            }
             TopicOp::Delete => {
                 if self.topics.existing(name).is_some() {
-                    self.purge(name, u64::MAX, None)?;
-                    self.topics
-                        .edit(name, log_index, |topic| topic.delete(self.clock_ms));
+                    self.check_purge(name)?;
                 }
-                self.delayed.remove_topic(name);
-                self.groups.delete_topic(name);
-                self.streams.remove(log_index, name);
+                return Ok(self.start_task(name, Task::Deletion));
             }
             TopicOp::Cancel { id } => {
                 if !self.delayed.remove(&(name.clone(), id.as_str().into())) {
@@ -81,7 +85,20 @@ impl State {
                 self.remember(&mark, scope, 0);
             }
         }
-        Ok(())
+        Ok(None)
+    }
+
+    /// Deletes a topic that has no delayed records, with its groups and its stream.
+    pub(super) fn delete_topic(&mut self, log_index: u64, name: &Arc<str>) {
+        if self.topics.existing(name).is_some() {
+            self.topics.edit(name, log_index, |topic| {
+                self.garbage.extend(topic.purge(u64::MAX));
+                topic.delete(self.clock_ms);
+            });
+        }
+        self.sweeps.forget_topic(name);
+        self.groups.delete_topic(name);
+        self.streams.remove(log_index, name);
     }
 
     /// Returns whether a delayed record with this id was cancelled within the dedup window.
@@ -132,18 +149,15 @@ impl State {
         Ok(())
     }
 
-    fn purge(&mut self, name: &Arc<str>, before: u64, key: Option<&str>) -> Result<(), PublishOutcome> {
-        if self
-            .topics
-            .existing(name)
-            .ok_or(PublishOutcome::NoSuchTopic)?
-            .bounds()
-            .deny_delete
-        {
+    /// Fails unless the topic's records may be deleted now.
+    pub(super) fn check_purge(&self, name: &str) -> Result<(), PublishOutcome> {
+        let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
+        if topic.bounds().deny_delete {
             return Err(PublishOutcome::DeleteDenied);
         }
-        let table = self.topics.edit(name, 0, |topic| topic.purge(before, key));
-        self.garbage.extend(table.map(|table| *table));
+        if self.sweeps.is_full() {
+            return Err(PublishOutcome::TopicBusy);
+        }
         Ok(())
     }
 

@@ -193,11 +193,22 @@ impl Topics {
         self.summary.edit(name, topic, change)
     }
 
-    /// Changes all topics without saving them, for a change that [`super::Delta`] repeats when it is read.
-    pub(super) fn edit_all(&mut self, change: impl Fn(&mut Topic)) {
-        for (name, topic) in &mut self.by_name {
-            self.summary.edit(name, topic, &change);
+    /// Changes the topics from `first` on without saving them, for a change that [`super::Delta`] repeats when it is read.
+    /// Stops when `change` returns false, and returns that topic's name.
+    pub(super) fn edit_from(
+        &mut self,
+        first: &str,
+        mut change: impl FnMut(&mut Topic) -> bool,
+    ) -> Option<Arc<str>> {
+        let topics = self
+            .by_name
+            .range_mut::<str, _>((Bound::Included(first), Bound::Unbounded));
+        for (name, topic) in topics {
+            if !self.summary.edit(name, topic, &mut change) {
+                return Some(name.clone());
+            }
         }
+        None
     }
 
     /// Returns the time of the replicated clock at which the next record expires or a deleted topic is forgotten.
@@ -214,14 +225,14 @@ impl Topics {
     }
 
     /// Deletes the next records that have expired by `clock_ms`, and returns their topic.
-    pub(super) fn expire_next(&mut self, clock_ms: u64) -> Option<Arc<str>> {
+    pub(super) fn expire_next(&mut self, clock_ms: u64, in_steps: bool) -> Option<Arc<str>> {
         let (_, name) = self
             .summary
             .due
             .first()
             .filter(|(due_ms, _)| *due_ms <= clock_ms)?
             .clone();
-        self.edit(&name, 0, Topic::expire_next);
+        self.edit(&name, 0, |topic| topic.expire_next(in_steps));
         Some(name)
     }
 

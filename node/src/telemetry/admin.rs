@@ -11,6 +11,7 @@
 //! /groups   the consumer groups of a topic, with their members
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
+//! /switch-format POST: switches the cluster to a newer log format
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
 //! /faults/set    POST: likewise, a fault of a link or of the disk
 //! /faults/heal   POST: ends all injected faults
@@ -28,6 +29,7 @@ mod login;
 mod members;
 mod post;
 mod prometheus;
+mod switch_format;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -137,6 +139,7 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/events", get(events::handle))
         .route("/metrics", get(prometheus::handle))
         .route("/members", get(members::get).post(members::post))
+        .route("/switch-format", post(switch_format::post))
         .route("/backup", get(backup::handle))
         .route("/faults/clock", post(faults::clock))
         .route("/faults/set", post(faults::set))

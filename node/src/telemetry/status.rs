@@ -164,6 +164,9 @@ impl StatusBoard {
             status.warnings.extend(self.moved());
         }
         status.limits = Some(replica.log_format.limits());
+        if state.is_leader() {
+            status.open_log_format = replica.log_format.open_switch();
+        }
         let limits = replica.log_format.warnings().into_iter();
         status.warnings.extend(limits.map(|(_, warning)| warning));
         status.warnings.extend(replica.histories.warning());
@@ -188,7 +191,7 @@ impl StatusBoard {
         status.record_count = state.record_count;
         status.topic_count = state.topics.len() as u64;
         status.topics = recent_topics(state);
-        status.log_format = Some(if state.is_format_2() { 2 } else { 1 });
+        status.log_format = Some(state.log_format());
         let usage = state.usage();
         status.cleaning = Some(CleaningStatus {
             live_bytes: usage.live_bytes,
@@ -321,7 +324,7 @@ impl StatusSource for StatusBoard {
             if let Some(reason) = replica.out_of_service() {
                 return Err(reason);
             }
-            if !replica.state.read().is_complete() {
+            if !replica.state.read().has_all_records() {
                 return Err("this node is still copying records from the leader".to_owned());
             }
             replica

@@ -50,7 +50,7 @@
 //!
 //! slot, 128 bytes at 0 and at 4096 of `vote`, `start` and `committed` (8192 bytes each)
 //!   0  magic u32      "WSLT"
-//!   4  version u32    1; in `start`, 2 after `Log::raise_version`
+//!   4  version u32    1; in `start`, 2 or 3 after `Log::raise_version`
 //!   8  sequence u64   the valid slot with the higher number is current; odd numbers are written at 4096.
 //!                     After the sync, `vote` and `start` copy the slot to the other place
 //!  16  cluster u128

@@ -120,14 +120,13 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         .saturating_sub(1);
     leftovers.extend(bases.drain(..kept_from).map(|base| segment_path(dir, base)));
 
-    let examined = examiner.examine(&bases, torn)?;
     let Examined {
         segments,
         terms,
         scanned,
         cut_bytes,
         lost: lost_now,
-    } = examined;
+    } = examiner.examine(&bases, torn)?;
     let restart = scanned.end_index < start.first_index;
     let last = if scanned.end_index > start.first_index {
         Some((scanned.last_term, scanned.end_index - 1))

@@ -58,6 +58,7 @@ pub(crate) enum Task {
         done: Done,
     },
     RaiseVersion {
+        version: u32,
         done: Done,
     },
     Patch {
@@ -89,7 +90,7 @@ impl Task {
             | Self::Vote { done, .. }
             | Self::Truncate { done, .. }
             | Self::Purge { done, .. }
-            | Self::RaiseVersion { done }
+            | Self::RaiseVersion { done, .. }
             | Self::Patch { done, .. }
             | Self::SettleLostTail { done }
             | Self::Probe { done }

@@ -141,7 +141,7 @@ impl Writer {
             Task::Vote { vote, .. } => self.save_vote(vote),
             Task::Truncate { end_index, .. } => self.truncate(*end_index),
             Task::Purge { term, index, .. } => self.purge(*term, *index),
-            Task::RaiseVersion { .. } => self.raise_version(),
+            Task::RaiseVersion { version, .. } => self.raise_version(*version),
             Task::Patch {
                 patch, is_written, ..
             } => self.patch(patch, is_written),

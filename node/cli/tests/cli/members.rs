@@ -93,3 +93,16 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
         "{text}"
     );
 }
+
+#[test]
+fn the_log_format_is_switched_once_every_member_reads_it() {
+    let mut cluster = Cluster::of(1);
+    cluster.start_node_with(0, &["--first-log-format", "1"]);
+    cluster.wait_for_leader();
+    cluster.stdout_of(&["pub", "t", "x"]);
+    assert!(cluster.stdout_of(&["status"]).contains("wiber switch-format"));
+    let switch = || cluster.stdout_of(&["switch-format"]);
+    assert_eq!(switch(), "switched from log format 1 to 3\n");
+    assert_eq!(switch(), "the cluster has log format 3 already\n");
+    assert!(!cluster.stdout_of(&["status"]).contains("wiber switch-format"));
+}

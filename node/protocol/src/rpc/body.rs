@@ -166,6 +166,12 @@ pub enum PublishOutcome {
     TopicChanged {
         removed: u64,
     },
+    /// Like [`Self::TopicChanged`], but the deletion that began in the entry `log_index` goes on in later entries. Occurs
+    /// only in log format 3.
+    Sweeping {
+        removed: u64,
+        log_index: u64,
+    },
     /// The topic does not exist. Nothing was changed.
     NoSuchTopic,
     /// The topic already exists with other settings. Nothing was changed.

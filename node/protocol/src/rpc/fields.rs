@@ -187,6 +187,11 @@ pub(super) fn put_outcome(out: &mut BytesMut, outcome: PublishOutcome) {
         PublishOutcome::BatchRefused => out.put_u8(21),
         PublishOutcome::NeedsFormat2 => out.put_u8(22),
         PublishOutcome::Stream(refusal) => out.put_slice(&[23, refusal as u8]),
+        PublishOutcome::Sweeping { removed, log_index } => {
+            out.put_u8(24);
+            put_varint(out, removed);
+            put_varint(out, log_index);
+        }
     }
 }
 
@@ -227,6 +232,10 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
         21 => PublishOutcome::BatchRefused,
         22 => PublishOutcome::NeedsFormat2,
         23 => PublishOutcome::Stream(StreamRefusal::read(reader)?),
+        24 => PublishOutcome::Sweeping {
+            removed: reader.varint("removed")?,
+            log_index: reader.varint("sweep entry")?,
+        },
         other => return Err(DecodeError::unknown("outcome", other)),
     })
 }

@@ -47,6 +47,8 @@ const VERSION: u8 = 1;
 pub const FRAMES: u32 = 5;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
+/// The first value of [`FRAMES`] that includes log format 3.
+pub const FORMAT_3_FRAMES: u32 = 5;
 /// The first value of [`FRAMES`] that includes the connections for NATS messages.
 pub const NATS_FRAMES: u32 = 4;
 /// The first value of [`FRAMES`] that includes [`Request::Entries`].

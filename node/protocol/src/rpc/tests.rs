@@ -228,6 +228,10 @@ fn outcomes() -> Vec<PublishOutcome> {
         PublishOutcome::TopicExists,
         PublishOutcome::DeleteDenied,
         PublishOutcome::TopicBusy,
+        PublishOutcome::Sweeping {
+            removed: 7,
+            log_index: 300,
+        },
         PublishOutcome::TopicFull,
         PublishOutcome::KeyMismatch { offset: 300 },
         PublishOutcome::TooManyTracked,

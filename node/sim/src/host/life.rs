@@ -107,6 +107,7 @@ impl Host {
                 ..STATE_LIMITS
             },
             lag_records: LAG_RECORDS,
+            first_log_format: self.first_log_format.load(Relaxed),
             cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
             log_options: LogOptions {
                 segment_bytes: SEGMENT_BYTES,

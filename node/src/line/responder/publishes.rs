@@ -22,7 +22,7 @@ use crate::{
     trace::record_lamports,
 };
 
-const TOPIC_BUSY: &str = "the topic cannot restart at offset 1 together with its last message: try again";
+const TOPIC_BUSY: &str = "the topic cannot restart at offset 1 together with its last message, or too many purges are running: try again";
 
 impl Responder {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the
@@ -38,7 +38,7 @@ impl Responder {
             deadline,
             is_followed,
         } = step;
-        let result = loop {
+        let mut result = loop {
             if let Ok(result) = result.try_recv() {
                 break result;
             }
@@ -61,6 +61,16 @@ impl Responder {
             let submitted_at = deadline - COMMIT_TIMEOUT;
             let times = &self.clients.counters.publish_times;
             times.record_many(submitted_at.elapsed(), named.len() as u64);
+        }
+        if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
+            && outcomes
+                .iter()
+                .any(|outcome| matches!(outcome, PublishOutcome::Sweeping { .. }))
+            && let Some(replica) = self.clients.replica.get()
+        {
+            for ((topic, _), outcome) in named.iter().zip(outcomes) {
+                *outcome = Box::pin(replica.await_sweep(topic, *outcome)).await;
+            }
         }
         self.answer_publishes(&named, result, is_followed);
         Ok(())
@@ -212,8 +222,8 @@ impl Responder {
             PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
                 return LineError::NEEDS_KEY.write(&mut self.out);
             }
-            // Only the records of NATS clients have the other reasons.
-            PublishOutcome::Stream(_) => Reply::TimeoutWaitingCommit,
+            // Only the records of NATS clients have the other reasons. A sweep that is still going is stuck.
+            PublishOutcome::Stream(_) | PublishOutcome::Sweeping { .. } => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);
     }

@@ -33,7 +33,7 @@ impl TopicCursor {
     pub(in crate::line) fn new(replica: &Replica, topic: String, next: u64) -> Self {
         let changed = replica.watermarks.topic(&topic);
         let state = replica.state.read();
-        let known = state.topics.get(&topic).filter(|_| state.is_complete());
+        let known = state.topics.get(&topic).filter(|_| state.has_all_records());
         Self {
             created_index: known.map(|topic| topic.created_index),
             follows_start: false,

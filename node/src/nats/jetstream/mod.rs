@@ -160,9 +160,13 @@ impl JetStream {
             result.await.ok()
         };
         let result = timeout_at(now + COMMIT_TIMEOUT, committed).await.ok().flatten();
-        let outcomes = ApiError::unless_committed(result.unwrap_or(PublishResult::Unknown))?;
+        let mut outcomes = ApiError::unless_committed(result.unwrap_or(PublishResult::Unknown))?;
+        if let Some((replica, outcome)) = self.clients.replica.get().zip(outcomes.first_mut()) {
+            *outcome = replica.await_sweep(stream, *outcome).await;
+        }
         match outcomes[..] {
             [PublishOutcome::TopicChanged { removed }] => Ok(removed),
+            [PublishOutcome::Sweeping { .. }] => Err(ApiError::UNKNOWN_RESULT),
             [refusal] => Err(self.refusal(stream, refusal)),
             _ => Err(ApiError::UNKNOWN_RESULT),
         }

@@ -1,6 +1,6 @@
 //! Applies changes to streams and consumers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -14,7 +14,11 @@ use wiber_protocol::{
 };
 
 use super::{Consumer, Delivery, MAX_CONSUMERS, MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream};
-use crate::state::{Filter, State, Topic};
+use crate::state::{
+    State, Topic,
+    sweeps::Unfinished,
+    topic::{Keys, Purge, Work},
+};
 
 type Changed = Result<(), PublishOutcome>;
 
@@ -56,20 +60,22 @@ impl State {
             } => self
                 .check_stream(name, definition, *replaces)
                 .and_then(|()| self.define_topic(log_index, name, settings, *first_offset))
-                .map(|()| self.define_stream(log_index, record, definition)),
+                .map(|()| self.define_stream(log_index, record, definition))
+                .map(|()| None),
             _ if self.streams.get(name).is_none() => Err(PublishOutcome::NoSuchTopic),
             StreamOp::Delete => self.try_change(log_index, name, &TopicOp::Delete),
             StreamOp::Purge { filter, before, keep } => {
                 self.purge_stream(name, filter.as_ref(), *before, *keep)
             }
-            StreamOp::DeleteMessage { offset } => self.delete_message(name, *offset),
-            StreamOp::Consumer(consumer, op) => {
-                self.change_consumer(log_index, record, consumer, op, deliveries)
-            }
+            StreamOp::DeleteMessage { offset } => self.delete_message(name, *offset).map(|()| None),
+            StreamOp::Consumer(consumer, op) => self
+                .change_consumer(log_index, record, consumer, op, deliveries)
+                .map(|()| None),
         };
-        changed.err().unwrap_or(PublishOutcome::TopicChanged {
-            removed: before - count(self),
-        })
+        match changed {
+            Ok(unfinished) => self.change_outcome(before - count(self), unfinished),
+            Err(refusal) => refusal,
+        }
     }
 
     fn check_stream(&self, name: &str, definition: &StreamDefinition, replaces: u64) -> Changed {
@@ -157,17 +163,44 @@ impl State {
         topic.ok_or(PublishOutcome::DeleteDenied)
     }
 
-    fn purge_stream(&mut self, name: &Arc<str>, filter: Option<&Pattern>, before: u64, keep: u64) -> Changed {
-        let topic = self.deletable(name)?;
-        if let Some(filter) = filter {
-            self.topics
-                .edit(name, 0, |topic| topic.purge_matching(filter, before, keep));
-        } else {
-            let before = Some(topic.offset_back(before, keep, Filter::All));
-            self.try_change(0, name, &TopicOp::Purge { before, key: None })?;
+    fn purge_stream(
+        &mut self,
+        name: &Arc<str>,
+        filter: Option<&Pattern>,
+        before: u64,
+        keep: u64,
+    ) -> Result<Unfinished, PublishOutcome> {
+        self.check_purge(name)?;
+        let before = before.max(self.topics.log_start_offset(name));
+        let keys = filter.cloned().map_or(Keys::All, Keys::Matching);
+        Ok(self.purge(name, Purge::new(keys, before, keep), true))
+    }
+
+    /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.
+    /// Returns false if `work` is used up first. Then the two say where to go on.
+    pub(in crate::state) fn forget_deleted_pending(
+        &mut self,
+        stream: &Arc<str>,
+        next: &mut Arc<str>,
+        offset: &mut u64,
+        work: &mut Work,
+    ) -> bool {
+        let mut from = Bound::Included(next.clone());
+        while let Some((known, topic)) = self.streams.get(stream).zip(self.topics.get(stream))
+            && let Some((name, _)) = known.consumers.range((from, Bound::Unbounded)).next()
+            && let Some((name, mut consumer)) = self.streams.take_consumer(stream, &name.clone())
+        {
+            let first = if name == *next { *offset } else { 0 };
+            work.spend(Work::REMOVAL);
+            let rest = consumer.forget_deleted(topic, first, work);
+            self.streams.put_consumer(stream, name.clone(), consumer);
+            if let Some(rest) = rest {
+                (*next, *offset) = (name, rest);
+                return false;
+            }
+            from = Bound::Excluded(name);
         }
-        self.edit_consumers(name, Consumer::forget_deleted);
-        Ok(())
+        true
     }
 
     fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {

@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 
 use super::{Selector, turns::Turns};
-use crate::state::Topic;
+use crate::state::{Topic, topic::Work};
 
 /// One plan visits at most this many records, so that it holds the lock of the state only briefly.
 const PLAN_STEPS: usize = if cfg!(test) { 8 } else { 16_384 };
@@ -298,9 +298,7 @@ impl Consumer {
     /// Applies an answer. Returns whether the message at `offset` was pending and is done now.
     pub(super) fn acknowledge(&mut self, offset: u64, ack: Ack, now_ms: u64) -> bool {
         if ack == Ack::Done && self.definition.ack_policy == AckPolicy::All {
-            while let Some((&earlier, _)) = self.pending.range(..offset).next() {
-                self.finish(earlier);
-            }
+            self.finish_below(offset);
         }
         if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
             // The message is pending until it is sent. Otherwise the consumer would skip it.
@@ -335,14 +333,35 @@ impl Consumer {
         false
     }
 
-    /// Stops waiting for the messages that the topic no longer has.
-    pub(super) fn forget_deleted(&mut self, topic: &Topic) {
-        let deleted = self
-            .pending
-            .keys()
-            .filter(|offset| topic.next_stored(**offset) != Some(**offset));
-        for offset in deleted.copied().collect::<Vec<_>>() {
-            self.finish(offset);
+    /// Stops waiting for the messages from the offset `first` on that the topic no longer has. If `work` is used up before
+    /// the end, returns the offset at which to go on.
+    pub(super) fn forget_deleted(&mut self, topic: &Topic, first: u64, work: &mut Work) -> Option<u64> {
+        let mut next = first;
+        while let Some((&offset, _)) = self.pending.range(next..).next() {
+            if !work.take(2 * Work::SEARCH) {
+                return Some(offset);
+            }
+            if topic.next_stored(offset) != Some(offset) {
+                self.finish(offset);
+            }
+            next = offset + 1;
+        }
+        None
+    }
+
+    /// Stops waiting for the messages below `offset`.
+    fn finish_below(&mut self, offset: u64) {
+        let earlier = self.pending.range(..offset);
+        if let Some((&last, _)) = earlier.clone().next_back()
+            && earlier.clone().nth(self.pending.len() / 2).is_some()
+        {
+            // Building the index of the rest is quicker than removing the others from it.
+            self.pending = self.pending.split_off(&last);
+            let rest = self.pending.iter();
+            self.by_due = rest.map(|(offset, pending)| (pending.due_ms, *offset)).collect();
+        }
+        while let Some((&earlier, _)) = self.pending.range(..offset).next() {
+            self.finish(earlier);
         }
     }
 

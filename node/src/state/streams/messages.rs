@@ -8,7 +8,11 @@ use wiber_protocol::{
     topic_op::Discard,
 };
 
-use crate::state::{State, Topic, admission::Claims};
+use crate::state::{
+    State, Topic,
+    admission::Claims,
+    topic::{Keys, Purge},
+};
 
 /// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
 const WILDCARD_KEYS: usize = 1_024;
@@ -68,6 +72,9 @@ impl State {
         if message.rollup.is_some() && bounds.deny_delete {
             return Some(PublishOutcome::DeleteDenied);
         }
+        if message.rollup.is_some() && self.sweeps.is_full() {
+            return Some(PublishOutcome::TopicBusy);
+        }
         let stored = key
             .zip(topic.table())
             .map_or(0, |(key, table)| table.version_count(key));
@@ -113,12 +120,13 @@ impl State {
             return;
         };
         let subject = extras.key.as_deref().and_then(|key| Pattern::new(key).ok());
-        self.topics
-            .edit(&record.topic, 0, |topic| match (rollup, subject) {
-                (Rollup::All, _) => drop(topic.purge(offset, None)),
-                (Rollup::Subject, Some(subject)) => topic.purge_matching(&subject, offset, 0),
-                (Rollup::Subject, None) => {}
-            });
+        let keys = match rollup {
+            Rollup::All => Some(Keys::All),
+            Rollup::Subject => subject.map(Keys::Matching),
+        };
+        if let Some(keys) = keys {
+            self.purge(&record.topic, Purge::new(keys, offset, 0), false);
+        }
     }
 }
 

@@ -16,6 +16,10 @@ impl Versions {
         older as u64 + u64::from(self.newest >= from)
     }
 
+    pub(in crate::state) fn count_below(&self, offset: u64) -> u64 {
+        self.count() - self.count_from(offset)
+    }
+
     /// Returns those of the `offsets` that have a record, oldest first.
     pub fn within(&self, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
         let older = self.older.as_deref().map(|older| {
@@ -28,6 +32,10 @@ impl Versions {
 }
 
 impl Table {
+    pub(in crate::state) fn of_key(&self, key: &str) -> Option<&Versions> {
+        self.lookup.keys.get(key)
+    }
+
     /// Returns the keys from `first` on, or those behind `after` if that is given.
     pub(in crate::state) fn keys_from<'a>(
         &'a self,

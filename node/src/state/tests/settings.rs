@@ -18,7 +18,11 @@ fn format_2(limits: ClusterLimits) -> State {
     state
 }
 
-fn at(state: &mut State, clock_ms: u64, records: impl IntoIterator<Item = Record>) -> Vec<PublishOutcome> {
+pub(super) fn at(
+    state: &mut State,
+    clock_ms: u64,
+    records: impl IntoIterator<Item = Record>,
+) -> Vec<PublishOutcome> {
     let batch = Batch {
         clock_ms,
         records: records.into_iter().collect(),
@@ -35,7 +39,7 @@ fn at(state: &mut State, clock_ms: u64, records: impl IntoIterator<Item = Record
         .outcomes
 }
 
-fn message(topic: &str, extras: Extras) -> Record {
+pub(super) fn message(topic: &str, extras: Extras) -> Record {
     Record {
         client_id: false,
         extras: extras.boxed(),
@@ -53,7 +57,7 @@ fn keyed(key: u64) -> Record {
     )
 }
 
-fn change(topic: &str, op: TopicOp) -> Record {
+pub(super) fn change(topic: &str, op: TopicOp) -> Record {
     message(
         topic,
         Extras {

@@ -1,12 +1,11 @@
 //! Adds records to a topic, and deletes them by its settings, by their time to live and on request.
 
 use wiber_protocol::{
-    pattern::Pattern,
     record::Record,
     topic_op::{Discard, TopicSettings},
 };
 
-use super::{DEFAULT_SETTINGS, Span, Topic, push_tightly};
+use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
 use crate::state::{Row, Table, index_segment::Run};
 
 /// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
@@ -19,6 +18,7 @@ const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
 /// ([`Topic::due_ms`]), so the rest is spread over the next log entries and does not stop the node.
 const STEPS_AT_ONCE: u64 = 256;
+const HURRIED_STEPS: u64 = 2;
 
 /// The log entry that is being applied.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,8 @@ pub(in crate::state) struct Now {
     /// The first log index of the growing segment.
     pub segment: u64,
     pub clock_ms: u64,
+    /// Whether the entry has deleted so much that a record should displace only a few.
+    pub is_hurried: bool,
 }
 
 impl Topic {
@@ -49,13 +51,18 @@ impl Topic {
         } else {
             self.add_to_span(bytes, now);
         }
-        self.repeat(Self::discard_oldest);
+        let steps = if now.is_hurried {
+            HURRIED_STEPS
+        } else {
+            STEPS_AT_ONCE
+        };
+        self.repeat(steps, Self::discard_oldest);
         is_first
     }
 
-    /// Repeats a step until it returns false, at most [`STEPS_AT_ONCE`] times.
-    fn repeat(&mut self, step: impl Fn(&mut Self) -> bool) {
-        for _ in 0..STEPS_AT_ONCE {
+    /// Repeats a step until it returns false, at most `steps` times.
+    fn repeat(&mut self, steps: u64, step: impl Fn(&mut Self) -> bool) {
+        for _ in 0..steps {
             if !step(self) {
                 return;
             }
@@ -123,7 +130,7 @@ impl Topic {
     }
 
     /// Returns the oldest records: the first span, or the first row in the form of a span.
-    fn oldest(&self) -> Option<Span> {
+    pub(super) fn oldest(&self) -> Option<Span> {
         let row = self.table().and_then(Table::first).map(|row| Span {
             first: row.offset,
             count: 1,
@@ -193,11 +200,20 @@ impl Topic {
 
     /// Applies the cluster's retention, which has deleted the records up to the end of a segment at `last_index`.
     pub(in crate::state) fn expire_up_to(&mut self, last_index: u64) {
+        self.expire_some(last_index, &mut Work(u64::MAX));
+    }
+
+    /// Does as much of [`Self::expire_up_to`] as `work` allows. Returns whether that was all.
+    pub(in crate::state) fn expire_some(&mut self, last_index: u64, work: &mut Work) -> bool {
         while !self.has_settings
             && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
         {
+            if !work.take(Work::REMOVAL) {
+                return false;
+            }
             self.trim(oldest.end());
         }
+        true
     }
 
     /// Returns the time of the replicated clock at which the next record expires.
@@ -217,8 +233,9 @@ impl Topic {
         Some(self.oldest()?.clock_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::due_ms`].
-    pub(in crate::state) fn expire_next(&mut self) {
+    /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
+    /// stays due until they are deleted one by one.
+    pub(in crate::state) fn expire_next(&mut self, in_steps: bool) {
         if self.enforce_next() {
             return;
         }
@@ -227,18 +244,23 @@ impl Topic {
         }
         let keeps_values = self.bounds().keep_per_key.is_some();
         let Some(table) = self.table_mut() else { return };
-        let expired = table.next_expiry().and_then(|(_, offset)| table.remove(offset));
+        let Some(row) = table.next_expiry().and_then(|(_, offset)| table.get(offset)) else {
+            return;
+        };
         // An older value must not become current again.
-        if let Some(Row {
-            key: Some(key),
-            offset,
-            ends_key,
-            ..
-        }) = expired
-            && (keeps_values || ends_key)
-        {
+        let (offset, key) = (
+            row.offset,
+            row.key.clone().filter(|_| keeps_values || row.ends_key),
+        );
+        if let Some(key) = key {
+            let oldest = table.versions(&key).next();
+            if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
+                table.remove(oldest);
+                return;
+            }
             table.trim_key(&key, offset, 0);
         }
+        table.remove(offset);
     }
 
     /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
@@ -251,7 +273,7 @@ impl Topic {
         if let Some(table) = self.table_mut().filter(|_| keeps_fewer) {
             table.sweep_offset = Some(0);
         }
-        self.repeat(Self::enforce_next);
+        self.repeat(STEPS_AT_ONCE, Self::enforce_next);
     }
 
     pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
@@ -264,34 +286,19 @@ impl Topic {
         }
     }
 
-    /// Deletes the records below `before` that have this key, or any key. Returns the table if all records are deleted,
-    /// so that the caller can free its memory on another thread.
-    pub(in crate::state) fn purge(&mut self, before: u64, key: Option<&str>) -> Option<Box<Table>> {
-        if let Some(key) = key {
-            self.table_mut()?.trim_key(key, before, 0);
-            return None;
-        }
-        let emptied = self.rare.as_mut().filter(|_| before > self.high_watermark);
-        let table = emptied.and_then(|rare| rare.table.take());
+    /// Deletes the records below `before`. If few rows are left, returns the table with the deleted ones, so that the caller
+    /// can free its memory on another thread.
+    pub(in crate::state) fn purge(&mut self, before: u64) -> Option<Table> {
+        let table = if before > self.high_watermark {
+            self.rare
+                .as_mut()
+                .and_then(|rare| rare.table.take())
+                .map(|table| *table)
+        } else {
+            self.table_mut().and_then(|table| table.keep_few_from(before))
+        };
         self.trim(before);
         table
-    }
-
-    /// Deletes the records below `before` whose keys match `filter`, except for the newest `keep` of them.
-    pub(in crate::state) fn purge_matching(&mut self, filter: &Pattern, before: u64, keep: u64) {
-        let keys = self
-            .keys_matching(filter, None)
-            .filter_map(|(_, versions)| versions);
-        let mut offsets: Vec<u64> = keys.flat_map(|versions| versions.within(0..before)).collect();
-        offsets.sort_unstable();
-        offsets.truncate(
-            offsets
-                .len()
-                .saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX)),
-        );
-        for offset in offsets {
-            self.remove(offset);
-        }
     }
 
     /// Deletes one record. Returns false if it is not stored, or if it is untracked and not the oldest record.

@@ -123,6 +123,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
         EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
         EntryKind::Upkeep => match Upkeep::decode(payload)? {
             Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
+            Upkeep::Format3(_) => (
+                "limits",
+                Some("switches to log format 3 and sets the limits".to_owned()),
+            ),
             Upkeep::Expire { last_index } => (
                 "expire",
                 Some(format!("retention deletes records up to entry {last_index}")),

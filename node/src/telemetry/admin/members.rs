@@ -47,7 +47,7 @@ struct Detail<'a> {
     unchanged: bool,
 }
 
-fn refuse(status: StatusCode, detail: &str) -> Response {
+pub(super) fn refuse(status: StatusCode, detail: &str) -> Response {
     refuse_with(status, detail, false)
 }
 

@@ -13,28 +13,33 @@ use crate::{
 };
 
 impl Log {
-    /// Gives the log version 2 for ever. The version is on disk before any later append, and before `done` gets `Ok`.
-    pub fn raise_version(&self, done: Done) {
+    /// Gives the log at least this version for ever. It is on disk before any later append, and before `done` gets `Ok`.
+    ///
+    /// # Panics
+    /// If this program could not open a log of that version.
+    pub fn raise_version(&self, version: u32, done: Done) {
+        assert!(version <= NEWEST_VERSION, "unknown version {version}");
         self.command(done, |state, done| {
-            state.version = NEWEST_VERSION;
-            Task::RaiseVersion { done }
+            state.version = state.version.max(version);
+            let version = state.version;
+            Task::RaiseVersion { version, done }
         });
     }
 
-    /// Returns 1, or 2 from the call of [`Log::raise_version`] on.
+    /// Returns 1, or the highest version that [`Log::raise_version`] was called with.
     pub fn version(&self) -> u32 {
         self.inner.shared.lock().state.version
     }
 }
 
 impl Writer {
-    pub(crate) fn raise_version(&mut self) -> Result<(), Failure> {
-        let before = std::mem::replace(&mut self.start_slots.version, NEWEST_VERSION);
+    pub(crate) fn raise_version(&mut self, version: u32) -> Result<(), Failure> {
+        let before = std::mem::replace(&mut self.start_slots.version, version);
         // Both slots, so that damage to one does not bring the old version back.
         self.save_start(self.start)?;
         self.save_start(self.start)?;
         // The successor of an empty segment would have the same file name.
-        if before < NEWEST_VERSION && self.tail.len_bytes() > SEGMENT_HEADER_BYTES as u64 {
+        if before < version && self.tail.len_bytes() > SEGMENT_HEADER_BYTES as u64 {
             self.roll()?;
         }
         Ok(())

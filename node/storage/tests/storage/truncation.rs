@@ -187,7 +187,7 @@ fn a_raised_version_survives_truncation_purge_a_full_disk_and_every_crash() {
             disk.set_free_bytes(free_bytes);
             disk.cut_power_after(changes);
             let acks = Acks::default();
-            driven.log.raise_version(acks.done());
+            driven.log.raise_version(2, acks.done());
             driven
                 .log
                 .append(entries(stored..7, 2, 100), acks.done())

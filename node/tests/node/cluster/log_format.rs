@@ -1,4 +1,4 @@
-//! Tests the switch to log format 2, and the limits that come with it.
+//! Tests the switches of the log format, and the limits that come with them.
 
 use std::fs;
 
@@ -15,9 +15,22 @@ fn await_status(cluster: &Cluster, pointer: &str, expected: &Value) {
     }
 }
 
+fn start_in_format(format: &str) -> Cluster {
+    let mut cluster = Cluster::steady();
+    for at in 0..3 {
+        cluster.start_node_with(at, &["--first-log-format", format]);
+    }
+    cluster.wait_for_leader();
+    cluster
+}
+
 /// Returns a killed cluster in format 1 whose nodes have saved each other's versions.
 fn killed_cluster() -> Cluster {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::of(3);
+    for at in 0..3 {
+        cluster.start_node_with(at, &["--first-log-format", "1"]);
+    }
+    cluster.wait_for_leader();
     cluster.await_answer(0, "PUB plain --id 1 x", "OK ");
     for at in 0..3 {
         wait_for("the node saves the versions of the others", TIMEOUT, || {
@@ -70,6 +83,34 @@ fn a_member_of_unknown_version_prevents_only_the_new_forms() {
 }
 
 #[test]
+fn a_new_cluster_begins_in_the_newest_format() {
+    let cluster = Cluster::start(3);
+    cluster.publish_surely("t", "1");
+    await_status(&cluster, "/log_format", &3.into());
+}
+
+#[test]
+fn a_large_purge_switches_to_format_3_and_is_answered_when_it_is_complete() {
+    const KEYS: usize = 20_000;
+    let cluster = start_in_format("2");
+    let mut conn = cluster.conn(cluster.follower());
+    for first in (0..KEYS).step_by(2_000) {
+        for key in first..first + 2_000 {
+            conn.send(format!("PUBLISH t 1 --key k{key}\nx\n"));
+        }
+        (0..2_000).for_each(|_| assert!(conn.line().starts_with("OK published ")));
+    }
+    await_status(&cluster, "/log_format", &2.into());
+    let entries = || cluster.status(cluster.wait_for_leader()).expect("a status")["last_log_index"].as_u64();
+    let before = entries().expect("a number");
+    conn.check("TOPIC t --purge --before 18001", "OK topic_purged t 18000");
+    let end = conn.ask("READ t --from 1");
+    assert_eq!(end, format!("ERR offset_out_of_range 18001 {KEYS}"));
+    assert!(entries() >= Some(before + 5), "the purge took one entry");
+    await_status(&cluster, "/log_format", &3.into());
+}
+
+#[test]
 fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
     let mut cluster = Cluster::of(1);
     cluster.configure("limits: { max_topics: 5, max_tracked_records: 6, max_delayed_records: 7 }\n");
@@ -91,7 +132,7 @@ fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
     cluster.conn(0).check("PUB t6 x", "ERR too_many_topics 5");
     let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
     for sample in [
-        "wiber_log_format 2",
+        "wiber_log_format 3",
         "wiber_limit_used{limit=\"topics\"} 5",
         "wiber_limit_max{limit=\"tracked_records\"} 6",
         "wiber_limit_max{limit=\"delayed_records\"} 7",

@@ -99,7 +99,8 @@ fn upkeep() -> impl Strategy<Value = Upkeep> {
         delayed_records,
     });
     prop_oneof![
-        limits.prop_map(Upkeep::Limits),
+        limits.clone().prop_map(Upkeep::Limits),
+        limits.prop_map(Upkeep::Format3),
         chunk.prop_map(Upkeep::Chunk),
         any::<u64>().prop_map(|last_index| Upkeep::Expire { last_index }),
         any::<u64>().prop_map(|last_index| Upkeep::Cut { last_index }),

@@ -59,7 +59,7 @@ impl Inner {
                 self.cut(world, who, stored.index, cut.last_index);
             }
             EntryKind::Upkeep => match Upkeep::decode(entry.payload())? {
-                Upkeep::Limits(_) => {
+                Upkeep::Limits(_) | Upkeep::Format3(_) => {
                     if !std::mem::replace(&mut self.log.is_format_2, true) && self.log.cut.is_some() {
                         world.count(Count::SwitchedAfterCut);
                     }

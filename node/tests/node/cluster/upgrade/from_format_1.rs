@@ -70,7 +70,8 @@ fn a_released_node_prevents_format_2_and_neither_opens_nor_joins_it() {
 fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
     let mut cluster = Cluster::of(1);
     cluster.configure("retention: { max_bytes: 1MiB }\n");
-    cluster.start();
+    cluster.start_node_with(0, &["--first-log-format", "1"]);
+    cluster.wait_for_leader();
     for id in 0..75 {
         cluster.await_answer(0, &format!("PUB t --id {id} {}", "x".repeat(1_000_000)), "OK ");
     }

@@ -1,0 +1,61 @@
+//! `wiber switch-format`: switches the cluster to the newest log format.
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use serde::Deserialize;
+use wiber_bench::nodes::NodesOptions;
+use wiber_net::admin::{self, StatusCode};
+use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
+
+use crate::{cli, members, output::print};
+
+/// Timeout for the leader's answer. It is longer than the leader waits for a commit.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = concat!(
+    "Every member must run this version. Afterwards, older versions can no longer open the cluster's data.\n\n",
+    cli::exit_codes!("if the cluster has the newest format now", "if not")
+))]
+pub(crate) struct SwitchFormatOptions {
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Answer {
+    Switched { before: u32, log_format: u32 },
+    Refused { detail: String },
+}
+
+pub(crate) fn run(options: &SwitchFormatOptions) -> ExitCode {
+    let nodes = match options.nodes.resolve() {
+        Ok(nodes) => nodes,
+        Err(error) => return cli::refuse(format!("{error:#}")),
+    };
+    match cli::block_on(async { print(&switch(&nodes).await?) }) {
+        Ok(_) => ExitCode::SUCCESS,
+        Err(error) => cli::fail(format!("{error:#}")),
+    }
+}
+
+async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {
+    let leader = members::leader(nodes).await?;
+    let body = serde_json::json!({ "log_format": NEWEST_LOG_FORMAT }).to_string();
+    let answer = admin::fetch(&leader, admin::post("/switch-format", body.into_bytes()), TIMEOUT).await;
+    let (status, body) = answer.with_context(|| format!("the leader {}", leader.id))?;
+    match serde_json::from_slice(&body) {
+        Ok(Answer::Switched { before, log_format }) if before == log_format => {
+            Ok(format!("the cluster has log format {log_format} already\n"))
+        }
+        Ok(Answer::Switched { before, log_format }) => {
+            Ok(format!("switched from log format {before} to {log_format}\n"))
+        }
+        Ok(Answer::Refused { detail }) => bail!("{}: {detail}", leader.id),
+        Err(_) if status == StatusCode::NOT_FOUND => bail!("{} runs an older version: upgrade it", leader.id),
+        Err(_) => bail!("{}: HTTP {}", leader.id, status.as_u16()),
+    }
+}

@@ -1,0 +1,32 @@
+//! Waits for the end of a deletion that takes several log entries, so that its answer means that it is complete.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use wiber_protocol::rpc::PublishOutcome;
+
+use crate::replica::Replica;
+
+/// A sweep counts as stuck if this node applies no entry for this long.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Replica {
+    /// Turns [`PublishOutcome::Sweeping`] into [`PublishOutcome::TopicChanged`] once the sweep has ended. Returns other
+    /// outcomes as they are, and also a sweep that is stuck: it ends when the cluster commits again.
+    pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
+        let PublishOutcome::Sweeping { removed, log_index } = outcome else {
+            return outcome;
+        };
+        let mut applied = self.watermarks.applied();
+        loop {
+            applied.mark_unchanged();
+            if let Some(uncounted) = self.state.read().swept(topic, log_index) {
+                let removed = removed + uncounted;
+                return PublishOutcome::TopicChanged { removed };
+            }
+            if !matches!(timeout(PROGRESS_TIMEOUT, applied.changed()).await, Ok(Ok(()))) {
+                return outcome;
+            }
+        }
+    }
+}
