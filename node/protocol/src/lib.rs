@@ -5,6 +5,7 @@
 //! the same types that the node encodes them with.
 
 pub mod address;
+pub mod census;
 pub mod codec;
 pub mod config;
 pub mod denial;

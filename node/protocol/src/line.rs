@@ -15,6 +15,7 @@ mod command;
 mod http;
 mod listing;
 mod nodes;
+mod origin;
 mod read_json;
 mod record_details;
 mod record_line;
@@ -31,6 +32,7 @@ pub use command::{
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};
 pub use nodes::NodesLine;
+pub use origin::OriginLine;
 pub use read_json::ReadJson;
 pub use record_details::RecordDetails;
 use record_line::Seconds;

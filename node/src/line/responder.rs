@@ -3,6 +3,7 @@
 mod follow;
 mod groups;
 mod nodes;
+mod origin;
 mod own_writes;
 mod publishes;
 mod reads;
@@ -195,6 +196,7 @@ impl Responder {
                     self.topics(pattern.as_deref(), after.as_deref(), limit).await?;
                 }
                 Some(Step::Nodes) => self.nodes(),
+                Some(Step::Origin { topic }) => self.origin(&topic),
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await;

@@ -111,8 +111,8 @@ impl User {
         match command {
             Command::Pub { topic, .. } => publish(topic),
             Command::Publish(command) => self.check_publish(command),
-            Command::Sub { topic } | Command::History { topic, .. } => read(topic),
             Command::Read(command) => read(command.topic),
+            Command::Origin { topic } if self.subscribe.cover(topic) => Ok(()),
             Command::Subscribe(command) => {
                 let is_inbox = command.group.is_none() && self.inbox.covers(command.pattern);
                 require(
@@ -120,6 +120,9 @@ impl User {
                     "subscribe",
                     command.pattern,
                 )
+            }
+            Command::Sub { topic } | Command::History { topic, .. } | Command::Origin { topic } => {
+                read(topic)
             }
             Command::Ack { topic, .. } | Command::Nack { topic, .. } => {
                 require(self.subscribe.contain(topic), "subscribe", topic)

@@ -1,7 +1,7 @@
 //! The answer to `NODES`: `OK nodes <cluster id> <name>=<host>:<port>…`.
 
 use super::push_fmt;
-use crate::{address, config::NodeSpec};
+use crate::{address, config::NodeSpec, ids::ClusterId, status::MemberStatus};
 
 /// The members of a cluster with their client addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +11,19 @@ pub struct NodesLine {
 }
 
 impl NodesLine {
+    /// Returns the same facts from the fields of a node's status. `None` if the node is in no cluster.
+    pub fn of_status(cluster_id: Option<ClusterId>, members: &[MemberStatus]) -> Option<Self> {
+        let spec = |member: &MemberStatus| NodeSpec {
+            id: member.id.clone(),
+            host: member.host.clone(),
+            port: member.port,
+        };
+        Some(Self {
+            cluster_id: cluster_id?.to_string(),
+            nodes: members.iter().map(spec).collect(),
+        })
+    }
+
     /// Appends the line, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) {
         push_fmt(out, format_args!("OK nodes {}", self.cluster_id));

@@ -37,6 +37,9 @@ pub(in crate::line) enum Step {
         pattern: Option<String>,
     },
     Nodes,
+    Origin {
+        topic: String,
+    },
     Quit,
 }
 
@@ -133,6 +136,7 @@ impl Step {
                 pattern: pattern.map(owned),
             },
             Command::Nodes => Self::Nodes,
+            Command::Origin { topic } => Self::Origin { topic: owned(topic) },
             Command::Quit => Self::Quit,
             Command::Pub { .. }
             | Command::Publish(_)
@@ -152,6 +156,7 @@ impl Step {
             | Self::Subscribe(_)
             | Self::History { .. }
             | Self::Topics { .. }
+            | Self::Origin { .. }
             | Self::Groups { .. } => true,
             Self::Line(_)
             | Self::Publish(_)

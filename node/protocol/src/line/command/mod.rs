@@ -55,6 +55,7 @@ const USAGE_SUBSCRIBE: LineError = LineError::Usage(
     "SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept]",
 );
 const USAGE_UNSUB: LineError = LineError::Usage("UNSUB <topic>");
+const USAGE_ORIGIN: LineError = LineError::Usage("ORIGIN <topic>");
 const USAGE_ACK: LineError = LineError::Usage("ACK <topic> <group> <offset> [--through <offset>]");
 const THROUGH_BEFORE: LineError = LineError::Usage("--through must not be before the first offset");
 const USAGE_NACK: LineError = LineError::Usage("NACK <topic> <group> <offset>");
@@ -161,6 +162,10 @@ pub enum Command<'a> {
     },
     /// Lists the members of the cluster with their addresses.
     Nodes,
+    /// Asks at which log entry the offsets of a topic began. A pattern counts as an unknown topic.
+    Origin {
+        topic: &'a str,
+    },
     DeleteGroup {
         topic: &'a str,
         group: &'a str,
@@ -243,6 +248,9 @@ impl<'a> Command<'a> {
             "TOPICS" => parse_topics(rest)?,
             "GROUPS" => parse_groups(rest)?,
             "NODES" => no_words(rest, LineError::Usage("NODES")).map(|()| Self::Nodes)?,
+            "ORIGIN" => Self::Origin {
+                topic: only_topic(rest, USAGE_ORIGIN)?,
+            },
             "GROUP" => parse_group(rest)?,
             "QUIT" => no_words(rest, USAGE_QUIT).map(|()| Self::Quit)?,
             ping if ping.eq_ignore_ascii_case("PING") => no_words(rest, USAGE_PING).map(|()| Self::Ping)?,
@@ -256,6 +264,7 @@ impl<'a> Command<'a> {
         match self {
             Self::Ping => push_words(out, &["PING"]),
             Self::Nodes => push_words(out, &["NODES"]),
+            Self::Origin { topic } => check_topic(topic).map(|()| push_words(out, &["ORIGIN", topic]))?,
             Self::Quit => push_words(out, &["QUIT"]),
             Self::Pub { topic, id, text } => write_pub(topic, *id, text, out)?,
             Self::Publish(publish) => publish.write(out)?,

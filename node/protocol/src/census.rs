@@ -1,0 +1,190 @@
+//! Decides which cluster a list of addresses stands for.
+//!
+//! The problem: a node of another cluster can take the address of a stopped node. After a restore, on the other hand, the
+//! same addresses rightly lead to a new cluster.
+//!
+//! The method: each address votes for the cluster of its node. Without a majority, the members that the answering nodes
+//! list tell to whom the silent addresses belong.
+
+#[cfg(test)]
+mod tests;
+
+use std::{cmp::Reverse, time::Duration};
+
+use crate::{address::host_and_port, config::NodeSpec, line::NodesLine};
+
+/// How long a client still waits for more answers after [`Progress::Likely`].
+pub const GRACE: Duration = Duration::from_millis(150);
+
+/// The answers of a client's addresses.
+#[derive(Clone, Debug)]
+pub struct Census {
+    votes: Vec<(NodeSpec, Option<NodesLine>)>,
+}
+
+/// Whether further answers can change the result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    Open,
+    /// No cluster has a majority of the answers, but one lists most of the addresses as its members.
+    Likely,
+    Decided,
+}
+
+/// The cluster that the addresses stand for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice {
+    pub cluster_id: String,
+    /// Whether more than half of all addresses have named this cluster.
+    pub is_majority: bool,
+}
+
+/// The addresses stand for no single cluster. The text names the cause and the way out.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Doubt(String);
+
+/// The support for one cluster.
+struct Candidate<'a> {
+    /// The first address that has named the cluster, and its answer.
+    voter: &'a NodeSpec,
+    line: &'a NodesLine,
+    answers: usize,
+    /// The answers, plus the silent addresses that the cluster lists as its members.
+    covered: usize,
+}
+
+fn is_same_address(a: &NodeSpec, b: &NodeSpec) -> bool {
+    a.port == b.port && a.host.eq_ignore_ascii_case(&b.host)
+}
+
+impl Census {
+    /// Creates a census without answers. An address that is given twice votes once.
+    pub fn new<'a>(nodes: impl IntoIterator<Item = &'a NodeSpec>) -> Self {
+        let mut census = Self { votes: Vec::new() };
+        for node in nodes {
+            if census.address(node).is_none() {
+                census.votes.push((node.clone(), None));
+            }
+        }
+        census
+    }
+
+    /// Returns the addresses that have not named a cluster.
+    pub fn silent(&self) -> impl Iterator<Item = &NodeSpec> {
+        let silent = self.votes.iter().filter(|(_, vote)| vote.is_none());
+        silent.map(|(node, _)| node)
+    }
+
+    /// Stores the answer of `node`. Ignores an address that does not vote.
+    pub fn note(&mut self, node: &NodeSpec, line: NodesLine) {
+        let mut votes = self.votes.iter_mut();
+        if let Some((_, vote)) = votes.find(|(voter, _)| is_same_address(voter, node)) {
+            *vote = Some(line);
+        }
+    }
+
+    /// Returns the id of the cluster that `node` has named.
+    pub fn vote_of(&self, node: &NodeSpec) -> Option<&str> {
+        let (_, vote) = self
+            .votes
+            .iter()
+            .find(|(voter, _)| is_same_address(voter, node))?;
+        Some(&vote.as_ref()?.cluster_id)
+    }
+
+    pub fn progress(&self) -> Progress {
+        match self.candidates().first() {
+            Some(best) if best.answers * 2 > self.votes.len() => Progress::Decided,
+            Some(best) if best.covered * 2 > self.votes.len() && self.choice().is_ok() => Progress::Likely,
+            _ => Progress::Open,
+        }
+    }
+
+    /// Returns the cluster with the most answers, or `None` if no address has named a cluster.
+    pub fn choice(&self) -> Result<Option<Choice>, Doubt> {
+        let candidates = self.candidates();
+        let Some(best) = candidates.first() else {
+            return Ok(None);
+        };
+        let cluster_id = best.line.cluster_id.clone();
+        if let Some(second) = candidates.get(1)
+            && (second.answers, second.covered) == (best.answers, best.covered)
+        {
+            return Err(Doubt(format!(
+                "the addresses lead to two clusters, and neither has a majority: {} is in cluster {cluster_id}, and {} is \
+                 in cluster {}. Correct the addresses, or stop the nodes of the wrong cluster",
+                best.voter.id, second.voter.id, second.line.cluster_id
+            )));
+        }
+        if best.covered * 2 < self.votes.len()
+            && let Some(stranger) = self.stranger_in(best.line)
+        {
+            return Err(Doubt(format!(
+                "{} seems to be in another cluster: most of the addresses are not members of its cluster {cluster_id}, \
+                 which has {} at {} instead. Start the other nodes, or correct the addresses",
+                best.voter.id,
+                stranger.id,
+                host_and_port(&stranger.host, stranger.port)
+            )));
+        }
+        Ok(Some(Choice {
+            cluster_id,
+            is_majority: best.answers * 2 > self.votes.len(),
+        }))
+    }
+
+    /// Returns an error unless the addresses stand for the cluster `cluster_id`, or for none at all.
+    pub fn check(&self, cluster_id: &str) -> Result<(), Doubt> {
+        match self.choice()? {
+            Some(choice) if choice.cluster_id != cluster_id => Err(Doubt(format!(
+                "the node at this address is in another cluster ({cluster_id}) than the other nodes ({}). Stop that node, \
+                 or correct the address",
+                choice.cluster_id
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn address(&self, node: &NodeSpec) -> Option<&NodeSpec> {
+        let mut voters = self.votes.iter().map(|(voter, _)| voter);
+        voters.find(|voter| is_same_address(voter, node))
+    }
+
+    /// Returns the named clusters, the best first.
+    fn candidates(&self) -> Vec<Candidate<'_>> {
+        let answers = || (self.votes.iter()).filter_map(|(voter, vote)| Some((voter, vote.as_ref()?)));
+        let mut candidates: Vec<Candidate<'_>> = Vec::new();
+        for (voter, line) in answers() {
+            if candidates
+                .iter()
+                .any(|known| known.line.cluster_id == line.cluster_id)
+            {
+                continue;
+            }
+            let same = || answers().filter(|(_, other)| other.cluster_id == line.cluster_id);
+            let members = || same().flat_map(|(_, line)| &line.nodes);
+            let is_member = |node: &&NodeSpec| members().any(|member| is_same_address(member, node));
+            candidates.push(Candidate {
+                voter,
+                line,
+                answers: same().count(),
+                covered: same().count() + self.silent().filter(is_member).count(),
+            });
+        }
+        candidates.sort_by_key(|candidate| Reverse((candidate.answers, candidate.covered)));
+        candidates
+    }
+
+    /// Returns a member of a cluster that shows that the addresses were meant for another cluster.
+    fn stranger_in<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
+        // Behind forwarded ports or other host names, no address matches, and the members prove nothing.
+        let mut members = line.nodes.iter();
+        let (member, voter) = members.find_map(|member| Some((member, self.address(member)?)))?;
+        let has_names = member.id == voter.id;
+        // A member with a new name may have replaced one of the given nodes.
+        let is_new_name =
+            |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
+        (line.nodes.iter()).find(|member| self.address(member).is_none() && !is_new_name(member))
+    }
+}

@@ -1,0 +1,38 @@
+//! The answer to `ORIGIN`: `OK origin <created index or -> <applied index> <time>`.
+
+use super::{Seconds, parse_seconds, push_fmt};
+
+/// The log entry at which the offsets of a topic began. A reader compares it to notice that they began at 1 again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OriginLine {
+    /// The index of that entry. `None` for an unknown topic.
+    pub created_index: Option<u64>,
+    /// The index of the last entry that the answering node has applied.
+    pub applied_index: u64,
+    /// The node's cluster time, in microseconds since the Unix epoch.
+    pub now_us: i64,
+}
+
+impl OriginLine {
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        let created = self
+            .created_index
+            .map_or("-".to_owned(), |index| index.to_string());
+        let (applied, now) = (self.applied_index, Seconds(self.now_us));
+        push_fmt(out, format_args!("OK origin {created} {applied} {now}\n"));
+    }
+
+    /// Returns `None` for any other line.
+    pub fn parse(line: &str) -> Option<Self> {
+        let mut words = line.strip_prefix("OK origin ")?.split(' ');
+        Some(Self {
+            created_index: match words.next()? {
+                "-" => None,
+                index => Some(index.parse().ok()?),
+            },
+            applied_index: words.next()?.parse().ok()?,
+            now_us: parse_seconds(words.next()?).ok()?,
+        })
+    }
+}
