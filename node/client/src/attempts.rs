@@ -13,6 +13,7 @@ use wiber_protocol::line::Reply;
 
 use crate::{
     Inner,
+    dialer::ClusterId,
     link::{Answer, Failure},
     reasons::{Reason, Reasons},
 };
@@ -71,6 +72,18 @@ impl Inner {
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
+        self.retry_in(None, command, repeat, until, judge).await
+    }
+
+    /// Like [`Self::retry_until`]. If `cluster` is set, no node of another cluster gets the command.
+    pub(crate) async fn retry_in<T>(
+        &self,
+        cluster: Option<&ClusterId>,
+        command: &Bytes,
+        repeat: Repeat,
+        until: Instant,
+        judge: impl Fn(&Answer, bool) -> Outcome<T>,
+    ) -> Result<T, GaveUp> {
         let mut backoff = self.backoff();
         let mut reasons = Reasons::default();
         let mut is_open = false;
@@ -81,7 +94,7 @@ impl Inner {
             }
             let mut next = self.after(node);
             let judge = |answer: &Answer| judge(answer, is_open);
-            match self.attempt(node, command.clone(), until, judge).await {
+            match self.attempt(node, cluster, command.clone(), until, judge).await {
                 Outcome::Done(result) => {
                     self.prefer(node);
                     return Ok(result);
@@ -118,12 +131,18 @@ impl Inner {
     async fn attempt<T>(
         &self,
         node: usize,
+        cluster: Option<&ClusterId>,
         command: Bytes,
         until: Instant,
         judge: impl Fn(&Answer) -> Outcome<T>,
     ) -> Outcome<T> {
         let until = until.min(Instant::now() + self.options.attempt_timeout);
-        match timeout_at(until, self.nodes.get(node).publishes.ask(command)).await {
+        match timeout_at(
+            until,
+            self.nodes.get(node).publishes.ask(command, cluster.cloned()),
+        )
+        .await
+        {
             Ok(Ok(answer)) => judge(&answer),
             Ok(Err(failure)) => Outcome::from(failure),
             Err(_) => Outcome::Unknown {

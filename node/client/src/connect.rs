@@ -10,18 +10,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use wiber_protocol::{
     address::{self, AddressError},
     config::{ClusterConfig, Limits, NodeSpec, Retention},
     line::{Consistency, NodesLine, Reply},
 };
 
-use crate::{
-    Client, ClientOptions, Inner, ReadError,
-    link::{Answer, Link},
-    reasons::Reason,
-};
+use crate::{Client, ClientOptions, Inner, ReadError, link::Answer, reasons::Reason};
 
 /// The interval at which a client asks for the members again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,7 +32,7 @@ pub enum ConnectError {
     /// The text is not a list of addresses.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// No node accepted the client. The text gives the reason for each node.
+    /// No node accepted the client, or the addresses lead to several clusters. The text gives the reason for each node.
     #[error("cannot connect to the cluster: {0}")]
     Unavailable(String),
     /// A password or a certificate is missing or was refused. Another attempt would fail as well.
@@ -141,7 +137,7 @@ impl Discovery {
         let epoch = client.discovery_epoch();
         if *epoch == self.epoch {
             let nodes = [&self.given[..], &self.learned].concat();
-            client.nodes.set(&nodes, &client.options, &client.outside);
+            client.nodes.set(&nodes, &client.dialer);
         }
         Ok(())
     }
@@ -182,13 +178,8 @@ impl Inner {
     }
 
     async fn is_in_cluster(&self, node: &NodeSpec, cluster_id: &str) -> bool {
-        let link = Link::open(node, &self.options, &self.outside);
-        match timeout(self.options.attempt_timeout, link.ask(Bytes::from_static(NODES))).await {
-            Ok(Ok(answer)) => {
-                NodesLine::parse(&answer.reply).is_some_and(|line| line.cluster_id == cluster_id)
-            }
-            // The next refresh asks this node again.
-            Ok(Err(_)) | Err(_) => false,
-        }
+        // After a failure, the next refresh asks this node again.
+        let line = self.dialer.ask(node).await;
+        line.is_some_and(|line| line.cluster_id == cluster_id)
     }
 }

@@ -7,8 +7,8 @@ use crate::{Consistency, ReadPage, RecordDetails};
 pub enum Detailed<E> {
     /// The next record.
     Record(Box<RecordDetails>),
-    /// The table is complete, and all following records are changes. Comes once, and only with
-    /// [`crate::Subscribe::table`].
+    /// The table is complete, and all following records are changes. Comes only with
+    /// [`crate::Subscribe::table`]: once, and again if the table is sent anew after a [`crate::Restart`].
     Live,
     /// A [`crate::SubscriptionEvent`] or [`crate::MemberEvent`] other than `Record`.
     Other(E),

@@ -5,9 +5,10 @@
 //! delivered more than once, and the code that processes records must tolerate this or check [`RecordLine::delivery`].
 
 mod ack;
+mod deliveries;
 mod member;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,8 +17,8 @@ use wiber_protocol::line::{
 };
 
 pub use self::ack::{AckError, DEFAULT_ACK_DEADLINE};
-use self::member::MemberTask;
-use crate::{Client, Detailed};
+use self::{deliveries::Deliveries, member::MemberTask};
+use crate::{Client, Detailed, Restart, origin::Origin};
 
 /// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
 const MAX_WAITING_NACKS: usize = 64;
@@ -132,6 +133,8 @@ pub enum MemberEvent {
     },
     /// The connection was lost or could not be opened. The member joins again by itself. Its unacknowledged records
     /// will be delivered again.
+    ///
+    /// Also reports that the cluster was replaced or that the topic began at offset 1 again; see [`Member::restart`].
     Disconnected {
         /// The node's name, and why the connection failed.
         reason: String,
@@ -159,7 +162,8 @@ pub enum MemberEvent {
 /// ```
 #[derive(Debug)]
 pub struct Member {
-    events: mpsc::Receiver<Detailed<MemberEvent>>,
+    events: mpsc::Receiver<(Detailed<MemberEvent>, Option<Restart>)>,
+    restart: Option<Restart>,
     handle: MemberHandle,
     _task: AbortOnDropHandle<()>,
 }
@@ -179,7 +183,21 @@ impl Member {
 
     /// Like [`Self::next`], with the keys of the records.
     pub async fn next_detailed(&mut self) -> Option<Detailed<MemberEvent>> {
-        self.events.recv().await
+        let event;
+        (event, self.restart) = self.events.recv().await?;
+        match &event {
+            Detailed::Record(record) => self.handle.deliveries.taken(record),
+            _ if self.restart.is_some() => self.handle.deliveries.told(),
+            _ => {}
+        }
+        Some(event)
+    }
+
+    /// Returns the cause if the last event was a [`MemberEvent::Disconnected`] that reports a restart. The member goes on
+    /// at the group's position there. Earlier records can no longer be acknowledged, because their offsets may name other
+    /// records: the attempt fails with [`AckError::NotDelivered`].
+    pub fn restart(&self) -> Option<&Restart> {
+        self.restart.as_ref()
     }
 
     /// Waits for the next record and skips all other events; `None` if the group was deleted or cannot be joined.
@@ -218,6 +236,7 @@ pub struct MemberHandle {
     group: String,
     /// Passes the offsets of rejected records to the member's task.
     nacks: mpsc::Sender<u64>,
+    deliveries: Deliveries,
 }
 
 impl MemberHandle {
@@ -227,24 +246,39 @@ impl MemberHandle {
     /// # Errors
     /// See [`AckError`]. After [`AckError::Unknown`], the record can be acknowledged again.
     pub async fn ack(&self, record: &RecordLine) -> Result<(), AckError> {
-        self.client
-            .ack(
-                &self.topic,
-                &self.group,
-                record.offset..=record.offset,
-                DEFAULT_ACK_DEADLINE,
-            )
+        let offsets = record.offset..=record.offset;
+        self.ack_delivered(offsets, Some(&record.id), DEFAULT_ACK_DEADLINE)
             .await
+    }
+
+    /// Acknowledges the records with these offsets, with retries for up to `deadline`. Drop the offsets that you have
+    /// collected when the member reports a [restart](Member::restart).
+    ///
+    /// # Errors
+    /// See [`AckError`].
+    pub async fn ack_offsets(
+        &self,
+        offsets: RangeInclusive<u64>,
+        deadline: Duration,
+    ) -> Result<(), AckError> {
+        self.ack_delivered(offsets, None, deadline).await
     }
 
     /// Rejects the record, so that the group delivers it again at once. This has no effect after the acknowledgement
     /// timeout or a lost connection, because the group then delivers the record again anyway.
     pub async fn nack(&self, record: &RecordLine) {
-        self.nack_offset(record.offset).await;
+        self.give_back(record.offset, Some(&record.id)).await;
     }
 
     /// Rejects the record with this offset, like [`Self::nack`].
     pub async fn nack_offset(&self, offset: u64) {
+        self.give_back(offset, None).await;
+    }
+
+    async fn give_back(&self, offset: u64, id: Option<&str>) {
+        if self.deliveries.cluster_of(offset, id).is_err() {
+            return;
+        }
         // Sending fails only after the member's task has ended. Then the group delivers the record again anyway, unless
         // the group was deleted.
         let _ = self.nacks.send(offset).await;
@@ -262,7 +296,11 @@ impl Client {
         // The channel has room for all records that may be unacknowledged at once.
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
+        let deliveries = Deliveries::default();
         let task = MemberTask {
+            origin: Origin::new(false),
+            deliveries: deliveries.clone(),
+            was_member: false,
             client: Arc::clone(&self.inner),
             topic: topic.to_owned(),
             group: group.to_owned(),
@@ -272,11 +310,13 @@ impl Client {
         };
         Ok(Member {
             events: receiver,
+            restart: None,
             handle: MemberHandle {
                 client: self.clone(),
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 nacks,
+                deliveries,
             },
             _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
         })

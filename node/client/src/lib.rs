@@ -25,6 +25,11 @@
 //! # }
 //! ```
 //!
+//! # The client's cluster
+//!
+//! A client uses only the nodes of the cluster to which most of its addresses lead. If that becomes another cluster, as
+//! after a restore, the client follows, and its readers report a [`Restart`].
+//!
 //! # Connections
 //!
 //! A node answers the commands of one connection in order, so a slow command delays those behind it. A [`Client`]
@@ -39,6 +44,7 @@ mod backoff;
 mod batch;
 mod connect;
 mod detailed;
+mod dialer;
 mod group;
 mod keys;
 mod link;
@@ -46,6 +52,7 @@ mod listing;
 mod nodes;
 mod options;
 mod ordered;
+mod origin;
 mod outside;
 mod publish;
 mod read;
@@ -81,7 +88,7 @@ pub use wiber_protocol::{
 #[cfg(feature = "tls")]
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
-use crate::{backoff::Backoff, nodes::Nodes, outside::Machine, request::Inbox};
+use crate::{backoff::Backoff, dialer::Dialer, nodes::Nodes, outside::Machine, request::Inbox};
 pub use crate::{
     batch::BatchError,
     connect::ConnectError,
@@ -90,6 +97,7 @@ pub use crate::{
     listing::TopicPages,
     options::ClientOptions,
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
+    origin::Restart,
     outside::{Connecting, Incoming, Outgoing, Outside},
     publish::{DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published},
     read::{Read, ReadError, ReadFrom, ReadPage},
@@ -113,6 +121,7 @@ pub struct Client {
 struct Inner {
     options: ClientOptions,
     outside: Arc<dyn Outside>,
+    dialer: Arc<Dialer>,
     nodes: Nodes,
     /// The index of the last node that answered successfully. Each command goes to this node first.
     preferred: AtomicUsize,
@@ -142,10 +151,12 @@ impl Client {
     pub fn within(outside: Arc<dyn Outside>, config: &ClusterConfig, options: ClientOptions) -> Self {
         assert!(!config.nodes.is_empty(), "a cluster without nodes");
         let nodes = Nodes::default();
-        nodes.set(&config.nodes, &options, &outside);
+        let dialer = Dialer::new(options, Arc::clone(&outside));
+        nodes.set(&config.nodes, &dialer);
         Self {
             inner: Arc::new(Inner {
                 options,
+                dialer,
                 nodes,
                 preferred: AtomicUsize::new(0),
                 producer: outside.random_u64(),
@@ -166,8 +177,13 @@ impl Client {
         if !nodes.is_empty() {
             self.inner.end_discovery();
         }
-        let Inner { options, outside, .. } = &*self.inner;
-        self.inner.nodes.set(nodes, options, outside);
+        self.inner.nodes.set(nodes, &self.inner.dialer);
+    }
+
+    /// Lets `nodes` count for the choice of the cluster, even while the client does not use them. Call this if you give
+    /// [`Self::set_nodes`] only the nodes that run: otherwise a single node of another cluster could be a majority.
+    pub fn set_witnesses(&self, nodes: &[NodeSpec]) {
+        self.inner.dialer.set_witnesses(nodes);
     }
 
     /// Makes a unique message id.

@@ -7,7 +7,7 @@
 //! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
 //! batch of a connection holds them back until the node has accepted the `BATCH` line.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::{
@@ -25,8 +25,9 @@ use wiber_protocol::{
 };
 
 use crate::{
-    ClientOptions, Outside,
-    outside::{self, Incoming, Outgoing},
+    dialer::{ClusterId, Dialer, NotOpened, Opened},
+    outside::Incoming,
+    reasons,
     sender::Sender,
 };
 
@@ -50,6 +51,8 @@ pub(crate) struct Answer {
     /// The answers to the messages of a batch.
     pub(crate) parts: Vec<String>,
     pub(crate) reply: String,
+    /// The cluster of the node, if it names one.
+    pub(crate) cluster: Option<ClusterId>,
 }
 
 impl Answer {
@@ -74,6 +77,8 @@ impl Answer {
 pub(crate) enum Failure {
     /// The command was not sent, so it had no effect.
     NotSent(String),
+    /// The command was not sent, because the node could not be used.
+    NotOpened(reasons::Reason),
     /// The command was sent and may have taken effect.
     Lost(String),
 }
@@ -87,16 +92,20 @@ struct Request {
     commands: Bytes,
     /// One channel for each command, in the same order. It returns the command's answer to the caller.
     answers: Vec<oneshot::Sender<Result<Answer, Failure>>>,
+    /// If set, the commands are not sent to a node of another cluster.
+    only_in: Option<ClusterId>,
 }
 
 impl Request {
-    fn fail(self, failure: impl Fn() -> Failure) {
+    /// Answers all commands without sending them.
+    fn settle(self, result: impl Fn() -> Result<Answer, Failure>) {
         for answer in self.answers {
-            let _ = answer.send(Err(failure()));
+            let _ = answer.send(result());
         }
     }
 }
 
+pub(crate) const CLUSTER_REPLACED: &str = "the client has changed to a new cluster";
 pub(crate) const ENDED: &str = "the connection's task has ended";
 
 /// Sends commands over the persistent connection to one node. The connection belongs to a task, and callers share this
@@ -108,13 +117,12 @@ pub(crate) struct Link {
 
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
-    pub(crate) fn open(node: &NodeSpec, options: &ClientOptions, outside: &Arc<dyn Outside>) -> Self {
+    pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
         let link = LinkTask {
-            outside: Arc::clone(outside),
+            dialer: Arc::clone(dialer),
             node: node.clone(),
-            connect_timeout: options.connect_timeout,
-            stall_timeout: options.attempt_timeout * 2,
+            stall_timeout: dialer.options.attempt_timeout * 2,
             queue,
         };
         tokio::spawn(link.run());
@@ -122,8 +130,9 @@ impl Link {
     }
 
     /// Sends one command and waits for its complete answer, without a timeout.
-    pub(crate) async fn ask(&self, command: Bytes) -> Result<Answer, Failure> {
-        let mut answers = self.ask_all(command, 1).await?;
+    /// With `only_in`, fails if the node is in another cluster.
+    pub(crate) async fn ask(&self, command: Bytes, only_in: Option<ClusterId>) -> Result<Answer, Failure> {
+        let mut answers = self.queue(command, 1, only_in).await?;
         let answered = answers.pop().expect("one answer for one command");
         answered
             .await
@@ -133,8 +142,25 @@ impl Link {
     /// Sends `count` commands on one connection. Returns a receiver for each answer. If the connection is lost, the
     /// node may have received only the first commands.
     pub(crate) async fn ask_all(&self, commands: Bytes, count: usize) -> Result<Vec<Answered>, Failure> {
+        self.queue(commands, count, None).await
+    }
+
+    async fn queue(
+        &self,
+        commands: Bytes,
+        count: usize,
+        only_in: Option<ClusterId>,
+    ) -> Result<Vec<Answered>, Failure> {
         let (answers, answered) = (0..count).map(|_| oneshot::channel()).unzip();
-        match self.requests.send(Request { commands, answers }).await {
+        match self
+            .requests
+            .send(Request {
+                commands,
+                answers,
+                only_in,
+            })
+            .await
+        {
             Ok(()) => Ok(answered),
             Err(_) => Err(Failure::NotSent(ENDED.to_owned())),
         }
@@ -142,9 +168,8 @@ impl Link {
 }
 
 struct LinkTask {
-    outside: Arc<dyn Outside>,
+    dialer: Arc<Dialer>,
     node: NodeSpec,
-    connect_timeout: Duration,
     /// The connection is closed if a command waits for its answer and no byte arrives for this long.
     stall_timeout: Duration,
     queue: mpsc::Receiver<Request>,
@@ -153,11 +178,12 @@ struct LinkTask {
 impl LinkTask {
     async fn run(mut self) {
         while let Some(first) = self.queue.recv().await {
-            match outside::connect(&*self.outside, &self.node, self.connect_timeout).await {
-                Ok((incoming, outgoing)) => {
-                    let mut connection = Connection::new(incoming, outgoing);
+            match self.dialer.open(&self.node).await {
+                Ok(opened) => {
+                    let left = self.dialer.left(opened.cluster.clone());
+                    let mut connection = Connection::new(opened);
                     connection.send(first);
-                    let reason = connection.serve(&mut self.queue, self.stall_timeout).await;
+                    let reason = connection.serve(&mut self.queue, self.stall_timeout, left).await;
                     let NodeSpec { host, port, .. } = &self.node;
                     tracing::debug!(host, port, reason, "connection ended");
                     connection.fail(&reason);
@@ -167,7 +193,13 @@ impl LinkTask {
                     // connect.
                     let rest = std::iter::from_fn(|| self.queue.try_recv().ok());
                     for request in std::iter::once(first).chain(rest) {
-                        request.fail(|| Failure::NotSent(reason.clone()));
+                        request.settle(|| match reason.clone() {
+                            NotOpened::Unavailable(reply) => Ok(Answer {
+                                reply,
+                                ..Answer::default()
+                            }),
+                            NotOpened::Failed(reason) => Err(Failure::NotOpened(reason)),
+                        });
                     }
                 }
             }
@@ -195,6 +227,7 @@ struct Waiting {
 
 /// The state of an open connection.
 struct Connection {
+    cluster: Option<ClusterId>,
     incoming: Incoming,
     sender: Sender,
     lines: LineSplitter,
@@ -212,8 +245,15 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(incoming: Incoming, outgoing: Outgoing) -> Self {
+    fn new(
+        Opened {
+            incoming,
+            outgoing,
+            cluster,
+        }: Opened,
+    ) -> Self {
         Self {
+            cluster,
             incoming,
             sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
@@ -230,6 +270,9 @@ impl Connection {
         if request.answers.iter().all(oneshot::Sender::is_closed) {
             return;
         }
+        if request.only_in.is_some() && self.cluster.is_some() && request.only_in != self.cluster {
+            return request.settle(|| Err(Failure::NotSent(CLUSTER_REPLACED.to_owned())));
+        }
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
@@ -244,9 +287,15 @@ impl Connection {
             .extend(answers.map(|answer| Waiting { answer, is_batch }));
     }
 
-    /// Sends commands and receives answers until the connection fails or the client is dropped. Returns why the
-    /// connection ended.
-    async fn serve(&mut self, queue: &mut mpsc::Receiver<Request>, stall_timeout: Duration) -> Reason {
+    /// Sends commands and receives answers until the connection fails, the client is dropped, or the client has `left` the
+    /// node's cluster. Returns why the connection ended.
+    async fn serve(
+        &mut self,
+        queue: &mut mpsc::Receiver<Request>,
+        stall_timeout: Duration,
+        left: impl Future<Output = ()>,
+    ) -> Reason {
+        let mut left = pin!(left);
         loop {
             let room = self.waiting.len() < MAX_IN_FLIGHT
                 && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
@@ -266,6 +315,7 @@ impl Connection {
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
                     return reason;
                 },
+                () = &mut left => return CLUSTER_REPLACED.to_owned(),
                 request = queue.recv(), if room => match request {
                     Some(request) => self.send(request),
                     None => return "the client was dropped".to_owned(),
@@ -306,6 +356,7 @@ impl Connection {
             self.arrived_bytes = 0;
             let mut answer = std::mem::take(&mut self.arriving);
             line.clone_into(&mut answer.reply);
+            answer.cluster.clone_from(&self.cluster);
             let is_refused_batch = waiting.is_batch && answer.parts.is_empty();
             // Sending fails if the caller no longer waits, for example after a timeout. The answer is then dropped.
             let _ = waiting.answer.send(Ok(answer));

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
-use crate::{ClientOptions, Outside, link::Link};
+use crate::{dialer::Dialer, link::Link};
 
 /// A node and the connections to it.
 #[derive(Debug)]
@@ -37,20 +37,21 @@ pub(crate) struct Nodes(RwLock<Vec<Arc<Node>>>);
 
 impl Nodes {
     /// Uses exactly the nodes in `specs` from now on. Does nothing if `specs` is empty.
-    pub(crate) fn set(&self, specs: &[NodeSpec], options: &ClientOptions, outside: &Arc<dyn Outside>) {
+    pub(crate) fn set(&self, specs: &[NodeSpec], dialer: &Arc<Dialer>) {
         if specs.is_empty() {
             return;
         }
         let mut nodes = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        dialer.set_used(specs);
         for spec in specs {
             if nodes.iter().any(|node| node.spec == *spec) {
                 continue;
             }
             nodes.push(Arc::new(Node {
                 spec: spec.clone(),
-                publishes: Link::open(spec, options, outside),
-                strong_reads: Link::open(spec, options, outside),
-                local_reads: Link::open(spec, options, outside),
+                publishes: Link::open(spec, dialer),
+                strong_reads: Link::open(spec, dialer),
+                local_reads: Link::open(spec, dialer),
                 is_used: watch::Sender::new(true),
             }));
         }
@@ -97,7 +98,7 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outside::Machine;
+    use crate::{ClientOptions, outside::Machine};
 
     #[tokio::test]
     async fn the_next_node_is_always_one_in_use() {
@@ -107,10 +108,10 @@ mod tests {
             port: 9101,
         };
         let (nodes, options) = (Nodes::default(), ClientOptions::default());
-        let outside: Arc<dyn Outside> = Arc::new(Machine);
+        let dialer = Dialer::new(options, Arc::new(Machine));
         let set = |ids: &[&str]| {
             let specs: Vec<NodeSpec> = ids.iter().map(|id| spec(id)).collect();
-            nodes.set(&specs, &options, &outside);
+            nodes.set(&specs, &dialer);
         };
         set(&["n1", "n2", "n3"]);
         set(&["n1", "n3", "n4"]);

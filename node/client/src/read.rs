@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::line::{
-    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
-    RecordLine, Reply,
+    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, OriginLine, ReadCommand, ReadSelect,
+    ReadStart, RecordLine, Reply,
 };
 
 use crate::{
     Client, DetailedPage, Inner,
-    link::Answer,
+    dialer::ClusterId,
+    link::{Answer, CLUSTER_REPLACED},
     reasons::{Reason, Reasons},
     refusal::explained,
 };
@@ -146,7 +147,8 @@ impl ReadPage {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The request is invalid, for example because of the topic's name, or access was denied.
+    /// The request is invalid, for example because of the topic's name, or access was denied. Also ends a
+    /// [`crate::ReadAll`] after a [`crate::Restart`].
     #[error("{0}")]
     Rejected(String),
     /// Retention has deleted the requested offset. The offsets `start..=end` can be read.
@@ -208,8 +210,46 @@ impl Client {
 /// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
 pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
 
+/// The node that has answered a read.
+pub(crate) struct Source {
+    node: usize,
+    pub(crate) cluster: Option<ClusterId>,
+}
+
 impl Inner {
     pub(crate) async fn read_page(&self, read: &Read) -> Result<DetailedPage, ReadError> {
+        Ok(self.read_with_source(read).await?.0)
+    }
+
+    /// Asks the node that has answered a read for the origin of `topic`. Returns `None` if the node is too old to tell.
+    pub(crate) async fn origin_at(
+        &self,
+        source: &Source,
+        topic: &str,
+    ) -> Result<Option<OriginLine>, ReadError> {
+        if source.cluster.is_none() {
+            return Ok(None);
+        }
+        let mut command = Vec::new();
+        Command::Origin { topic }.write(&mut command)?;
+        let longest = self.options.attempt_timeout;
+        let reason = match self
+            .ask_node(source.node, &command.into(), Consistency::Local, longest)
+            .await
+        {
+            Ok(answer) if answer.cluster != source.cluster => Reason::Said(CLUSTER_REPLACED.to_owned()),
+            Ok(answer) => match OriginLine::parse(&answer.reply) {
+                None if answer.reply != "ERR unknown" => Reason::said(&answer.reply),
+                origin => return Ok(origin),
+            },
+            Err(reason) => reason,
+        };
+        Err(ReadError::Unavailable(
+            self.named(source.node, &reason.to_string()),
+        ))
+    }
+
+    pub(crate) async fn read_with_source(&self, read: &Read) -> Result<(DetailedPage, Source), ReadError> {
         let command = read.command()?;
         let until = Instant::now() + self.options.read_timeout;
         // Retries end at this time, because an election is normally over by then.
@@ -219,9 +259,12 @@ impl Inner {
         // cut short.
         let mut failed = None;
         loop {
-            let judge = |answer| judge(&read.topic, answer);
+            let judge = |mut answer: Answer| {
+                let cluster = answer.cluster.take();
+                Ok(judge(&read.topic, answer)?.map(|page| (page, cluster)))
+            };
             let reasons = match self.ask_each(&command, read.consistency, until, judge).await? {
-                Ok(page) => return Ok(page),
+                Ok(((page, cluster), node)) => return Ok((page, Source { node, cluster })),
                 Err(reasons) => reasons,
             };
             let left = again_until.saturating_duration_since(Instant::now());
@@ -245,7 +288,9 @@ impl Inner {
     ) -> Result<T, ReadError> {
         let until = Instant::now() + self.options.read_timeout;
         let asked = self.ask_each(command, consistency, until, judge).await?;
-        asked.map_err(|reasons| self.unavailable(&reasons))
+        asked
+            .map(|(found, _)| found)
+            .map_err(|reasons| self.unavailable(&reasons))
     }
 
     fn unavailable(&self, reasons: &Reasons) -> ReadError {
@@ -253,14 +298,14 @@ impl Inner {
     }
 
     /// Asks each node once, in turn, until one answers. Each node gets an equal share of the remaining time, so a
-    /// silent node leaves time for the others.
+    /// silent node leaves time for the others. Returns the result and the node.
     async fn ask_each<T>(
         &self,
         command: &Bytes,
         consistency: Consistency,
         until: Instant,
         mut judge: impl FnMut(Answer) -> Judged<T>,
-    ) -> Result<Result<T, Reasons>, ReadError> {
+    ) -> Result<Result<(T, usize), Reasons>, ReadError> {
         let mut reasons = Reasons::default();
         let mut node = self.preferred();
         for left in (1..=self.nodes.count()).rev() {
@@ -273,7 +318,7 @@ impl Inner {
             match found {
                 Ok(found) => {
                     self.prefer(node);
-                    return Ok(Ok(found));
+                    return Ok(Ok((found, node)));
                 }
                 Err(reason) => reasons.note(node, reason),
             }
@@ -293,7 +338,7 @@ impl Inner {
         longest: Duration,
     ) -> Result<Answer, Reason> {
         let node = self.nodes.get(node);
-        match timeout(longest, node.reads(consistency).ask(command.clone())).await {
+        match timeout(longest, node.reads(consistency).ask(command.clone(), None)).await {
             Ok(answered) => Ok(answered?),
             Err(_) => Err(Reason::no_answer_in_time()),
         }

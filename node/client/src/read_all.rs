@@ -6,7 +6,7 @@ use std::{ops::RangeInclusive, vec};
 
 use wiber_protocol::line::{Consistency, ReadSelect, RecordDetails, RecordLine};
 
-use crate::{Client, DetailedPage, Read, ReadError, ReadFrom};
+use crate::{Client, DetailedPage, Read, ReadError, ReadFrom, origin::Origin};
 
 /// An iterator over the records of a read, made by [`Client::read_all`]. It holds one page in memory.
 #[derive(Debug)]
@@ -23,13 +23,16 @@ pub struct ReadAll {
     /// Tombstones up to this offset are left out, because their keys had ended before the read of the table began.
     ended_before: u64,
     page: vec::IntoIter<RecordDetails>,
+    /// The cluster and the topic of the pages so far. `None` before the first page.
+    origin: Option<Origin>,
 }
 
 impl Client {
     /// Reads up to [`Read::limit`] records, page by page. Records published after the start of the read are not
     /// included, unless the topic has gaps or records are deleted during the read.
     ///
-    /// The deleted records are then missing, and the last page may contain newer records instead.
+    /// The deleted records are then missing, and the last page may contain newer records instead. After a
+    /// [`crate::Restart`], the read fails with [`ReadError::Rejected`], because its position has lost its meaning.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ReadError> {
@@ -51,6 +54,7 @@ impl Client {
             first_page: None,
             ended_before: 0,
             page: Vec::new().into_iter(),
+            origin: None,
         }
     }
 }
@@ -176,10 +180,40 @@ impl ReadAll {
         Ok(first)
     }
 
+    /// Reads one page. Fails if it may be from another cluster or topic than the earlier pages.
+    async fn checked_page(&mut self, read: &Read) -> Result<DetailedPage, ReadError> {
+        let client = &self.client.inner;
+        let mut attempts = client.nodes.count();
+        let (page, source, line) = loop {
+            let (page, source) = client.read_with_source(read).await?;
+            if self.origin.is_none() {
+                break (page, source, None);
+            }
+            match client.origin_at(&source, &read.topic).await {
+                Ok(line) => break (page, source, line),
+                Err(error) if attempts <= 1 => return Err(error),
+                // The node has failed since its answer.
+                Err(_) => attempts -= 1,
+            }
+        };
+        // The origin is kept after an error, so that each further call fails, too.
+        let mut origin = self.origin.clone().unwrap_or_default();
+        if let Some((restart, _)) = origin.check(source.cluster.as_ref(), line) {
+            return Err(ReadError::Rejected(format!(
+                "the read cannot continue: {restart}; read again"
+            )));
+        }
+        if let Some(last) = page.records.last() {
+            origin.note_record(last);
+        }
+        self.origin = Some(origin);
+        Ok(page)
+    }
+
     /// Reads one page. If retention has deleted the requested record, moves `read` to the oldest remaining record.
-    async fn page(&self, read: &mut Read) -> Result<DetailedPage, ReadError> {
+    async fn page(&mut self, read: &mut Read) -> Result<DetailedPage, ReadError> {
         loop {
-            match self.client.read_page_detailed(read).await {
+            match self.checked_page(read).await {
                 Err(ReadError::OffsetOutOfRange { start, .. }) if matches!(read.from, ReadFrom::Offset(offset) if offset < start) =>
                 {
                     read.from = ReadFrom::Offset(start);

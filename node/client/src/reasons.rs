@@ -43,6 +43,7 @@ impl From<Failure> for Reason {
         match failure {
             Failure::NotSent(reason) if denial::is_of_connection(&reason) => Self::Said(reason),
             Failure::NotSent(reason) => Self::Unreached(reason),
+            Failure::NotOpened(reason) => reason,
             Failure::Lost(reason) => Self::Silent(reason),
         }
     }

@@ -9,6 +9,7 @@
 
 mod order;
 mod position;
+mod restart;
 mod task;
 
 use std::{sync::Arc, time::Duration};
@@ -21,7 +22,7 @@ use wiber_protocol::{
 };
 
 use self::{order::Order, position::Position, task::SubscriptionTask};
-use crate::{Client, Detailed, Inner};
+use crate::{Client, Detailed, Inner, Restart, origin::Origin};
 
 /// Maximum number of events that wait for the consumer. When this many wait, the subscription stops receiving.
 const MAX_WAITING_EVENTS: usize = 64;
@@ -133,9 +134,12 @@ pub enum SubscriptionEvent {
     },
     /// Retention deleted records before the subscription received them. `from` and `to` are offsets for a topic, and
     /// Lamport times for a pattern.
+    ///
+    /// Also reports that the cluster was replaced or that the topic began at offset 1 again; see
+    /// [`Subscription::restart`].
     Skipped {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
-        /// subscription had no position yet, or if the topic was created again from offset 1.
+        /// subscription had no position yet, or after a [`Restart`].
         from: Option<u64>,
         /// The position after the gap, where the subscription continues. A pattern first delivers the earlier records
         /// that topics with settings have kept.
@@ -153,7 +157,8 @@ pub enum SubscriptionEvent {
 /// A running subscription. Dropping it ends the subscription.
 #[derive(Debug)]
 pub struct Subscription {
-    events: mpsc::Receiver<Detailed<SubscriptionEvent>>,
+    events: mpsc::Receiver<(Detailed<SubscriptionEvent>, Option<Restart>)>,
+    restart: Option<Restart>,
     denial: watch::Receiver<Option<String>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -167,6 +172,10 @@ impl Subscription {
             denial: tell_denial,
             client: Arc::clone(client),
             position: Position::new(pattern.is_literal(), subscribe.start),
+            origin: Origin::new(!pattern.is_literal()),
+            unconfirmed: None,
+            untold: None,
+            is_table: subscribe.table,
             pattern,
             order: subscribe.order.map(Order::new),
             table_end: subscribe.table.then_some(0),
@@ -175,6 +184,7 @@ impl Subscription {
         let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
         Ok(Self {
             events: receiver,
+            restart: None,
             denial,
             _task: task,
         })
@@ -185,6 +195,15 @@ impl Subscription {
     /// The subscription keeps trying until it is dropped, but succeeds only after an operator has changed the nodes.
     pub fn denial(&self) -> Option<String> {
         self.denial.borrow().clone()
+    }
+
+    /// Returns the cause if the last event was a [`SubscriptionEvent::Skipped`] that reports a restart. Earlier positions
+    /// are then invalid, and records that you received may no longer exist.
+    ///
+    /// A topic that began again is delivered from its start. A new cluster delivers the records that the subscription has
+    /// not received. With [`Subscribe::table`], clear your copy of the table: all values come again.
+    pub fn restart(&self) -> Option<&Restart> {
+        self.restart.as_ref()
     }
 
     /// Waits for the next event. Cancel safe: no event is lost if the future is dropped, as in a `select!`.
@@ -201,7 +220,10 @@ impl Subscription {
     /// Like [`Self::next`], with the keys of the records and the end of the table.
     pub async fn next_detailed(&mut self) -> Detailed<SubscriptionEvent> {
         match self.events.recv().await {
-            Some(event) => event,
+            Some((event, restart)) => {
+                self.restart = restart;
+                event
+            }
             // The task has ended. This happens only when the runtime shuts down.
             None => std::future::pending().await,
         }

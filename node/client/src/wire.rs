@@ -1,17 +1,25 @@
 //! The client's connection to one node, for a single subscription or a single group member.
 
+use std::pin::Pin;
+
 use bytes::Bytes;
 use tokio::{
     io::AsyncReadExt as _,
     sync::watch,
     time::{Instant, sleep_until},
 };
-use wiber_protocol::line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES};
+use wiber_protocol::{
+    denial,
+    line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, OriginLine},
+};
 
 use crate::{
     ClientOptions, Inner,
+    dialer::{ClusterId, NotOpened, Opened},
+    link::CLUSTER_REPLACED,
     nodes::Node,
-    outside::{self, Incoming},
+    outside::Incoming,
+    reasons::Reason,
     sender::Sender,
 };
 
@@ -19,6 +27,10 @@ const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A connection that receives lines, sends commands, and detects a dead node.
 pub(crate) struct Wire {
+    /// The cluster of the node, if it names one.
+    pub(crate) cluster: Option<ClusterId>,
+    /// Completes when the client changes to another cluster. The connection must not be used after that.
+    left: Pin<Box<dyn Future<Output = ()> + Send + Sync>>,
     incoming: Incoming,
     sender: Sender,
     splitter: LineSplitter,
@@ -35,9 +47,18 @@ pub(crate) struct Wire {
 impl Wire {
     pub(crate) async fn connect(client: &Inner, node: &Node) -> Result<Self, String> {
         let options = client.options;
-        let connected = outside::connect(&*client.outside, &node.spec, options.connect_timeout);
-        let (incoming, outgoing) = connected.await?;
+        let opened = client.dialer.open(&node.spec).await;
+        let Opened {
+            incoming,
+            outgoing,
+            cluster,
+        } = opened.map_err(|failure| match failure {
+            NotOpened::Unavailable(line) => Reason::said(&line).to_string(),
+            NotOpened::Failed(reason) => reason.to_string(),
+        })?;
         Ok(Self {
+            left: Box::pin(client.dialer.left(cluster.clone())),
+            cluster,
             incoming,
             sender: Sender::new(outgoing),
             splitter: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
@@ -46,6 +67,23 @@ impl Wire {
             asked: false,
             is_used: node.is_used.subscribe(),
         })
+    }
+
+    /// Asks for the origin of `topic`, before any other command. Returns `None` if the node is too old to tell, or if the
+    /// user lacks the right to the topic: then the next command is refused, too.
+    pub(crate) async fn origin(&mut self, topic: &str) -> Result<Option<OriginLine>, String> {
+        if self.cluster.is_none() {
+            return Ok(None);
+        }
+        self.say(&Command::Origin { topic })?;
+        let line = self.next().await?;
+        let line = String::from_utf8_lossy(&line);
+        match OriginLine::parse(&line) {
+            None if line != "ERR unknown" && !denial::is_of_command(&line) => {
+                Err(Reason::said(&line).to_string())
+            }
+            origin => Ok(origin),
+        }
     }
 
     /// Queues a command. [`Self::next`] and [`Self::send`] send the queued commands.
@@ -91,6 +129,7 @@ impl Wire {
                 // Read data that has already arrived before checking the timeout: it shows that the connection is
                 // alive.
                 biased;
+                () = &mut self.left => return Err(CLUSTER_REPLACED.to_owned()),
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return Err("the node closed the connection".to_owned()),
                     Ok(_) => self.silent_since = None,

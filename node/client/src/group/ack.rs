@@ -8,9 +8,11 @@ use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::Instant;
 use wiber_protocol::line::{Command, LineError, Reply};
 
+use super::{MemberHandle, deliveries::Outdated};
 use crate::{
     Client,
     attempts::{GaveUp, Outcome, Repeat},
+    dialer::ClusterId,
     link::Answer,
 };
 
@@ -20,7 +22,8 @@ pub const DEFAULT_ACK_DEADLINE: Duration = Duration::from_secs(10);
 /// Why an acknowledgement or another change to a group failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
-    /// The group has not delivered this record, so it cannot be acknowledged.
+    /// The group has not delivered this record, so it cannot be acknowledged. Also if the record came from a cluster
+    /// or a topic that was replaced since.
     #[error("the group has not delivered offset {offset}")]
     NotDelivered {
         /// The offset of the record that was not delivered.
@@ -62,14 +65,49 @@ impl From<LineError> for AckError {
     }
 }
 
+impl From<Outdated> for AckError {
+    fn from(Outdated { offset }: Outdated) -> Self {
+        Self::NotDelivered { offset }
+    }
+}
+
+impl MemberHandle {
+    /// Acknowledges `offsets` in the cluster that has delivered them. `id` is that of the last record, if it is known.
+    pub(super) async fn ack_delivered(
+        &self,
+        offsets: RangeInclusive<u64>,
+        id: Option<&str>,
+        deadline: Duration,
+    ) -> Result<(), AckError> {
+        let cluster = self.deliveries.cluster_of(*offsets.end(), id)?;
+        self.client
+            .ack_in(cluster, &self.topic, &self.group, offsets, deadline)
+            .await
+    }
+}
+
 impl Client {
     /// Acknowledges the records with these offsets, with retries for up to `deadline`. Records that are already
     /// acknowledged are not changed.
+    ///
+    /// A member should use [`MemberHandle::ack_offsets`], which refuses the offsets of a cluster that was replaced.
     ///
     /// # Errors
     /// See [`AckError`].
     pub async fn ack(
         &self,
+        topic: &str,
+        group: &str,
+        offsets: RangeInclusive<u64>,
+        deadline: Duration,
+    ) -> Result<(), AckError> {
+        self.ack_in(self.inner.dialer.cluster(), topic, group, offsets, deadline)
+            .await
+    }
+
+    async fn ack_in(
+        &self,
+        cluster: Option<ClusterId>,
         topic: &str,
         group: &str,
         offsets: RangeInclusive<u64>,
@@ -81,7 +119,11 @@ impl Client {
             first: *offsets.start(),
             last: *offsets.end(),
         };
-        self.change_group(&command, deadline).await
+        tokio::select! {
+            biased;
+            () = self.inner.dialer.left(cluster.clone()) => Err(AckError::NotDelivered { offset: *offsets.start() }),
+            acked = self.change_group(cluster.as_ref(), &command, deadline) => acked,
+        }
     }
 
     /// Deletes a group and its position. Its members get [`crate::MemberEvent::Ended`].
@@ -92,7 +134,7 @@ impl Client {
     /// # Errors
     /// See [`AckError`]. [`AckError::Unknown`] is returned as soon as an attempt gets no answer.
     pub async fn delete_group(&self, topic: &str, group: &str, deadline: Duration) -> Result<(), AckError> {
-        self.change_group(&Command::DeleteGroup { topic, group }, deadline)
+        self.change_group(None, &Command::DeleteGroup { topic, group }, deadline)
             .await
     }
 
@@ -117,10 +159,15 @@ impl Client {
             group,
             next_offset,
         };
-        self.change_group(&command, deadline).await
+        self.change_group(None, &command, deadline).await
     }
 
-    async fn change_group(&self, command: &Command<'_>, deadline: Duration) -> Result<(), AckError> {
+    async fn change_group(
+        &self,
+        cluster: Option<&ClusterId>,
+        command: &Command<'_>,
+        deadline: Duration,
+    ) -> Result<(), AckError> {
         let mut line = Vec::new();
         command.write(&mut line)?;
         let repeat = match command {
@@ -137,6 +184,8 @@ impl Client {
             _ => self.inner.judge_failure(&answer.reply),
         };
         let until = Instant::now() + deadline;
-        self.inner.retry_until(&line.into(), repeat, until, judge).await?
+        self.inner
+            .retry_in(cluster, &line.into(), repeat, until, judge)
+            .await?
     }
 }

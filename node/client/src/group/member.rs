@@ -10,9 +10,10 @@ use wiber_protocol::{
     line::{Command, Ended, RecordDetails, Reply, SubscribeStart},
 };
 
-use super::{GroupOptions, MemberEvent};
+use super::{GroupOptions, MemberEvent, deliveries::Deliveries};
 use crate::{
-    Detailed, Inner,
+    Detailed, Inner, Restart,
+    origin::Origin,
     reasons::{Reason, Reasons},
     wire::Wire,
 };
@@ -22,7 +23,11 @@ pub(super) struct MemberTask {
     pub(super) topic: String,
     pub(super) group: String,
     pub(super) options: GroupOptions,
-    pub(super) events: mpsc::Sender<Detailed<MemberEvent>>,
+    pub(super) origin: Origin,
+    pub(super) deliveries: Deliveries,
+    /// Whether the member has ever joined the group.
+    pub(super) was_member: bool,
+    pub(super) events: mpsc::Sender<(Detailed<MemberEvent>, Option<Restart>)>,
     pub(super) nacks: mpsc::Receiver<u64>,
 }
 
@@ -47,7 +52,6 @@ impl MemberTask {
         let mut backoff = self.client.backoff();
         let mut node = self.client.preferred();
         let mut reasons = Reasons::default();
-        let mut was_member = false;
         loop {
             if self.options.limit == Some(0) {
                 // The member has received its maximum number of records, so it does not join again.
@@ -59,7 +63,7 @@ impl MemberTask {
             };
             if joined {
                 backoff.reset();
-                was_member = true;
+                self.was_member = true;
             }
             let (reason, leader) = match left {
                 Disconnect::Lost { reason, leader } => (reason, leader),
@@ -71,7 +75,7 @@ impl MemberTask {
                 Disconnect::Dropped => return,
             };
             // A node that is down may accept the login again. So a former member ends only if every node denies it.
-            if was_member && !wiber_protocol::denial::is_of_connection(&reason) {
+            if self.was_member && !wiber_protocol::denial::is_of_connection(&reason) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
                 let _ = self.tell(MemberEvent::Ended { reason }).await;
@@ -115,7 +119,7 @@ impl MemberTask {
 
     async fn tell(&self, event: MemberEvent) -> Result<(), Disconnect> {
         self.events
-            .send(Detailed::Other(event))
+            .send((Detailed::Other(event), None))
             .await
             .map_err(|_| Disconnect::Dropped)
     }
@@ -127,11 +131,48 @@ impl MemberTask {
             tokio::select! {
                 biased;
                 permit = self.events.reserve() => {
-                    permit.map_err(|_| Disconnect::Dropped)?.send(event);
+                    permit.map_err(|_| Disconnect::Dropped)?.send((event, None));
                     return Ok(());
                 }
                 reason = wire.send() => return Err(reason.into()),
                 Some(offset) = self.nacks.recv() => nack(wire, &self.topic, &self.group, offset)?,
+            }
+        }
+    }
+
+    /// Checks on a new connection that cluster and topic are still the same. Otherwise tells the program.
+    async fn check_origin(&mut self, wire: &mut Wire, node: &str) -> Result<(), Disconnect> {
+        let line = wire.origin(&self.topic).await?;
+        if !self.was_member {
+            self.origin.clear();
+        }
+        let restart = self.origin.check(wire.cluster.as_ref(), line);
+        self.deliveries.connected(wire.cluster.clone(), restart.is_some());
+        let Some((restart, unseen)) = restart else {
+            return Ok(());
+        };
+        tracing::warn!(
+            "the member of {} in {} starts anew: {restart}",
+            self.group,
+            self.topic
+        );
+        // If the group is gone, the member creates it again. The new group must get what was published meanwhile.
+        self.options.start = match self.options.start {
+            SubscribeStart::New => unseen,
+            SubscribeStart::From(_) => SubscribeStart::Beginning,
+            start => start,
+        };
+        let reason = format!("{node}: {restart}");
+        loop {
+            tokio::select! {
+                biased;
+                permit = self.events.reserve() => {
+                    let event = Detailed::Other(MemberEvent::Disconnected { reason });
+                    permit.map_err(|_| Disconnect::Dropped)?.send((event, Some(restart)));
+                    return Ok(());
+                }
+                // These nacks are outdated.
+                Some(_) = self.nacks.recv() => {}
             }
         }
     }
@@ -142,6 +183,7 @@ impl MemberTask {
         let node = client.nodes.get(node);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node).await?;
+        self.check_origin(&mut wire, &spec.id).await?;
         wire.say(&self.options.command(&self.topic, &self.group))?;
         loop {
             let line = tokio::select! {
@@ -160,8 +202,9 @@ impl MemberTask {
                 continue;
             }
             if let Some(event) = self.understand(line, spec, joined)? {
-                if let (Detailed::Record(_), Some(left)) = (&event, &mut self.options.limit) {
-                    *left = left.saturating_sub(1);
+                if let Detailed::Record(record) = &event {
+                    self.origin.note_record(record);
+                    self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));
                 }
                 self.tell_by(&mut wire, event).await?;
             }

@@ -12,7 +12,7 @@ impl ReadAll {
     /// Returns the first offset to read, and the first page if the search has read it. The topic's offsets are
     /// `start..=end`.
     pub(super) async fn find_newest(
-        &self,
+        &mut self,
         start: u64,
         end: u64,
     ) -> Result<(u64, Option<DetailedPage>), ReadError> {
@@ -51,7 +51,7 @@ impl ReadAll {
     }
 
     /// Returns the offsets of the last `count` records within `range`.
-    async fn last_offsets(&self, mut range: Range<u64>, count: u64) -> Result<VecDeque<u64>, ReadError> {
+    async fn last_offsets(&mut self, mut range: Range<u64>, count: u64) -> Result<VecDeque<u64>, ReadError> {
         let mut offsets = VecDeque::new();
         while !range.is_empty() {
             let read = self.read.clone().from(ReadFrom::Offset(range.start));

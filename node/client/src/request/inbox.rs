@@ -1,7 +1,8 @@
 //! The subscription that receives the replies to a client's requests. The first request starts it.
 //!
-//! If the cluster was replaced by an empty one, its offsets start again at 1. The client notices this after a
-//! reconnect, because the inbox topic is shorter than before. It then reads the topic from the beginning.
+//! The subscription follows a new cluster by itself, but nodes of the first release do not name their cluster. There the
+//! client notices a new one after a reconnect, because the inbox topic is shorter than before. It then reads the topic from
+//! the beginning.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -29,6 +29,10 @@ pub enum ServeError {
     Ack(#[from] AckError),
 }
 
+fn key_of(request: &RecordLine) -> (u64, String) {
+    (request.offset, request.id.clone())
+}
+
 impl Client {
     /// Answers the requests on a topic as a member of a consumer group. The group delivers each request to one of its
     /// members.
@@ -64,14 +68,14 @@ impl Client {
         let handle = member.handle();
         let most = options.in_flight();
         let mut answers = FuturesUnordered::new();
-        // The offsets of the requests whose answers are being computed.
-        let mut offsets = HashSet::new();
+        // The requests whose answers are being computed. In a new cluster, an offset can name another request.
+        let mut computing = HashSet::new();
         loop {
             let event = tokio::select! {
                 biased;
-                Some((offset, answered)) = answers.next() => {
+                Some((key, answered)) = answers.next() => {
                     answered?;
-                    offsets.remove(&offset);
+                    computing.remove(&key);
                     continue;
                 }
                 // Limit the concurrent answers here, too. After a reconnect, the node does not count the answers that
@@ -80,7 +84,7 @@ impl Client {
             };
             match event {
                 // The request was delivered again after a reconnect. Its answer is already being computed.
-                Some(MemberEvent::Record(request)) if !offsets.insert(request.offset) => {}
+                Some(MemberEvent::Record(request)) if !computing.insert(key_of(&request)) => {}
                 Some(MemberEvent::Record(request)) => {
                     let body = answer((*request).clone());
                     answers.push(self.answer_one(&handle, request, body));
@@ -97,8 +101,8 @@ impl Client {
         handle: &MemberHandle,
         request: Box<RecordLine>,
         body: impl Future<Output = Option<B>>,
-    ) -> (u64, Result<(), ServeError>) {
-        (request.offset, self.try_answer(handle, &request, body).await)
+    ) -> ((u64, String), Result<(), ServeError>) {
+        (key_of(&request), self.try_answer(handle, &request, body).await)
     }
 
     async fn try_answer<B: Into<Bytes>>(
@@ -128,8 +132,8 @@ impl Client {
             Err(error) => return Err(ServeError::Reply(error)),
         }
         match handle.ack(request).await {
-            // After `NotDelivered`, nothing is left to acknowledge: the group was moved back, or deleted and created
-            // again.
+            // After `NotDelivered`, nothing is left to acknowledge: the group was moved back or created again, or
+            // the cluster was replaced.
             Ok(()) | Err(AckError::NotDelivered { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_protocol::{
     line::RecordDetails,
-    reorder::{Origin, Reorder, ReorderLimits},
+    reorder::{Origin, Released, Reorder, ReorderLimits},
 };
 
 /// Maximum number of held-back records. If there are more, the earliest ones are delivered at once.
@@ -22,6 +22,7 @@ pub(super) struct Order {
     buffer: Reorder<Box<RecordDetails>>,
     /// When the buffer was created. Hold times are measured in microseconds since then.
     begun: Instant,
+    hold: Duration,
 }
 
 impl Order {
@@ -33,7 +34,13 @@ impl Order {
                 bytes: MAX_HELD_BYTES,
             }),
             begun: Instant::now(),
+            hold,
         }
+    }
+
+    /// Returns an empty buffer with the same hold time, which knows no earlier records.
+    pub(super) fn renewed(&self) -> Self {
+        Self::new(self.hold)
     }
 
     pub(super) fn push(&mut self, record: Box<RecordDetails>) {
@@ -48,9 +55,12 @@ impl Order {
 
     /// Removes and returns the next record that is due, if there is one.
     pub(super) fn pop(&mut self) -> Option<Box<RecordDetails>> {
-        let mut released = self.buffer.pop(self.now_us())?;
-        released.item.line.late = released.late;
-        Some(released.item)
+        self.buffer.pop(self.now_us()).map(marked)
+    }
+
+    /// Removes and returns the next record, whether it is due or not.
+    pub(super) fn pop_any(&mut self) -> Option<Box<RecordDetails>> {
+        self.buffer.pop_any().map(marked)
     }
 
     /// Returns when to deliver the next held-back record. A record that arrives later may be due earlier.
@@ -62,6 +72,11 @@ impl Order {
     fn now_us(&self) -> u64 {
         micros(self.begun.elapsed())
     }
+}
+
+fn marked(mut released: Released<Box<RecordDetails>>) -> Box<RecordDetails> {
+    released.item.line.late = released.late;
+    released.item
 }
 
 fn micros(time: Duration) -> u64 {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use wiber_protocol::line::{RecordLine, SubscribeStart};
 
-/// The position of a subscription. It only moves forward.
+/// The position of a subscription. It only moves forward, until a [`crate::Restart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// No node has answered yet. The caller has requested this start.
@@ -21,6 +21,14 @@ impl Position {
             SubscribeStart::From(offset) => Self::Offset(offset.max(1)),
             SubscribeStart::After(logical_time) if !is_topic => Self::After(logical_time),
             start => Self::Asked { start, is_topic },
+        }
+    }
+
+    /// Returns the offset or the Lamport time.
+    pub(super) fn number(self) -> Option<u64> {
+        match self {
+            Self::Asked { .. } => None,
+            Self::Offset(number) | Self::After(number) => Some(number),
         }
     }
 

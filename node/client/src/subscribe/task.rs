@@ -8,13 +8,15 @@ use tokio::{
 };
 use wiber_protocol::{
     denial,
-    line::{Command, Ended, RecordDetails, Reply, SubscribeCommand},
+    line::{Command, Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 
-use super::{SubscriptionEvent, order::Order, position::Position};
+use super::{SubscriptionEvent, order::Order, position::Position, restart::Untold};
 use crate::{
-    Detailed, Inner, Refusal,
+    Detailed, Inner, Refusal, Restart,
+    nodes::Node,
+    origin::Origin,
     reasons::{Reason, Reasons},
     refusal::{explained, is_from_old_node},
     wire::Wire,
@@ -25,11 +27,13 @@ use crate::{
 const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 /// Why a connection ended.
-enum Disconnect {
+pub(super) enum Disconnect {
     /// The connection failed, so the task connects to the next node.
     Lost(String),
     /// The node does not receive the newest records, so the task connects to the node `better`, which does.
     Behind { reason: String, better: usize },
+    /// The position has changed after a restart, so the task connects to the same node again.
+    Moved,
     /// The subscription was dropped, so the task ends.
     Dropped,
 }
@@ -69,15 +73,29 @@ async fn await_better(client: &Inner, node: usize, pattern: &str) -> Disconnect 
     }
 }
 
+/// Returns the command for the records of a pattern that retention has kept after the Lamport time `after`.
+fn kept_after(pattern: &str, after: u64) -> Command<'_> {
+    Command::Subscribe(SubscribeCommand {
+        kept: true,
+        ..SubscribeCommand::new(pattern, SubscribeStart::After(after))
+    })
+}
+
 pub(super) struct SubscriptionTask {
     pub(super) client: Arc<Inner>,
     pub(super) pattern: Pattern,
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
+    pub(super) origin: Origin,
+    /// The origin at the last `SUBSCRIBE`, if the node answers `ORIGIN`. The question follows each `SUBSCRIBE` again,
+    /// because the topic can begin anew just before the node starts the subscription.
+    pub(super) unconfirmed: Option<Origin>,
+    pub(super) untold: Option<Untold>,
     pub(super) order: Option<Order>,
+    pub(super) is_table: bool,
     /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
     pub(super) table_end: Option<u64>,
-    pub(super) events: mpsc::Sender<Detailed<SubscriptionEvent>>,
+    pub(super) events: mpsc::Sender<(Detailed<SubscriptionEvent>, Option<Restart>)>,
     pub(super) denial: watch::Sender<Option<String>>,
 }
 
@@ -91,6 +109,7 @@ impl SubscriptionTask {
             let (reason, next) = match self.follow(node).await {
                 Err(Disconnect::Lost(reason)) => (reason, self.client.after(node)),
                 Err(Disconnect::Behind { reason, better }) => (reason, better),
+                Err(Disconnect::Moved) => continue,
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
             let of_connection = reasons.note_end(node, &reason, self.client.nodes.count());
@@ -111,8 +130,11 @@ impl SubscriptionTask {
         }
     }
 
-    async fn tell(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
-        self.events.send(event).await.map_err(|_| Disconnect::Dropped)
+    pub(super) async fn tell(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
+        self.events
+            .send((event, None))
+            .await
+            .map_err(|_| Disconnect::Dropped)
     }
 
     /// Delivers a record, or holds it back if the subscription is ordered.
@@ -147,11 +169,40 @@ impl SubscriptionTask {
         }
     }
 
-    fn command(&self) -> Command<'_> {
-        Command::Subscribe(SubscribeCommand {
+    /// Subscribes at the current position.
+    fn subscribe(&mut self, wire: &mut Wire) -> Result<(), String> {
+        let topic = self.pattern.as_str();
+        wire.say(&Command::Subscribe(SubscribeCommand {
             table: self.table_end.is_some(),
-            ..SubscribeCommand::new(self.pattern.as_str(), self.position.start())
-        })
+            ..SubscribeCommand::new(topic, self.position.start())
+        }))?;
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.clone_from(&self.origin);
+            wire.say(&Command::Origin { topic })?;
+        }
+        Ok(())
+    }
+
+    /// Connects to a node and subscribes there.
+    async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
+        let pattern = self.pattern.as_str().to_owned();
+        let mut wire = self.meanwhile(Wire::connect(client, node)).await??;
+        let line = self.meanwhile(wire.origin(&pattern)).await??;
+        self.check_origin(&wire, line)?;
+        self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
+        self.subscribe(&mut wire)?;
+        Ok(wire)
+    }
+
+    /// Takes the answer to the `ORIGIN` that follows a `SUBSCRIBE`.
+    fn confirm(&mut self, line: OriginLine) -> Result<(), Disconnect> {
+        if (self.unconfirmed.as_ref()).is_some_and(|origin| origin.has_restarted(line)) {
+            self.origin.clear_topic();
+            self.restart(Restart::Topic, SubscribeStart::Beginning);
+            return Err(Disconnect::Moved);
+        }
+        self.origin.note(line);
+        Ok(())
     }
 
     /// Accepts the end of the table that a node names. An earlier node has left out the records that were replaced up to
@@ -173,8 +224,7 @@ impl SubscriptionTask {
         let pattern = self.pattern.as_str().to_owned();
         let node = client.nodes.get(at);
         let spec = &node.spec;
-        let mut wire = self.meanwhile(Wire::connect(&client, &node)).await??;
-        wire.say(&self.command())?;
+        let mut wire = self.connect(&client, &node).await?;
         let mut connected = false;
         // The Lamport times between which retention deleted records of a pattern, until the node has answered `--kept`.
         let mut deleted: Option<(u64, u64)> = None;
@@ -188,13 +238,17 @@ impl SubscriptionTask {
             };
             let line = self.meanwhile(next).await??;
             let line = std::str::from_utf8(&line).map_err(|_| "a line that is not UTF-8".to_owned())?;
+            if let Some(origin) = OriginLine::parse(line) {
+                self.confirm(origin)?;
+                continue;
+            }
             let event = match Reply::parse(line) {
                 Some(Reply::Subscribed {
                     next_offset: Some(next_offset),
                     ..
                 }) if !connected => {
                     connected = true;
-                    self.position.begin(Position::Offset(next_offset))?;
+                    self.begin(Position::Offset(next_offset)).await?;
                     SubscriptionEvent::Connected {
                         node: spec.id.clone(),
                         next_offset,
@@ -203,7 +257,7 @@ impl SubscriptionTask {
                 Some(Reply::SubscribedTable { next_offset, end, .. }) if !connected => {
                     connected = true;
                     self.end_table_at(end)?;
-                    self.position.begin(Position::Offset(next_offset))?;
+                    self.begin(Position::Offset(next_offset)).await?;
                     let node = spec.id.clone();
                     SubscriptionEvent::Connected { node, next_offset }
                 }
@@ -221,7 +275,7 @@ impl SubscriptionTask {
                         self.tell(Detailed::Other(SubscriptionEvent::Skipped { from, to }))
                             .await?;
                     }
-                    self.position.begin(Position::After(logical_time))?;
+                    self.begin(Position::After(logical_time)).await?;
                     SubscriptionEvent::ConnectedAfter {
                         node: spec.id.clone(),
                         logical_time,
@@ -241,19 +295,17 @@ impl SubscriptionTask {
                     {
                         // Topics with settings may still have records before `start`.
                         deleted = Some((after, start));
-                        let command = SubscribeCommand::new(&pattern, self.position.start());
-                        wire.say(&Command::Subscribe(SubscribeCommand {
-                            kept: true,
-                            ..command
-                        }))?;
-                        continue;
+                        wire.say(&kept_after(&pattern, after))?;
+                    } else {
+                        self.skip(&mut wire, start, was_connected).await?;
                     }
-                    self.skip(&mut wire, start, was_connected)?
+                    continue;
                 }
                 _ if is_from_old_node(line)
                     && let Some((_, start)) = deleted.take() =>
                 {
-                    self.skip(&mut wire, start, false)?
+                    self.skip(&mut wire, start, false).await?;
+                    continue;
                 }
                 None if connected => {
                     let record = Box::new(self.accept(line)?);
@@ -269,23 +321,20 @@ impl SubscriptionTask {
     }
 
     /// Subscribes again at `start`, because the records before it are deleted.
-    fn skip(
-        &mut self,
-        wire: &mut Wire,
-        start: u64,
-        was_connected: bool,
-    ) -> Result<SubscriptionEvent, Disconnect> {
-        let from = match self.position {
-            // The topic was deleted, and created again from offset 1.
-            Position::Offset(next) if was_connected && start <= next => {
-                self.position = Position::Offset(start);
-                self.table_end = self.table_end.and(Some(0));
-                None
-            }
-            _ => self.position.skip_to(start)?,
-        };
-        wire.say(&self.command())?;
-        Ok(SubscriptionEvent::Skipped { from, to: start })
+    async fn skip(&mut self, wire: &mut Wire, start: u64, was_connected: bool) -> Result<(), Disconnect> {
+        self.denial.send_replace(None);
+        // The topic was deleted, and created again from offset 1.
+        if was_connected && matches!(self.position, Position::Offset(next) if start <= next) {
+            self.position = Position::Offset(start);
+            self.table_end = self.table_end.and(Some(0));
+            self.origin.clear_topic();
+            self.tell_restart(Restart::Topic).await?;
+        } else {
+            let from = self.position.skip_to(start)?;
+            self.tell(Detailed::Other(SubscriptionEvent::Skipped { from, to: start }))
+                .await?;
+        }
+        Ok(self.subscribe(wire)?)
     }
 
     /// Parses a record from a line, and checks that it is the next record of the subscription.
@@ -299,6 +348,7 @@ impl SubscriptionTask {
             ));
         }
         self.position.accept(&record)?;
+        self.origin.note_record(&record);
         Ok(record)
     }
 }

@@ -85,13 +85,13 @@ async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_bey
 async fn a_learned_address_of_another_cluster_is_not_used() {
     let (given, stranger) = (FakeNode::start("n1").await, FakeNode::start("n2").await);
     let address = format!("127.0.0.1:{}", given.spec.port);
+    let members = |cluster| format!("OK nodes {cluster} n2=127.0.0.1:{}", stranger.spec.port);
+    given.greet_with(&members("far"));
+    stranger.greet_with(&members("near"));
     let (client, ()) = tokio::join!(wiber_client::Client::connect_with(address, options()), async {
-        for (node, cluster) in [(&given, "far"), (&stranger, "near")] {
-            let mut conn = node.accept().await;
-            conn.expect("NODES").await;
-            conn.send(&format!("OK nodes {cluster} n2=127.0.0.1:{}", stranger.spec.port))
-                .await;
-        }
+        let mut conn = given.accept().await;
+        conn.expect("NODES").await;
+        conn.send(&members("far")).await;
     });
     drop((given, stranger));
     let error = client.unwrap().topics(None).await.unwrap_err().to_string();
@@ -107,10 +107,13 @@ async fn a_client_connects_to_an_older_or_starting_node_but_not_to_an_http_port(
     ] {
         let node = FakeNode::start("n1").await;
         let address = format!("127.0.0.1:{}", node.spec.port);
+        node.greet_with(answer);
         let (client, ()) = tokio::join!(wiber_client::Client::connect_with(address, options()), async {
-            let mut conn = node.accept().await;
-            conn.expect("NODES").await;
-            conn.send(answer).await;
+            if answer == "ERR unknown" {
+                let mut conn = node.accept().await;
+                conn.expect("NODES").await;
+                conn.send(answer).await;
+            }
         });
         assert_eq!(client.is_ok(), is_node, "{answer}");
     }

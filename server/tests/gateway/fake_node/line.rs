@@ -240,6 +240,8 @@ impl Connection {
                 });
                 self.wake_connections();
             }
+            // Like a node of the first release.
+            Command::Nodes => self.say(Reply::Refused { text: "unknown" }),
             other => panic!("the gateway should not send {other:?}"),
         }
     }

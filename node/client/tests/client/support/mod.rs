@@ -1,12 +1,15 @@
-//! A fake node. Each test scripts the node's answers.
+//! A fake node. Each test scripts the node's answers, except that to the `NODES` with which a connection begins.
 
 use std::{future::Future, time::Duration};
 
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpSocket, TcpStream},
+    sync::{Mutex, mpsc, watch},
+    task::JoinSet,
     time::timeout,
 };
+use tokio_util::task::AbortOnDropHandle;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::config::{ClusterConfig, Limits, NodeSpec, Retention};
 
@@ -34,8 +37,12 @@ pub(crate) fn options() -> ClientOptions {
 }
 
 pub(crate) struct FakeNode {
-    listener: TcpListener,
     pub(crate) spec: NodeSpec,
+    /// The answer to the first `NODES` of each connection. At first it is that of the first release.
+    greeting: watch::Sender<String>,
+    /// The connections on which a second command has arrived.
+    connections: Mutex<mpsc::Receiver<NodeConnection>>,
+    _listening: AbortOnDropHandle<()>,
 }
 
 impl FakeNode {
@@ -47,15 +54,51 @@ impl FakeNode {
             host: "127.0.0.1".to_owned(),
             port,
         };
-        Self { listener, spec }
+        let (greeting, answer) = watch::channel("ERR unknown".to_owned());
+        let (used, connections) = mpsc::channel(1);
+        Self {
+            spec,
+            greeting,
+            connections: Mutex::new(connections),
+            _listening: AbortOnDropHandle::new(tokio::spawn(listen(listener, answer, used))),
+        }
     }
 
-    /// Accepts the next connection.
+    pub(crate) fn greet_with(&self, answer: &str) {
+        self.greeting.send_replace(answer.to_owned());
+    }
+
+    /// Accepts the next connection that the client uses for a command.
     pub(crate) async fn accept(&self) -> NodeConnection {
-        let (stream, _) = soon(self.listener.accept()).await.expect("a connection");
-        NodeConnection {
-            stream: BufReader::new(stream),
-        }
+        soon(self.connections.lock().await.recv())
+            .await
+            .expect("a connection")
+    }
+
+    /// Returns whether the client has sent no command on a connection that the test has not accepted.
+    pub(crate) async fn is_unused(&self) -> bool {
+        self.connections.lock().await.is_empty()
+    }
+}
+
+async fn listen(listener: TcpListener, answer: watch::Receiver<String>, used: mpsc::Sender<NodeConnection>) {
+    let mut greetings = JoinSet::new();
+    loop {
+        let (stream, _) = listener.accept().await.expect("a connection");
+        let (answer, used) = (answer.clone(), used.clone());
+        greetings.spawn(async move {
+            let mut stream = BufReader::new(stream);
+            let mut line = String::new();
+            stream
+                .read_line(&mut line)
+                .await
+                .ok()
+                .filter(|_| line == "NODES\n")?;
+            let answer = format!("{}\n", *answer.borrow());
+            stream.write_all(answer.as_bytes()).await.ok()?;
+            stream.fill_buf().await.ok()?.first()?;
+            used.send(NodeConnection { stream }).await.ok()
+        });
     }
 }
 

@@ -1,0 +1,232 @@
+//! Opens connections to the nodes of the client's cluster, and to no others.
+//!
+//! Each connection begins with `NODES`, whose answer names the node's cluster. If that is not the client's cluster, all
+//! addresses are asked ([`Census`]). The first census chooses the cluster. Later, only a majority of the addresses makes the
+//! client change to another one.
+
+mod greeting;
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
+use wiber_protocol::{
+    census::{Census, GRACE, Progress},
+    config::NodeSpec,
+    line::NodesLine,
+};
+
+pub(crate) use self::greeting::NotOpened;
+use crate::{ClientOptions, Incoming, Outgoing, Outside, reasons::Reason};
+
+/// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
+const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
+
+/// The id of a cluster.
+pub(crate) type ClusterId = Arc<str>;
+
+/// A connection to a node of the client's cluster.
+pub(crate) struct Opened {
+    pub(crate) incoming: Incoming,
+    pub(crate) outgoing: Outgoing,
+    /// `None` for a node of the first release, which does not name its cluster.
+    pub(crate) cluster: Option<ClusterId>,
+}
+
+#[derive(Debug, Default)]
+struct Voters {
+    used: Vec<NodeSpec>,
+    witnesses: Vec<NodeSpec>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    pub(crate) options: ClientOptions,
+    outside: Arc<dyn Outside>,
+    voters: Mutex<Voters>,
+    /// The client's cluster. `None` until a node has named one.
+    cluster: watch::Sender<Option<ClusterId>>,
+    /// The last census and its time. The lock is held during a census.
+    last: tokio::sync::Mutex<Option<(Census, Instant)>>,
+    /// Whether a task repeats the census, because no majority of the present addresses has named a cluster yet.
+    is_confirming: AtomicBool,
+}
+
+impl Dialer {
+    pub(crate) fn new(options: ClientOptions, outside: Arc<dyn Outside>) -> Arc<Self> {
+        Arc::new(Self {
+            options,
+            outside,
+            voters: Mutex::default(),
+            cluster: watch::Sender::new(None),
+            last: tokio::sync::Mutex::new(None),
+            is_confirming: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.cluster.borrow().clone()
+    }
+
+    /// Waits until the client has changed from `cluster` to another one. Never returns for `None`.
+    pub(crate) fn left(&self, cluster: Option<ClusterId>) -> impl Future<Output = ()> + use<> {
+        let mut current = self.cluster.subscribe();
+        async move {
+            if cluster.is_none() || current.wait_for(|current| *current != cluster).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Sets the nodes that the client uses. They vote for its cluster.
+    pub(crate) fn set_used(self: &Arc<Self>, nodes: &[NodeSpec]) {
+        let is_changed = std::mem::replace(&mut self.voters().used, nodes.to_vec()) != nodes;
+        if is_changed && self.cluster().is_some() {
+            self.confirm();
+        }
+    }
+
+    /// Sets the nodes that vote even if the client does not use them.
+    pub(crate) fn set_witnesses(&self, nodes: &[NodeSpec]) {
+        self.voters().witnesses = nodes.to_vec();
+    }
+
+    fn voters(&self) -> MutexGuard<'_, Voters> {
+        self.voters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Connects to `node`, if it is in the client's cluster.
+    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec) -> Result<Opened, NotOpened> {
+        let (incoming, outgoing, line) = greeting::greet(&*self.outside, node, &self.options).await?;
+        let cluster = match line {
+            Some(line) => {
+                let admitted = self.admit(node, line).await;
+                Some(admitted.map_err(|text| NotOpened::Failed(Reason::Said(text)))?)
+            }
+            None => None,
+        };
+        Ok(Opened {
+            incoming,
+            outgoing,
+            cluster,
+        })
+    }
+
+    /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
+    pub(crate) async fn ask(&self, node: &NodeSpec) -> Option<NodesLine> {
+        let greeted = greeting::greet(&*self.outside, node, &self.options).await;
+        greeted.ok()?.2
+    }
+
+    /// Returns the client's cluster if `line`, the answer of `node`, names it. Otherwise returns why the node is refused.
+    async fn admit(self: &Arc<Self>, node: &NodeSpec, line: NodesLine) -> Result<ClusterId, String> {
+        let named = line.cluster_id.clone();
+        let own = || self.cluster().filter(|own| **own == *named);
+        if let Some(own) = own() {
+            return Ok(own);
+        }
+        let mut last = self.last.lock().await;
+        if let Some(own) = own() {
+            return Ok(own);
+        }
+        let is_recent = |(census, at): &(Census, Instant)| {
+            at.elapsed() < CENSUS_LIFETIME && census.vote_of(node) == Some(&named)
+        };
+        let recent = if let Some(recent) = last.take().filter(is_recent) {
+            recent
+        } else {
+            let census = self.count(Some((node, line))).await;
+            if !self.follow(&census) && self.cluster().is_some() {
+                self.confirm();
+            }
+            (census, Instant::now())
+        };
+        let (census, _) = last.insert(recent);
+        own().ok_or_else(|| match (census.check(&named), self.cluster()) {
+            (Err(doubt), _) => doubt.to_string(),
+            (Ok(()), Some(own)) => format!(
+                "the node at this address is in another cluster ({named}) than before ({own}). The client changes to it \
+                 when most of its addresses lead there: start the other nodes, or correct the addresses and restart the \
+                 program"
+            ),
+            (Ok(()), None) => "the client no longer uses this node".to_owned(),
+        })
+    }
+
+    /// Asks all addresses for their cluster, until further answers cannot change the result or take too long.
+    async fn count(&self, known: Option<(&NodeSpec, NodesLine)>) -> Census {
+        let mut census = {
+            let voters = self.voters();
+            Census::new(voters.used.iter().chain(&voters.witnesses))
+        };
+        if let Some((node, line)) = known {
+            census.note(node, line);
+        }
+        let ask = async |node: NodeSpec| (self.ask(&node).await, node);
+        let mut answers: FuturesUnordered<_> = census.silent().cloned().map(ask).collect();
+        // One round trip opens a connection, and a second one asks.
+        let mut until = Instant::now() + self.options.connect_timeout.saturating_mul(2);
+        loop {
+            match census.progress() {
+                Progress::Decided => return census,
+                Progress::Likely => until = until.min(Instant::now() + GRACE),
+                Progress::Open => {}
+            }
+            match timeout_at(until, answers.next()).await {
+                Ok(Some((Some(line), node))) => census.note(&node, line),
+                Ok(Some((None, _))) => {}
+                Ok(None) | Err(_) => return census,
+            }
+        }
+    }
+
+    /// Changes to the cluster that `census` has chosen, if the client may. Returns whether a majority has named it.
+    fn follow(&self, census: &Census) -> bool {
+        let Ok(Some(choice)) = census.choice() else {
+            return false;
+        };
+        let new = choice.cluster_id.as_str();
+        self.cluster.send_if_modified(|own| {
+            match own.as_deref() {
+                Some(old) if old == new || !choice.is_majority => return false,
+                Some(old) => {
+                    tracing::warn!("most addresses now lead to the new cluster {new} instead of {old}");
+                }
+                None => {}
+            }
+            *own = Some(new.into());
+            true
+        });
+        choice.is_majority
+    }
+
+    /// Repeats the census in the background until a majority names a cluster. Otherwise the client would never revise a
+    /// choice as long as its connections last.
+    fn confirm(self: &Arc<Self>) {
+        if !self.is_confirming.swap(true, Ordering::Relaxed) {
+            tokio::spawn(confirm(Arc::downgrade(self), self.options.keepalive));
+        }
+    }
+}
+
+async fn confirm(dialer: Weak<Dialer>, pause: Duration) {
+    loop {
+        sleep(pause).await;
+        let Some(dialer) = dialer.upgrade() else { return };
+        let _counting = dialer.last.lock().await;
+        // If the addresses change during this census, another task takes over.
+        dialer.is_confirming.store(false, Ordering::Relaxed);
+        if dialer.follow(&dialer.count(None).await) || dialer.is_confirming.swap(true, Ordering::Relaxed) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Keeps a member from acknowledging records of a replaced cluster or topic. Their offsets now name other records, which
+//! would be lost.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use wiber_protocol::line::RecordLine;
+
+use crate::dialer::ClusterId;
+
+/// Maximum number of remembered records, four times the window of a group. Beyond it, the offset that is farthest from the
+/// newest delivery is forgotten and can no longer be acknowledged.
+const MAX_REMEMBERED: usize = 4_096;
+
+/// Shared by a member, its task and its handles.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Deliveries(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    cluster: Option<ClusterId>,
+    /// The number of restarts that the program has not been told yet. Until then, it takes outdated records.
+    untold: usize,
+    /// The ids of the records that the program has taken since the last restart. `None` before the first restart.
+    taken: Option<BTreeMap<u64, String>>,
+}
+
+impl Deliveries {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the cluster of a new connection, and whether all earlier records are outdated.
+    pub(super) fn connected(&self, cluster: Option<ClusterId>, is_restart: bool) {
+        let mut state = self.lock();
+        state.cluster = cluster.or(state.cluster.take());
+        if is_restart {
+            state.untold += 1;
+            state.taken = Some(BTreeMap::new());
+        }
+    }
+
+    /// Notes that the program has taken the event of a restart.
+    pub(super) fn told(&self) {
+        self.lock().untold -= 1;
+    }
+
+    /// Notes that the program has taken `record`.
+    pub(super) fn taken(&self, record: &RecordLine) {
+        let mut state = self.lock();
+        let (0, Some(taken)) = (state.untold, &mut state.taken) else {
+            return;
+        };
+        taken.insert(record.offset, record.id.clone());
+        if taken.len() > MAX_REMEMBERED {
+            let ends = [taken.keys().next(), taken.keys().next_back()];
+            let farthest = ends
+                .into_iter()
+                .flatten()
+                .max_by_key(|end| end.abs_diff(record.offset));
+            if let Some(offset) = farthest.copied() {
+                taken.remove(&offset);
+            }
+        }
+    }
+
+    /// Returns the cluster in which the record at `offset` may be acknowledged. Fails if the record is outdated. `id` is
+    /// the record's id, if the caller knows it.
+    pub(super) fn cluster_of(&self, offset: u64, id: Option<&str>) -> Result<Option<ClusterId>, Outdated> {
+        let state = self.lock();
+        let is_it = |known: &String| id.is_none_or(|id| id == known);
+        match &state.taken {
+            Some(taken) if !taken.get(&offset).is_some_and(is_it) => Err(Outdated { offset }),
+            _ => Ok(state.cluster.clone()),
+        }
+    }
+}
+
+/// The record at `offset` was not delivered since the last restart.
+pub(super) struct Outdated {
+    pub(super) offset: u64,
+}

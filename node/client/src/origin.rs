@@ -1,0 +1,154 @@
+//! Notices that a reader's position has lost its meaning: the cluster was replaced, or the topic began at offset 1 again.
+//!
+//! A reader remembers its cluster, and a log entry at which its topic existed. The topic has begun again if a node says
+//! that it was created after this entry.
+
+use wiber_protocol::line::{OriginLine, RecordLine, SubscribeStart};
+
+use crate::dialer::ClusterId;
+
+/// Why earlier offsets no longer name the same records; see [`crate::Subscription::restart`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Restart {
+    /// The client's addresses lead to a new cluster, for example after a restore.
+    #[error("the cluster {old} was replaced by the new cluster {new}, which may lack earlier records")]
+    Cluster {
+        /// The id of the earlier cluster.
+        old: String,
+        /// The id of the new cluster.
+        new: String,
+    },
+    /// The topic was deleted, and its offsets began at 1 again.
+    #[error("the topic was deleted, and its offsets began at 1 again")]
+    Topic,
+}
+
+/// The cluster and the topic that a reader's position refers to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    is_pattern: bool,
+    cluster: Option<ClusterId>,
+    /// The log entry at which the topic's offsets began.
+    created_index: Option<u64>,
+    /// The newest log entry at which the topic is known to have had these offsets.
+    seen_index: Option<u64>,
+    /// The newest cluster time that the reader has seen, in microseconds since the Unix epoch.
+    seen_us: Option<i64>,
+}
+
+impl Origin {
+    pub(crate) fn new(is_pattern: bool) -> Self {
+        Self {
+            is_pattern,
+            ..Self::default()
+        }
+    }
+
+    /// Forgets everything, because the reader has no position.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.is_pattern);
+    }
+
+    /// Forgets the topic, because it has begun again.
+    pub(crate) fn clear_topic(&mut self) {
+        (self.created_index, self.seen_index) = (None, None);
+    }
+
+    /// Compares a node's cluster and its answer to `ORIGIN` with the known ones, and remembers them. Older nodes lack one
+    /// or both. After a restart, also returns the start of the records that the reader cannot have received.
+    pub(crate) fn check(
+        &mut self,
+        cluster: Option<&ClusterId>,
+        line: Option<OriginLine>,
+    ) -> Option<(Restart, SubscribeStart)> {
+        let restart = match (&self.cluster, cluster) {
+            (Some(old), Some(new)) if old != new => {
+                let (old, new) = (old.to_string(), new.to_string());
+                // The new cluster's own records are newer than everything seen, unless its clock is behind.
+                let seen_us = self
+                    .seen_us
+                    .filter(|us| line.is_none_or(|line| line.now_us > *us));
+                let start = seen_us.map_or(SubscribeStart::Beginning, |us| SubscribeStart::Since(us + 1));
+                self.clear();
+                Some((Restart::Cluster { old, new }, start))
+            }
+            _ if line.is_some_and(|line| self.has_restarted(line)) => {
+                self.clear_topic();
+                Some((Restart::Topic, SubscribeStart::Beginning))
+            }
+            _ => None,
+        };
+        self.cluster = cluster.cloned().or(self.cluster.take());
+        if let Some(line) = line {
+            self.note(line);
+        }
+        restart
+    }
+
+    /// Returns whether the topic of `line` is newer than the known one, or was deleted and forgotten.
+    pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
+        self.seen_index.is_some_and(|seen| match line.created_index {
+            Some(created) => created > seen,
+            None => line.applied_index >= seen,
+        })
+    }
+
+    /// Returns whether the node of `line` lags so far that it still has an earlier topic of this name.
+    pub(crate) fn is_outdated(&self, cluster: Option<&ClusterId>, line: OriginLine) -> bool {
+        cluster == self.cluster.as_ref()
+            && line.created_index.is_some()
+            && line.created_index < self.created_index
+    }
+
+    pub(crate) fn note(&mut self, line: OriginLine) {
+        self.seen_us = self.seen_us.max(Some(line.now_us));
+        if !self.is_pattern {
+            self.created_index = self.created_index.max(line.created_index);
+            self.seen_index = self.seen_index.max(line.created_index);
+        }
+    }
+
+    pub(crate) fn note_record(&mut self, record: &RecordLine) {
+        self.seen_us = self.seen_us.max(Some(record.corrected_us));
+        if !self.is_pattern {
+            self.seen_index = self.seen_index.max(Some(record.log_index));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(created_index: Option<u64>, applied_index: u64, now_us: i64) -> OriginLine {
+        OriginLine {
+            created_index,
+            applied_index,
+            now_us,
+        }
+    }
+
+    #[test]
+    fn a_node_that_lags_is_no_sign_of_a_restart() {
+        let (mut origin, cluster) = (Origin::new(false), "a".into());
+        assert_eq!(origin.check(Some(&cluster), Some(line(Some(10), 20, 0))), None);
+        assert!(!origin.has_restarted(line(None, 9, 0)));
+        assert!(!origin.has_restarted(line(Some(3), 9, 0)));
+        assert!(origin.is_outdated(Some(&cluster), line(Some(3), 9, 0)));
+        assert!(origin.has_restarted(line(Some(30), 30, 0)));
+        assert!(origin.has_restarted(line(None, 30, 0)), "deleted and forgotten");
+    }
+
+    #[test]
+    fn a_new_cluster_is_read_from_its_start_if_its_clock_is_behind() {
+        let mut origin = Origin::new(true);
+        let mut start = |cluster: &str, now_us| {
+            let restart = origin.check(Some(&cluster.into()), Some(line(None, 1, now_us)));
+            restart.map(|(_, start)| start)
+        };
+        assert_eq!(start("a", 100), None);
+        assert_eq!(start("b", 200), Some(SubscribeStart::Since(101)));
+        assert_eq!(start("c", 150), Some(SubscribeStart::Beginning));
+    }
+}

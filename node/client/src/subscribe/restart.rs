@@ -1,0 +1,73 @@
+//! Moves a subscription to a new position after a [`Restart`], and tells the program.
+
+use wiber_protocol::line::{OriginLine, SubscribeStart};
+
+use super::{
+    SubscriptionEvent,
+    order::Order,
+    position::Position,
+    task::{Disconnect, SubscriptionTask},
+};
+use crate::{Detailed, Restart, wire::Wire};
+
+/// A restart that is told as soon as a node has named the new position.
+pub(super) struct Untold {
+    restart: Restart,
+    /// The position in the earlier cluster. A restored cluster may have the records from there on, too.
+    earlier: Option<Position>,
+}
+
+impl SubscriptionTask {
+    /// Checks on a new connection that the position still has its meaning.
+    pub(super) fn check_origin(&mut self, wire: &Wire, line: Option<OriginLine>) -> Result<(), String> {
+        let cluster = wire.cluster.as_ref();
+        if line.is_some_and(|line| self.origin.is_outdated(cluster, line)) {
+            return Err("still has an earlier topic of this name".to_owned());
+        }
+        if matches!(self.position, Position::Asked { .. }) && self.untold.is_none() {
+            self.origin.clear();
+        }
+        if let Some((restart, start)) = self.origin.check(cluster, line) {
+            self.restart(restart, start);
+        }
+        Ok(())
+    }
+
+    /// Gives up the position. The next `SUBSCRIBE` starts at `start`, or with the whole table.
+    pub(super) fn restart(&mut self, restart: Restart, start: SubscribeStart) {
+        let start = if self.is_table { SubscribeStart::New } else { start };
+        let earlier = matches!(start, SubscribeStart::Since(_)).then_some(self.position);
+        self.table_end = self.is_table.then_some(0);
+        self.position = Position::new(self.pattern.is_literal(), start);
+        self.untold = Some(Untold { restart, earlier });
+    }
+
+    /// Accepts the position at which a node begins to deliver. Tells a restart first.
+    pub(super) async fn begin(&mut self, node: Position) -> Result<(), Disconnect> {
+        self.position.begin(node)?;
+        let Some(Untold { restart, earlier }) = self.untold.take() else {
+            return Ok(());
+        };
+        let earlier =
+            earlier.filter(|earlier| earlier.number().is_some() && earlier.number() < node.number());
+        self.position = earlier.unwrap_or(node);
+        self.tell_restart(restart).await?;
+        earlier.map_or(Ok(()), |_| Err(Disconnect::Moved))
+    }
+
+    /// Delivers all held-back records, and then reports `restart` with the new position.
+    pub(super) async fn tell_restart(&mut self, restart: Restart) -> Result<(), Disconnect> {
+        tracing::warn!(
+            "the subscription to {} starts anew: {restart}",
+            self.pattern.as_str()
+        );
+        while let Some(record) = self.order.as_mut().and_then(Order::pop_any) {
+            self.tell(Detailed::Record(record)).await?;
+        }
+        self.order = self.order.as_ref().map(Order::renewed);
+        let to = self.position.number().unwrap_or_default();
+        let event = Detailed::Other(SubscriptionEvent::Skipped { from: None, to });
+        let sent = self.events.send((event, Some(restart))).await;
+        sent.map_err(|_| Disconnect::Dropped)
+    }
+}
