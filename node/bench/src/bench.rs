@@ -134,7 +134,7 @@ pub fn run(options: &BenchOptions) -> ExitCode {
         (_, Err(error)) => return exit::refuse(format!("{error:#}")),
     };
     let chosen = if options.spread {
-        Ok(nodes)
+        nodes::all_of_one_cluster(nodes)
     } else {
         nodes::leader_or_any(&nodes).map(|node| vec![node])
     };

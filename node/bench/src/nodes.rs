@@ -1,6 +1,7 @@
 //! The nodes that a command connects to: from `--addr`, from `--config`, or from the cluster that the command finds.
 
 mod find;
+mod own_cluster;
 pub mod running;
 
 use std::{
@@ -19,8 +20,11 @@ use wiber_protocol::{
     status::Role,
 };
 
-pub use self::find::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder};
 use self::running::RunningCluster;
+pub use self::{
+    find::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder},
+    own_cluster::OwnCluster,
+};
 use crate::admin;
 
 /// Timeout for the check whether a node accepts connections.
@@ -135,10 +139,28 @@ pub fn read_config(path: &Path) -> anyhow::Result<ConfigFile> {
     Ok(ConfigFile::parse_bytes(&bytes, &name)?)
 }
 
-/// Returns the node that reports itself as leader, or else the first node that accepts a connection.
+/// Returns `nodes`, or an error if one of them is in another cluster.
+pub(crate) fn all_of_one_cluster(nodes: Vec<NodeSpec>) -> anyhow::Result<Vec<NodeSpec>> {
+    let own = OwnCluster::new(&nodes);
+    for node in &nodes {
+        own.check_blocking(node)
+            .map_err(|reason| anyhow!("{}: {reason}", node.id))?;
+    }
+    Ok(nodes)
+}
+
+/// Returns the node that reports itself as leader, or else the first node that accepts a connection. Leaves out the nodes
+/// of another cluster.
 pub(crate) fn leader_or_any(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     let leads = |node: &&NodeSpec| admin::status(node).is_some_and(|status| status.role == Role::Leader);
-    if let Some(leader) = nodes.iter().find(leads) {
+    let (own, mut refusal) = (OwnCluster::new(nodes), None);
+    let mut is_own = |node: &&NodeSpec| {
+        let checked = own.check_blocking(node);
+        checked
+            .map_err(|reason| refusal = Some(anyhow!("{}: {reason}", node.id)))
+            .is_ok()
+    };
+    if let Some(leader) = nodes.iter().filter(leads).find(&mut is_own) {
         return Ok(leader.clone());
     }
     let reachable = |node: &&NodeSpec| {
@@ -146,11 +168,14 @@ pub(crate) fn leader_or_any(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
         addresses
             .is_ok_and(|mut each| each.any(|one| TcpStream::connect_timeout(&one, CONNECT_TIMEOUT).is_ok()))
     };
-    nodes.iter().find(reachable).cloned().ok_or_else(|| {
+    if let Some(node) = nodes.iter().filter(reachable).find(is_own) {
+        return Ok(node.clone());
+    }
+    Err(refusal.unwrap_or_else(|| {
         let tried: Vec<String> = nodes
             .iter()
             .map(|node| host_and_port(&node.host, node.port))
             .collect();
         anyhow!("no node answers: tried {}", tried.join(", "))
-    })
+    }))
 }

@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
-use wiber_bench::nodes::NodesOptions;
+use wiber_bench::nodes::{NodesOptions, OwnCluster};
 use wiber_net::admin::{self, AdminResponse, StatusCode};
 use wiber_node::backup;
 use wiber_protocol::config::NodeSpec;
@@ -115,11 +115,11 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
     print(&line).map(|_| Some(()))
 }
 
-/// Writes a backup from the first node that can make one.
+/// Writes a backup from the first node of the cluster that can make one.
 async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<()> {
-    let mut reasons = Vec::new();
+    let (own, mut reasons) = (OwnCluster::new(nodes), Vec::new());
     for node in nodes {
-        match begin(node).await {
+        match begin(node, &own).await {
             Ok(answer) => {
                 return copy(answer, out)
                     .await
@@ -131,7 +131,8 @@ async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<()
     bail!("no node makes a backup: {}", reasons.join("; "))
 }
 
-async fn begin(node: &NodeSpec) -> anyhow::Result<AdminResponse> {
+async fn begin(node: &NodeSpec, own: &OwnCluster) -> anyhow::Result<AdminResponse> {
+    own.check(node).await.map_err(anyhow::Error::msg)?;
     let answer = admin::send(
         &node.host,
         node.admin_port(),

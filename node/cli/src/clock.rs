@@ -11,7 +11,12 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use wiber_protocol::status::{ClockState, ClockStatus};
+use wiber_protocol::{
+    census::Census,
+    ids::ClusterId,
+    line::NodesLine,
+    status::{ClockState, ClockStatus},
+};
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard, StatusDocument},
@@ -58,6 +63,7 @@ enum Answer {
 #[derive(Deserialize)]
 struct NodeReport {
     id: String,
+    cluster_id: Option<ClusterId>,
     clock: Box<ClockStatus>,
 }
 
@@ -80,7 +86,22 @@ impl From<&NodeAnswer<NodeReport>> for NodeClock {
 }
 
 fn clocks(answers: &[NodeAnswer<NodeReport>]) -> Vec<NodeClock> {
-    answers.iter().map(NodeClock::from).collect()
+    let mut census = Census::new(answers.iter().map(|node| &node.spec));
+    for node in answers {
+        if let Some(line) =
+            (node.result.as_ref().ok()).and_then(|report| NodesLine::of_status(report.cluster_id, &[]))
+        {
+            census.note(&node.spec, line);
+        }
+    }
+    let clock = |node: &NodeAnswer<NodeReport>| match census.vote_of(&node.spec).map(|id| census.check(id)) {
+        Some(Err(doubt)) => NodeClock {
+            id: node.id.clone(),
+            answer: Answer::Error(doubt.to_string()),
+        },
+        _ => node.into(),
+    };
+    answers.iter().map(clock).collect()
 }
 
 impl NodeClock {

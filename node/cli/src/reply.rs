@@ -83,7 +83,10 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
                 }
             }
             Some(MemberEvent::Joined { node }) => connection.connected(&format!("connected to {node}")),
-            Some(MemberEvent::Disconnected { reason }) => connection.disconnected(&reason),
+            Some(MemberEvent::Disconnected { reason }) => match member.restart() {
+                Some(restart) => warn(&format!("{restart}; joining the group again")),
+                None => connection.disconnected(&reason),
+            },
             Some(MemberEvent::Skipped { first, last }) => {
                 warn(&format!("retention already deleted offsets {first} to {last}"));
             }
@@ -106,7 +109,7 @@ async fn settle(options: &ReplyOptions, client: &Client, member: &Member, reques
             Err(error) => return Err(format!("cannot reply: {error}")),
         }
         match member.ack(request).await {
-            // `NotDelivered`: the group's position was moved back, or the group was deleted and created again. So there
+            // `NotDelivered`: the group's position was moved back, or the group or the cluster was replaced. So there
             // is nothing to acknowledge.
             Ok(()) | Err(AckError::NotDelivered { .. }) => Ok(()),
             Err(error) => Err(format!("cannot acknowledge the request: {error}")),

@@ -180,7 +180,18 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
             output.records.write()?;
             return Err(anyhow!(denial));
         }
-        if !output.take(event)? {
+        if let Some(restart) = subscription.restart() {
+            if !output.records.write()? {
+                return Ok(());
+            }
+            let next = match event {
+                Detailed::Other(SubscriptionEvent::Skipped { to, .. }) if !output.is_pattern => {
+                    format!("continuing at offset {to}")
+                }
+                _ => "continuing with its new records".to_owned(),
+            };
+            warn(&format!("{restart}; {next}"));
+        } else if !output.take(event)? {
             break;
         }
     }

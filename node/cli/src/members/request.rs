@@ -8,6 +8,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
+use wiber_bench::nodes::OwnCluster;
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{
     config::NodeSpec,
@@ -44,10 +45,11 @@ struct Detail {
 /// Asks all nodes for the members. Returns the first answer that names a leader, or else the newest answer.
 pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Result<Members> {
     let mut requests = JoinSet::new();
+    let own = OwnCluster::new(nodes);
     for node in nodes {
-        let node = node.clone();
+        let (node, own) = (node.clone(), own.clone());
         requests.spawn(async move {
-            let answer = list_of(&node, timeout).await;
+            let answer = own_list_of(&node, &own, timeout).await;
             answer.map_err(|reason| format!("{}: {reason}", node.id))
         });
     }
@@ -80,6 +82,12 @@ pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Resul
         })
 }
 
+/// Like [`list_of`], but fails for a node of another cluster.
+async fn own_list_of(node: &NodeSpec, own: &OwnCluster, timeout: Duration) -> Result<Members, String> {
+    let members = list_of(node, timeout).await?;
+    own.check(node).await.map(|()| members)
+}
+
 async fn list_of(node: &NodeSpec, timeout: Duration) -> Result<Members, String> {
     match admin::fetch(node, admin::get("/members"), timeout).await {
         Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(|error| error.to_string()),
@@ -97,6 +105,7 @@ pub(super) async fn change(
 ) -> anyhow::Result<Members> {
     // The removed member may stop before it has passed the answer on, so ask it last.
     nodes.sort_by_key(|node| node.id == request.id);
+    let own = OwnCluster::new(&nodes);
     let mut failing_since = Instant::now();
     let mut reported = None;
     loop {
@@ -104,7 +113,7 @@ pub(super) async fn change(
         // Whether a node has denied access, and whether a node that has not may still do the change.
         let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
-            let answer = ask(node, &request, hint).await?;
+            let answer = ask(node, &own, &request, hint).await?;
             may_pass |= !matches!(answer, Answer::NotSent(_));
             let reason = match answer {
                 Answer::Done(members) => return Ok(members),
@@ -155,10 +164,15 @@ enum Answer {
 }
 
 /// Requests a change from a node. Returns an error if the cluster refuses the change.
-async fn ask(node: &NodeSpec, request: &ChangeRequest, hint: Option<&StartHint>) -> anyhow::Result<Answer> {
+async fn ask(
+    node: &NodeSpec,
+    own: &OwnCluster,
+    request: &ChangeRequest,
+    hint: Option<&StartHint>,
+) -> anyhow::Result<Answer> {
     // Check first that the node answers and knows a leader: the request itself can take long.
     let unchanged = true;
-    match list_of(node, LOOK_PAUSE).await {
+    match own_list_of(node, own, LOOK_PAUSE).await {
         Err(reason) => return Ok(Answer::NotSent(reason)),
         Ok(members) => {
             if let Some(reason) = members.lost_majority() {

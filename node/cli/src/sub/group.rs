@@ -7,7 +7,8 @@ use anyhow::anyhow;
 use clap::Args;
 use tokio::task::JoinSet;
 use wiber_client::{
-    AckError, Client, DEFAULT_ACK_DEADLINE, Detailed, GroupOptions, Member, MemberEvent, SubscribeStart,
+    AckError, Client, DEFAULT_ACK_DEADLINE, Detailed, GroupOptions, Member, MemberEvent, MemberHandle,
+    SubscribeStart,
 };
 
 use super::{ConnectionReport, Records};
@@ -93,7 +94,11 @@ pub(super) async fn follow(
                 Detailed::Other(MemberEvent::Joined { node }) => {
                     connection.connected(&format!("connected to {node}"));
                 }
-                Detailed::Other(MemberEvent::Disconnected { reason }) => connection.disconnected(&reason),
+                Detailed::Other(MemberEvent::Disconnected { reason }) => {
+                    if member.restart().is_none() {
+                        connection.disconnected(&reason);
+                    }
+                }
                 Detailed::Other(MemberEvent::Skipped { first, last }) => {
                     warn(&format!("retention already deleted offsets {first} to {last}"));
                 }
@@ -107,9 +112,12 @@ pub(super) async fn follow(
             }
         }
         goes_on &= records.write()?;
-        if !args.no_ack {
+        if let Some(restart) = member.restart() {
+            // The offsets in `written` may name other records now.
+            warn(&format!("{restart}; joining the group again"));
+        } else if !args.no_ack {
             // Gaps split the offsets into many ranges, which must not wait for each other's commit.
-            let ack = |offsets| acknowledge(client.clone(), topic.to_owned(), group.to_owned(), offsets);
+            let ack = |offsets| acknowledge(member.handle(), offsets);
             let acks: JoinSet<()> = ranges(written).into_iter().map(ack).collect();
             acks.join_all().await;
         }
@@ -119,7 +127,8 @@ pub(super) async fn follow(
     }
 }
 
-/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total.
+/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total. A restart
+/// is the last of them.
 async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
     let ended = || MemberEvent::Ended {
         reason: "the group was deleted".to_owned(),
@@ -130,7 +139,7 @@ async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
             .await
             .unwrap_or_else(|| Detailed::Other(ended())),
     ];
-    while events.len() < MAX_TOGETHER {
+    while events.len() < MAX_TOGETHER && member.restart().is_none() {
         tokio::select! {
             biased;
             Some(event) = member.next_detailed() => events.push(event),
@@ -155,10 +164,10 @@ fn ranges(mut offsets: Vec<u64>) -> Vec<RangeInclusive<u64>> {
 
 /// Acknowledges the records with these offsets. A failure is only printed as a warning, because the group delivers the
 /// records again.
-async fn acknowledge(client: Client, topic: String, group: String, offsets: RangeInclusive<u64>) {
+async fn acknowledge(member: MemberHandle, offsets: RangeInclusive<u64>) {
     let (first, last) = (*offsets.start(), *offsets.end());
-    match client.ack(&topic, &group, offsets, DEFAULT_ACK_DEADLINE).await {
-        // `NotDelivered`: the group's position was moved, so there is nothing to acknowledge.
+    match member.ack_offsets(offsets, DEFAULT_ACK_DEADLINE).await {
+        // `NotDelivered`: the group's position was moved or the cluster was replaced, so there is nothing to acknowledge.
         Ok(()) | Err(AckError::NotDelivered { .. }) => {}
         Err(error) => warn(&format!("cannot acknowledge offsets {first} to {last}: {error}")),
     }

@@ -4,6 +4,7 @@ mod backup;
 mod bench;
 mod clock;
 mod cluster;
+mod clusters;
 mod follow;
 mod library;
 mod live;
