@@ -197,6 +197,7 @@ impl Gateway {
             ClientOptions::default(),
             wiber_net::login::connector(),
         );
+        client.set_witnesses(&self.config.nodes);
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
         let faults = Faults {
             cluster: cluster.clone(),

@@ -22,6 +22,7 @@
 //! | [`tail`] | follows the log file of a node |
 //! | [`faults`] | injects and heals faults, and plays scenarios |
 //! | [`members`] | changes the members of the cluster |
+//! | [`own_cluster`] | keeps requests to admin ports away from nodes of another cluster |
 
 // Leptos generates deeply nested types, which exceed the compiler's default limit.
 #![recursion_limit = "256"]
@@ -40,6 +41,7 @@ mod messages;
 mod node_events;
 mod node_login;
 mod openapi;
+mod own_cluster;
 mod program;
 pub mod reach;
 mod request;

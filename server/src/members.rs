@@ -11,7 +11,7 @@ use wiber_app::{
 use wiber_net::admin::{self, AdminError, StatusCode};
 use wiber_protocol::config::NodeSpec;
 
-use crate::{cluster::Cluster, supervisor::Supervisor};
+use crate::{cluster::Cluster, own_cluster::OwnCluster, supervisor::Supervisor};
 
 /// Timeout for a change. A new member first copies the whole log, and the node answers only after that.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
@@ -37,6 +37,7 @@ pub(crate) async fn change(
     let leader = view.leader();
     let others = view.nodes.iter().filter(|node| node.takes_part());
     let others = others.filter(|node| leader.is_none_or(|leader| leader.id != node.id));
+    let own = OwnCluster::of(&view);
     let mut refused = None;
     for NodeView { id, host, port, .. } in leader.into_iter().chain(others) {
         let spec = NodeSpec {
@@ -44,6 +45,10 @@ pub(crate) async fn change(
             host: host.clone(),
             port: *port,
         };
+        if let Err(error) = own.check(&spec) {
+            refused = Some(error.detail().to_owned());
+            continue;
+        }
         let answer = tokio::select! {
             biased;
             answer = admin::fetch(&spec, admin::post("/members", body.clone()), CHANGE_TIMEOUT) => answer,

@@ -13,7 +13,7 @@ use wiber_app::{
 };
 use wiber_client::{
     Client, Consistency, Detailed, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
-    ReadPage, Refusal, Subscribe, Subscription, SubscriptionEvent,
+    ReadPage, Refusal, Restart, Subscribe, Subscription, SubscriptionEvent,
 };
 
 use self::text::{exact_publish, message_view, stored_text};
@@ -29,6 +29,10 @@ const STRONG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// If no start offset is given, this many existing records are sent before the new ones.
 const DEFAULT_HISTORY: u64 = 50;
+
+/// Tells a client why its socket closes.
+pub(crate) const CLUSTER_REPLACED: &str =
+    "The cluster was replaced by a new cluster. Earlier positions are invalid.";
 
 /// An event of a followed conversation.
 #[derive(Clone, Debug, PartialEq)]
@@ -142,7 +146,7 @@ impl Messages {
         let events = self
             .subscribe(&Subscribe::new(convo))
             .map_err(|error| invalid(&error.to_string()))?;
-        Ok(events.filter_map(async |event| follow_event(event)))
+        Ok(events.filter_map(async |(event, _)| follow_event(event)))
     }
 
     /// Follows a conversation from the offset `from`, or from the last [`DEFAULT_HISTORY`] records if `from` is `None`.
@@ -166,6 +170,9 @@ impl Messages {
             };
             let Ok(mut subscription) = messages.client.subscribe(&convo, Some(expected)) else { return };
             while let Some(event) = next_event(&mut subscription, recreated.as_mut()).await {
+                if let Some(restart) = subscription.restart() {
+                    yield FollowEvent::Disconnected { detail: restart.to_string() };
+                }
                 let Some(event) = follow_event(event) else { continue };
                 match &event {
                     FollowEvent::Connected { next_offset } => expected = *next_offset,
@@ -180,21 +187,23 @@ impl Messages {
                 }
                 yield event;
             }
+            yield FollowEvent::Disconnected { detail: CLUSTER_REPLACED.to_owned() };
         })
     }
 
-    /// Subscribes to a topic or a pattern. The stream ends when the cluster is [recreated](Cluster::recreated), because
+    /// Subscribes to a topic or a pattern. Each event comes with the restart of the topic that it reports, if any.
+    /// The stream ends when the cluster is [recreated](Cluster::recreated), because
     /// the old topics are then gone.
     pub(crate) fn subscribe(
         &self,
         subscribe: &Subscribe,
-    ) -> Result<impl Stream<Item = Detailed<SubscriptionEvent>> + use<>, LineError> {
+    ) -> Result<impl Stream<Item = (Detailed<SubscriptionEvent>, Option<Restart>)> + use<>, LineError> {
         let mut subscription = self.client.subscribe_to(subscribe)?;
         let recreated = self.cluster.recreated();
         Ok(stream! {
             tokio::pin!(recreated);
             while let Some(event) = next_event(&mut subscription, recreated.as_mut()).await {
-                yield event;
+                yield (event, subscription.restart().cloned());
             }
         })
     }
@@ -209,10 +218,6 @@ impl Messages {
     ) -> Result<(Member, impl Future<Output = ()> + Send + use<>), LineError> {
         let member = self.client.join(topic, group, options)?;
         Ok((member, self.cluster.recreated()))
-    }
-
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
     }
 
     /// Returns the client, or an error if no node is running.
@@ -272,11 +277,13 @@ async fn next_event(
     subscription: &mut Subscription,
     recreated: impl Future<Output = ()>,
 ) -> Option<Detailed<SubscriptionEvent>> {
-    tokio::select! {
+    let event = tokio::select! {
         biased;
-        () = recreated => None,
-        event = subscription.next_detailed() => Some(event),
-    }
+        () = recreated => return None,
+        event = subscription.next_detailed() => event,
+    };
+    // `recreated` misses a new cluster as long as a node of the old one runs.
+    (!matches!(subscription.restart(), Some(Restart::Cluster { .. }))).then_some(event)
 }
 
 /// Converts an event of the client library. Returns `None` for events that the page does not show, such as the report

@@ -9,7 +9,9 @@ use wiber_app::{
 };
 use wiber_protocol::status::{ClockFault, InjectedFault};
 
-use crate::{cluster::Cluster, faults, members, messages::Messages, supervisor::Supervisor};
+use crate::{
+    cluster::Cluster, faults, members, messages::Messages, own_cluster::OwnCluster, supervisor::Supervisor,
+};
 
 /// Implements [`ClusterService`] with the gateway's supervisor, cluster view and client.
 pub(crate) struct Service {
@@ -38,6 +40,7 @@ impl ClusterService for Service {
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {
         Box::pin(async move {
             let spec = self.supervisor.running_spec(&node)?;
+            OwnCluster::of(&self.cluster.view()).check(&spec)?;
             faults::inject(&spec, &fault).await
         })
     }

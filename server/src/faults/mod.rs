@@ -13,7 +13,7 @@ use wiber_app::{
 use wiber_protocol::status::{ClockFault, Fault, FaultKind};
 
 pub(crate) use self::{admin::inject, player::Player};
-use crate::{cluster::Cluster, supervisor::Supervisor};
+use crate::{cluster::Cluster, own_cluster::OwnCluster, supervisor::Supervisor};
 
 /// Access to the faults of all nodes.
 #[derive(Clone)]
@@ -27,7 +27,12 @@ impl Faults {
     pub(crate) async fn set(&self, fault: &Fault) -> Result<(), ServiceError> {
         let id = &fault.node;
         let spec = self.supervisor.running_spec(id)?;
-        let node = self.cluster.view().node(id).cloned().unwrap_or_default();
+        let view = self.cluster.view();
+        // A fault can always be healed, even if its node has changed to another cluster.
+        if *fault != fault.healed() {
+            OwnCluster::of(&view).check(&spec)?;
+        }
+        let node = view.node(id).cloned().unwrap_or_default();
         match fault.kind {
             FaultKind::Freeze if fault.amount == 0 => {
                 self.supervisor.act(node.id, NodeAction::Resume).await.map(drop)

@@ -22,6 +22,7 @@ use wiber_protocol::{
 use self::cache::Cache;
 use crate::{
     openapi::{Route, Routes, Section},
+    own_cluster::OwnCluster,
     request::{ApiError, FromParams, GatewayState, Params, QueryOf},
 };
 
@@ -160,7 +161,12 @@ async fn ask<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<Option<T>, ApiError> {
     let mut failure = None;
+    let own = OwnCluster::of(&gateway.cluster.view());
     for node in gateway.cluster.members_from_leader() {
+        if let Err(error) = own.check(&node) {
+            failure = Some(error.detail().to_owned());
+            continue;
+        }
         let mut request = admin::get("/");
         *request.uri_mut() = path
             .parse()

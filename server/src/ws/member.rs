@@ -11,7 +11,7 @@ use async_stream::stream;
 use axum::extract::ws::Utf8Bytes;
 use futures_util::Stream;
 use tokio::{sync::mpsc, task::JoinSet};
-use wiber_client::{Client, Detailed, GroupOptions, LineError, MemberEvent, MemberHandle};
+use wiber_client::{Detailed, GroupOptions, LineError, MemberEvent, MemberHandle, Restart};
 
 use super::{json, records::Frame};
 use crate::{
@@ -118,9 +118,7 @@ pub(super) fn frames(
     let (input, mut received) = mpsc::channel::<Utf8Bytes>(MAX_QUEUED_MESSAGES);
     let (mut member, recreated) = messages.join(topic, group, options)?;
     let mut socket = Socket {
-        client: messages.client().clone(),
         handle: member.handle(),
-        topic: topic.to_owned(),
         group: group.to_owned(),
         in_flight: InFlight::default(),
         running: JoinSet::new(),
@@ -129,8 +127,9 @@ pub(super) fn frames(
         tokio::pin!(recreated);
         loop {
             let frame = tokio::select! {
-                () = &mut recreated => return,
+                () = &mut recreated => break,
                 event = member.next_detailed() => match event {
+                    Some(_) if matches!(member.restart(), Some(Restart::Cluster { .. })) => break,
                     Some(event) => socket.on_event(event),
                     None => return,
                 },
@@ -145,14 +144,13 @@ pub(super) fn frames(
             };
             yield json(&frame);
         }
+        yield json(&Frame::cluster_replaced());
     };
     Ok((input, frames))
 }
 
 struct Socket {
-    client: Client,
     handle: MemberHandle,
-    topic: String,
     group: String,
     in_flight: InFlight,
     /// The running commands of the browser. They are cancelled when the socket closes.
@@ -187,6 +185,7 @@ impl Socket {
             MemberEvent::Skipped { first, last } => Frame::Skipped {
                 from: Some(first),
                 to: last.saturating_add(1),
+                detail: None,
             },
             MemberEvent::Disconnected { reason } => {
                 // The connection to the node was lost, so the group redelivers all records that this browser has not
@@ -211,10 +210,10 @@ impl Socket {
         let command = MemberCommand::parse(text).map_err(|detail| Frame::Error { detail, offset: None })?;
         match command {
             MemberCommand::Ack { first, last } => {
-                let (client, topic, group) = (self.client.clone(), self.topic.clone(), self.group.clone());
+                let handle = self.handle.clone();
                 self.running.spawn(async move {
                     let offsets = first..=last;
-                    match client.ack(&topic, &group, offsets.clone(), CHANGE_TIMEOUT).await {
+                    match handle.ack_offsets(offsets.clone(), CHANGE_TIMEOUT).await {
                         Ok(()) => Completed {
                             frame: Frame::Acked { offset: last },
                             acked: Some(offsets),

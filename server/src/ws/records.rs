@@ -4,14 +4,19 @@
 use std::time::Duration;
 
 use axum::{extract::State, response::Response};
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{Detailed, GroupOptions, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent};
+use wiber_client::{
+    Detailed, GroupOptions, RecordDetails, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
+};
 use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 
 use super::{LiveState, Upgrade, json, member};
-use crate::request::{ApiError, FromParams, Params, PathOf, QueryOf};
+use crate::{
+    messages::CLUSTER_REPLACED,
+    request::{ApiError, FromParams, Params, PathOf, QueryOf},
+};
 
 #[derive(JsonSchema)]
 pub(super) struct RecordsQuery {
@@ -163,6 +168,9 @@ pub(super) enum Frame {
     Skipped {
         from: Option<u64>,
         to: u64,
+        /// Present if the topic began at offset 1 again. Then earlier offsets are invalid.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        detail: Option<String>,
     },
     /// The gateway is connected to no node. It reconnects on its own.
     Disconnected {
@@ -182,7 +190,7 @@ pub(super) enum Frame {
         #[serde(skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,
     },
-    /// The consumer group was deleted or cannot be joined. This is the last frame.
+    /// The consumer group was deleted or cannot be joined, or the cluster was replaced. This is the last frame.
     Ended {
         detail: String,
     },
@@ -207,10 +215,19 @@ pub(super) async fn open(
         subscribe = subscribe.table();
     }
     let events = gateway.messages.subscribe(&subscribe)?;
-    sockets.accept(upgrade, events.map(|event| json(&frame(event))))
+    let frames = events.map(frame).chain(stream::iter([Frame::cluster_replaced()]));
+    sockets.accept(upgrade, frames.map(|frame| json(&frame)))
 }
 
-fn frame(event: Detailed<SubscriptionEvent>) -> Frame {
+impl Frame {
+    pub(super) fn cluster_replaced() -> Self {
+        Self::Ended {
+            detail: CLUSTER_REPLACED.to_owned(),
+        }
+    }
+}
+
+fn frame((event, restart): (Detailed<SubscriptionEvent>, Option<Restart>)) -> Frame {
     let event = match event {
         Detailed::Record(payload) => return Frame::Record { payload },
         Detailed::Live => return Frame::Live,
@@ -231,7 +248,11 @@ fn frame(event: Detailed<SubscriptionEvent>) -> Frame {
         },
         SubscriptionEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
         SubscriptionEvent::Lagging { records } => Frame::Lagging { records },
-        SubscriptionEvent::Skipped { from, to } => Frame::Skipped { from, to },
+        SubscriptionEvent::Skipped { from, to } => Frame::Skipped {
+            from,
+            to,
+            detail: restart.map(|restart| restart.to_string()),
+        },
         SubscriptionEvent::Disconnected { reason } => Frame::Disconnected { detail: reason },
     }
 }

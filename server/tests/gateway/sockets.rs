@@ -121,10 +121,16 @@ fn sockets_close_when_the_cluster_is_recreated() {
     assert_eq!(topic.text(), r#"{"event":"connected","next_offset":4}"#);
     let mut talk = Socket::open(home.port, "/ws/talk");
     assert_eq!(talk.text(), r#"{"event":"connected"}"#);
+    let mut records = Socket::open(home.port, "/live/records/talk");
+    assert!(records.text().contains("connected"));
     // The fake node keeps its records only in memory, so they are lost when it is killed.
     home.post("/cluster/node/n1/kill", "");
     cluster("2");
     home.post("/cluster/start", "");
+    while !records
+        .text()
+        .starts_with(r#"{"event":"ended","detail":"The cluster was replaced"#)
+    {}
     assert_eq!(topic.close_code(), 1000);
     assert_eq!(talk.text(), r#"{"event":"broker_closed"}"#);
     assert_eq!(talk.close_code(), 1000);
