@@ -116,7 +116,7 @@ fn readers_report_a_restore_and_a_topic_that_began_again_and_miss_nothing() {
 
     cluster.kill(0);
     cluster.start_node(0);
-    cluster.ok("topics delete t");
+    cluster.ok("topics delete t --yes");
     cluster.ok("topics create t --from-one");
     publish(&cluster, "1 2 3 4 5");
     for reader in &mut readers {
