@@ -6,6 +6,7 @@
 mod batch;
 mod commands;
 mod message;
+mod subjects;
 mod submitting;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -110,6 +111,7 @@ async fn serve(
     let reader = Reader {
         clients: clients.clone(),
         rights: rights.clone(),
+        confirmation: None,
         steps,
         topic: Arc::from(""),
         waiting: Vec::new(),
@@ -138,6 +140,7 @@ async fn serve(
 struct Reader {
     clients: Arc<Clients>,
     rights: Rights,
+    confirmation: Option<subjects::Confirmation>,
     steps: mpsc::Sender<Step>,
     /// The topic of the last publish. If the next publish has the same topic, it reuses this string.
     topic: Arc<str>,

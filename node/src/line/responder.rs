@@ -8,6 +8,7 @@ mod own_writes;
 mod publishes;
 mod reads;
 mod steps;
+mod subjects;
 mod topics;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
@@ -175,7 +176,7 @@ impl Responder {
             if step.as_ref().is_some_and(Step::reads_state) {
                 self.await_own_changes().await?;
             }
-            match step {
+            match step.map(|step| self.unless_forbidden(step)) {
                 Some(Step::Publish(publish)) => self.publish(publish, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Sub { topic }) => self.sub(topic).await?,
@@ -218,6 +219,7 @@ impl Responder {
             .get(&delivery.key)
             .is_some_and(|active| active.number == delivery.number);
         if is_current {
+            self.check_running(&delivery.key.0)?;
             self.out
                 .extend_from_slice(delivery.page.as_ref().ok_or(Disconnected)?);
             if let Some(receipt) = &delivery.receipt {

@@ -19,7 +19,7 @@ pub use self::{gate::Gate, transport::TlsTransport};
 pub(crate) use self::{
     gate::{Caller, NO_TLS_ALERT, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
-    rights::{ClusterRight, Rights, TopicRight},
+    rights::{ClusterRight, Rights, SubjectUse, TopicRight},
 };
 
 const MIN_TIME_KEY_BYTES: usize = 32;

@@ -1,5 +1,7 @@
 //! Decides what a client may do, without I/O. `docs/security.md` has the table.
 
+mod subjects;
+
 use std::sync::Arc;
 
 use wiber_protocol::{
@@ -8,6 +10,8 @@ use wiber_protocol::{
     pattern::{MisplacedRest, Pattern},
     topic_op::TopicOp,
 };
+
+pub(crate) use self::subjects::SubjectUse;
 
 /// The rights of a connection or of an HTTP request.
 #[derive(Clone)]
@@ -79,6 +83,15 @@ impl User {
             monitor: entry.monitor,
             inbox: Pattern::new(&format!("_inbox.{}.*", entry.name))?,
         })
+    }
+
+    /// Returns the patterns of a right, and its key in `cluster.yaml`.
+    fn granted(&self, right: TopicRight) -> (&Topics, &'static str) {
+        match right {
+            TopicRight::Publish => (&self.publish, "publish"),
+            TopicRight::Subscribe => (&self.subscribe, "subscribe"),
+            TopicRight::Manage => (&self.manage, "manage"),
+        }
     }
 
     fn require(&self, is_granted: bool, right: &str, topic: &str) -> Result<(), String> {
@@ -191,11 +204,7 @@ impl Rights {
         let Self::Of(user) = self else {
             return Ok(());
         };
-        let (topics, name) = match right {
-            TopicRight::Publish => (&user.publish, "publish"),
-            TopicRight::Subscribe => (&user.subscribe, "subscribe"),
-            TopicRight::Manage => (&user.manage, "manage"),
-        };
+        let (topics, name) = user.granted(right);
         user.require(topics.cover(pattern), name, pattern)
     }
 

@@ -3,6 +3,7 @@
 mod certificates;
 mod clients;
 mod nats;
+mod subjects;
 mod table;
 
 use std::fs;

@@ -56,6 +56,9 @@ impl Reader {
         if let Err(text) = self.rights.check(&command) {
             return more(self.step(Step::line(Reply::Refused { text: &text })).await);
         }
+        if let Err(refusal) = self.check_change(&command).await {
+            return more(self.step(Step::Line(refusal)).await);
+        }
         match command {
             Command::Pub {
                 topic,
@@ -106,9 +109,8 @@ impl Reader {
     /// Prepares to receive the body of a `PUBLISH` command. A body that is forbidden or too large is skipped.
     async fn expect_publish(&mut self, publish: PublishCommand<'_>, lines: &mut LineSplitter) -> Next {
         let max_bytes = self.clients.max_message_bytes;
-        let mut refusal = Vec::new();
-        match (
-            self.rights.check_publish(&publish),
+        let refusal = match (
+            self.check_publish(&publish).await,
             usize::try_from(publish.body_bytes),
         ) {
             (Ok(()), Ok(bytes)) if bytes <= max_bytes => {
@@ -116,9 +118,9 @@ impl Reader {
                 self.pending_publish = Some(Message::new(publish));
                 return Next::More;
             }
-            (Ok(()), _) => LineError::TooLarge { max_bytes }.write(&mut refusal),
-            (Err(text), _) => Reply::Refused { text: &text }.write(&mut refusal),
-        }
+            (Ok(()), _) => error_line(LineError::TooLarge { max_bytes }),
+            (Err(refusal), _) => refusal,
+        };
         lines.skip_body(publish.body_bytes);
         more(self.take_publish(Err(refusal)).await)
     }

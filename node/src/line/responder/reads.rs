@@ -19,6 +19,7 @@ type Write = fn(&Committed, &mut Vec<u8>);
 /// The reason why a read ends with an error.
 enum Refusal {
     Unavailable(String),
+    Forbidden(String),
     Fetch(FetchError),
 }
 
@@ -53,6 +54,10 @@ impl Responder {
         };
         self.await_caught_up(&replica).await?;
         self.await_own_writes(&replica, topic).await;
+        if let Err(text) = self.check_read(topic, None) {
+            self.refuse_read(topic, Refusal::Forbidden(text), false);
+            return Ok(());
+        }
         let query = Query {
             limit: records,
             ..Query::new(topic, start_of_last(&replica, topic, records).await)
@@ -110,6 +115,13 @@ impl Responder {
                 self.await_caught_up(&replica).await?;
                 self.await_own_writes(&replica, topic).await;
             }
+        }
+        let key = match &read.select {
+            ReadSelect::Value(key) | ReadSelect::Versions(key) => Some(key.as_str()),
+            ReadSelect::All | ReadSelect::Table | ReadSelect::TableFrom => None,
+        };
+        if let Err(text) = self.check_read(topic, key) {
+            return Ok(Err(Refusal::Forbidden(text)));
         }
         let write: Write = if read.json {
             |committed, out| committed.view().write_json(out)
@@ -229,6 +241,10 @@ impl Responder {
             Refusal::Unavailable(reason) => {
                 text = reason;
                 Reply::Unavailable { reason: &text }
+            }
+            Refusal::Forbidden(reason) => {
+                text = reason;
+                Reply::Refused { text: &text }
             }
             Refusal::Fetch(FetchError::OutOfRange { start, end }) => Reply::OffsetOutOfRange { start, end },
             Refusal::Fetch(error @ FetchError::Incomplete) => {

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     clock::Moment,
     nats::{op::Message, subjects::Patterns},
-    security::{Rights, TopicRight},
+    security::Rights,
     state::Streams,
 };
 
@@ -41,6 +41,7 @@ impl Routes {
             let target = Arc::new(Target::new(
                 name.clone(),
                 StreamConfig::stored(&stream.definition),
+                stream.definition.subjects.clone(),
             ));
             for subject in &stream.definition.subjects {
                 targets.change(subject, |known: &mut Option<_>| {
@@ -189,7 +190,7 @@ impl Ingress {
             consumer,
             offset,
         } = subject;
-        if let Err(reason) = rights.check_topic(TopicRight::Subscribe, stream) {
+        if let Err(reason) = self.jetstream.check_consumer(rights, stream, consumer) {
             return self.jetstream.answer_status(reply, &format!("403 {reason}"));
         }
         if let Some(pull) = body.strip_prefix(b"+NXT") {

@@ -14,6 +14,7 @@ mod listing;
 mod lookup;
 mod pipeline;
 mod publish;
+mod rights;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

@@ -19,23 +19,25 @@ use super::{
 use crate::{
     clock::Moment,
     publish::Stamper,
-    security::{Rights, TopicRight},
+    security::{Rights, SubjectUse, TopicRight},
 };
 
 /// What the publishers of a stream need to know about it.
 pub(super) struct Target {
     pub name: Arc<str>,
     pub config: StreamConfig,
+    subjects: Vec<Pattern>,
     /// The start of the answer to a stored message.
     answer_start: String,
 }
 
 impl Target {
-    pub(super) fn new(name: Arc<str>, config: StreamConfig) -> Self {
+    pub(super) fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
         let answer_start = format!(r#"{{"stream":{},"seq":"#, json!(*name));
         Self {
             name,
             config,
+            subjects,
             answer_start,
         }
     }
@@ -85,7 +87,12 @@ impl Target {
         // A sequence that is no number matches no stream.
         let sequence = |name| value(name).map(|text| text.parse().unwrap_or(u64::MAX));
         let expect_subject = sequence("Nats-Expected-Last-Subject-Sequence").map(|offset| {
-            let subject = value("Nats-Expected-Last-Subject-Sequence-Subject").unwrap_or(subject.into());
+            let named = value("Nats-Expected-Last-Subject-Sequence-Subject");
+            // A refusal reveals the newest sequence of these subjects.
+            if let Some(named) = &named {
+                self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(named)))?;
+            }
+            let subject = named.unwrap_or(subject.into());
             let subject = Pattern::new(&subject)
                 .ok()
                 .filter(|_| subject.len() <= MAX_KEY_BYTES);
@@ -134,12 +141,20 @@ impl Target {
         // Deleting the messages of other subjects is a purge.
         if rollup == Rollup::All || !Pattern::new(subject).is_ok_and(|subject| subject.is_literal()) {
             self.allow(rights, TopicRight::Manage)?;
+            let subjects = (rollup == Rollup::Subject).then_some(subject);
+            self.allow_subjects(rights, SubjectUse::manage(&self.name, subjects))?;
         }
         Ok(rollup)
     }
 
     fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
         rights.check_topic(right, &self.name).map_err(ApiError::forbidden)
+    }
+
+    fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
+        rights
+            .check_in_stream(used, &self.subjects)
+            .map_err(ApiError::forbidden)
     }
 
     /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.

@@ -121,7 +121,7 @@ fn start_for_streams() -> Cluster {
 }
 
 /// Sends a request as `user`, and returns the first line of the answer.
-async fn request(cluster: &Cluster, user: &str, subject: &str, body: &str) -> String {
+pub(super) async fn request(cluster: &Cluster, user: &str, subject: &str, body: &str) -> String {
     let password = cluster.text_of(&format!("certs/user-{user}.password"));
     let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
     // A body that begins like a block of headers is one.

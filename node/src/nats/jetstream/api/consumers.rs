@@ -13,7 +13,7 @@ use crate::{
         time_text,
     },
     platform::runtime,
-    security::TopicRight,
+    security::{SubjectUse, TopicRight},
     state::{Consumer, Selector},
 };
 
@@ -87,6 +87,19 @@ impl Api<'_> {
         stream.consumers.get(name).map(look).ok_or(ApiError::NO_CONSUMER)
     }
 
+    fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
+        let checked = self.jetstream.check_consumer(self.rights, stream, name);
+        checked.map_err(ApiError::forbidden)
+    }
+
+    /// Fails unless the client may manage all subjects of a durable consumer.
+    fn require_durable(&self, stream: &str, config: &ConsumerConfig) -> Result<(), ApiError> {
+        self.require(TopicRight::Manage, stream)?;
+        let mut subjects = config.subjects();
+        self.require_subjects(SubjectUse::manage(stream, subjects.next()))?;
+        subjects.try_for_each(|subject| self.require_subjects(SubjectUse::manage(stream, Some(subject))))
+    }
+
     pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> Answered {
         self.require(TopicRight::Subscribe, stream)?;
         let (stream_config, stream_revision) = self.stream_config(stream)?;
@@ -104,6 +117,13 @@ impl Api<'_> {
                 (ConsumerConfig::stored(&old.definition), old.revision)
             })
             .ok();
+        let definition = config.definition();
+        let checked =
+            (self.rights).check_filters(stream, &definition.filters, &self.replica.state.read().streams);
+        checked.map_err(ApiError::forbidden)?;
+        if old.is_some() {
+            self.require_consumer(stream, name)?;
+        }
         match &old {
             Some((old, _)) if *old == config => return self.consumer_info(stream, name).await,
             Some((old, _)) => {
@@ -113,12 +133,11 @@ impl Api<'_> {
                 let may_lose =
                     config.inactive_time() != old.inactive_time() || config.subjects().ne(old.subjects());
                 if may_lose && !old.durable_name.is_empty() {
-                    self.require(TopicRight::Manage, stream)?;
+                    self.require_durable(stream, old)?;
                 }
             }
             None => require(action != Action::Update, (400, 10149), "consumer does not exist")?,
         }
-        let definition = config.definition();
         let start = self.start(stream, &config, &definition).await?;
         if config.is_local() {
             self.jetstream
@@ -223,14 +242,11 @@ impl Api<'_> {
             ConsumerConfig::stored(&consumer.definition)
         })?;
         // Clients delete their own temporary consumers when they unsubscribe.
-        self.require(
-            if config.durable_name.is_empty() {
-                TopicRight::Subscribe
-            } else {
-                TopicRight::Manage
-            },
-            stream,
-        )?;
+        if config.durable_name.is_empty() {
+            self.require_consumer(stream, name)?;
+        } else {
+            self.require_durable(stream, &config)?;
+        }
         if let Some(local) = self.jetstream.consumers.local(stream, name) {
             local.end();
         } else {

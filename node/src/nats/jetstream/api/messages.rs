@@ -12,7 +12,7 @@ use crate::{
         error::{ApiError, require},
         headers, time_text,
     },
-    security::TopicRight,
+    security::{SubjectUse, TopicRight},
     state::Selector,
 };
 
@@ -45,6 +45,11 @@ impl Api<'_> {
     async fn find(&self, stream: &str, request: &GetRequest) -> Result<(u64, Record), ApiError> {
         self.require(TopicRight::Subscribe, stream)?;
         config::refuse_unknown(&request.unknown, (400, 10003))?;
+        for subject in [&request.last_by_subj, &request.next_by_subj] {
+            if !subject.is_empty() {
+                self.require_subjects(SubjectUse::read(stream, Some(subject)))?;
+            }
+        }
         loop {
             let offset = match (
                 request.seq,
@@ -67,6 +72,7 @@ impl Api<'_> {
             let offset = offset.ok_or(ApiError::NO_MESSAGE)?;
             // If the record was deleted after the search, search again.
             if let Some(record) = self.replica.read_offset(stream, offset).await? {
+                self.require_subjects(SubjectUse::read(stream, Some(&headers::subject_of(&record))))?;
                 return Ok((offset, record));
             }
         }
@@ -136,6 +142,10 @@ impl Api<'_> {
     pub(super) async fn delete_message(&self, stream: &str) -> Answered {
         let (DeleteRequest { seq: offset, .. }, config) = self.deletion(stream)?;
         require(!config.deny_delete, (500, 10057), "message delete not permitted")?;
+        if let Err(limited) = self.require_subjects(SubjectUse::manage(stream, None)) {
+            let record = self.replica.read_offset(stream, offset).await?.ok_or(limited)?;
+            self.require_subjects(SubjectUse::manage(stream, Some(&headers::subject_of(&record))))?;
+        }
         match self.change(stream, StreamOp::DeleteMessage { offset }).await {
             Err(error) if error == ApiError::NO_SEQUENCE => {
                 Err(ApiError::new(400, 10043, format!("sequence {offset} not found")))
@@ -148,6 +158,8 @@ impl Api<'_> {
         let (request, config) = self.deletion(stream)?;
         require(!config.deny_purge, (500, 10110), "stream purge not permitted")?;
         require(request.seq == 0 || request.keep == 0, (400, 10003), "bad request")?;
+        let subjects = Some(request.filter.as_str()).filter(|filter| !filter.is_empty());
+        self.require_subjects(SubjectUse::manage(stream, subjects))?;
         let op = StreamOp::Purge {
             filter: filter(&request.filter, ApiError::BAD_REQUEST)?.filter(|filter| filter.as_str() != ">"),
             before: if request.seq == 0 { u64::MAX } else { request.seq },

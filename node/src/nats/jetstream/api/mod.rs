@@ -12,7 +12,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, headers, time_text};
 use crate::{
     replica::Replica,
-    security::{Rights, TopicRight},
+    security::{Rights, SubjectUse, TopicRight},
 };
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
@@ -89,7 +89,11 @@ impl Call {
                 .consumer(stream, name)
                 .filter(|_| is_current || !request.no_wait);
             consumer
-                .map(|consumer| consumer.pull(&request, &self.reply, self.received))
+                .map(|consumer| {
+                    let allowed = jetstream.check_consumer(&self.rights, stream, name);
+                    allowed.map_err(|reason| format!("403 {reason}"))?;
+                    consumer.pull(&request, &self.reply, self.received)
+                })
                 .transpose()
         });
         match pulled {
@@ -214,6 +218,14 @@ impl Api<'_> {
         self.rights
             .check_topic(right, stream)
             .map_err(ApiError::forbidden)
+    }
+
+    /// Fails if the client's rights limit it to other subjects of the stream.
+    fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), ApiError> {
+        let checked = self
+            .rights
+            .check_subjects(used, &self.replica.state.read().streams);
+        checked.map_err(ApiError::forbidden)
     }
 
     /// Fails unless listings show the stream to this client.

@@ -14,7 +14,7 @@ use crate::{
         error::{ApiError, require},
         time_text,
     },
-    security::TopicRight,
+    security::{SubjectUse, TopicRight},
     state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic},
 };
 
@@ -117,6 +117,9 @@ impl Api<'_> {
     pub(super) async fn update_stream(&self, name: &str) -> Answered {
         let config = self.requested_config(name)?;
         let (old, revision) = self.stream_config(name)?;
+        self.require_subjects(SubjectUse::manage(name, None))?;
+        // Otherwise a limited reader could narrow the stream to its own subjects, and then read all stored messages.
+        self.require_subjects(SubjectUse::read(name, None))?;
         config.check_update(&old)?;
         self.change(name, config.define(revision)).await?;
         self.stream_info(name).await
@@ -124,6 +127,7 @@ impl Api<'_> {
 
     pub(super) async fn delete_stream(&self, name: &str) -> Answered {
         self.require(TopicRight::Manage, name)?;
+        self.require_subjects(SubjectUse::manage(name, None))?;
         self.stream_config(name)?;
         self.change(name, StreamOp::Delete).await?;
         self.jetstream.review_consumers(&self.replica);
@@ -162,6 +166,7 @@ impl Api<'_> {
         if let Some(filter) = &filter {
             // Subjects are keys, which are part of the records.
             self.require(TopicRight::Subscribe, name)?;
+            self.require_subjects(SubjectUse::read(name, Some(filter.as_str())))?;
             let listed = self.replica.visit_subjects(
                 Selector::of(name, std::slice::from_ref(filter)),
                 |subject, versions| {

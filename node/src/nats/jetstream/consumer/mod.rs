@@ -26,12 +26,7 @@ use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 use self::pulls::{Pull, Pulls};
 pub(super) use self::request::PullRequest;
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
-use crate::{
-    platform::runtime,
-    replica::Replica,
-    security::{Rights, TopicRight},
-    state::Consumer,
-};
+use crate::{platform::runtime, replica::Replica, security::Rights, state::Consumer};
 
 /// Maximum number of consumers with a task on this node. Further local consumers are refused.
 const MAX_TASKS: usize = 10_000;
@@ -251,7 +246,7 @@ impl JetStream {
     /// Handles a confirmation of flow control. `rest` is `<stream>.<consumer>.<number>`.
     pub(super) fn resume_flow(&self, rest: &str, rights: &Rights) {
         if let [stream, name, number] = rest.split('.').collect::<Vec<_>>()[..]
-            && rights.check_topic(TopicRight::Subscribe, stream).is_ok()
+            && self.check_consumer(rights, stream, name).is_ok()
             && let Some((served, number)) = self.consumers.get(stream, name).zip(number.parse().ok())
         {
             served

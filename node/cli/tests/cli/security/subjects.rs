@@ -1,0 +1,177 @@
+//! A user whose rights name subjects of a stream is held to them on every port.
+
+use serde_json::json;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    time::timeout,
+};
+use wiber_net::tls::Stream;
+
+use super::{Cluster, STRICT, TIMEOUT, nats::request};
+
+const LIMITED: &str = "only for the subjects s.a.>";
+const CREATE: &str = r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allow_rollup_hdrs":true}"#;
+
+/// Starts a node on which `shop` is limited to the subjects `s.a.>` of the stream `S`, and `billing` has only its topic.
+fn start() -> Cluster {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.secure(STRICT);
+    let all =
+        |patterns: &str| format!("publish: [{patterns}], subscribe: [{patterns}], manage: [{patterns}]");
+    cluster.edit_config(
+        r#"publish: ["orders.*"]"#,
+        &all(r#""S", "s.a.>", "other", "dead.>", "_INBOX.>""#),
+    );
+    cluster.edit_config(r#"subscribe: ["orders.*"]"#, &all(r#""S", "_INBOX.>""#));
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    cluster
+}
+
+struct Client(BufReader<Stream>);
+
+impl Client {
+    async fn of(cluster: &Cluster, user: &str) -> Self {
+        let connector = cluster.stranger().login(cluster.credentials(user));
+        let opened = connector.open_and_log_in("127.0.0.1", cluster.port(0)).await;
+        Self(BufReader::new(opened.expect("a login")))
+    }
+
+    /// Returns the next line, which is empty at the end of the connection.
+    async fn line(&mut self) -> String {
+        let mut line = String::new();
+        let read = timeout(TIMEOUT, self.0.read_line(&mut line)).await;
+        // A closed connection may end without the notice of TLS.
+        read.expect("a line in time").map_or(String::new(), |_| line)
+    }
+
+    async fn ask(&mut self, lines: &str) -> String {
+        let sent = self.0.write_all(format!("{lines}\n").as_bytes()).await;
+        sent.and(self.0.flush().await).expect("an open connection");
+        self.line().await
+    }
+}
+
+#[tokio::test]
+async fn the_client_port_holds_a_user_to_its_subjects() {
+    let cluster = start();
+    let mut early = Client::of(&cluster, "shop").await;
+    assert!(early.ask("SUBSCRIBE S").await.starts_with("OK"));
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    let mut billing = Client::of(&cluster, "billing").await;
+    for command in [
+        "PUBLISH S 1 --key s.b\nx",
+        "PUB S x",
+        "PUBLISH S 1 --id theirs --key s.b --delay 600000\nx",
+        "SUBSCRIBE S",
+    ] {
+        let answer = billing.ask(command).await;
+        assert!(answer.starts_with("OK"), "{command}: {answer}");
+    }
+    assert_eq!(
+        early.line().await,
+        "",
+        "a subscription from before the stream ends"
+    );
+
+    let mut shop = Client::of(&cluster, "shop").await;
+    for command in [
+        "PUB S x",
+        "PUBLISH S 1\nx",
+        "PUBLISH S 1 --key s.b\nx",
+        "PUBLISH S 0 --key s.b --end-key\n",
+        "PUBLISH S 1 --key s.b --delay 1\nx",
+        "PUBLISH other 1 --header reply-to=S\nx",
+        "CANCEL S theirs",
+        "TOPIC S --purge --key s.b",
+        "TOPIC S --purge",
+        "TOPIC S --set --max-records 1",
+        "TOPIC S --delete",
+        "READ S",
+        "READ S --key s.b",
+        "READ S --table",
+        "READ dead.S.g",
+        "HISTORY S 1",
+        "SUB S",
+        "SUBSCRIBE S --table",
+        "SUBSCRIBE S --group g",
+        "SUBSCRIBE dead.>",
+        "ACK S g 1",
+        "GROUP S g --delete",
+    ] {
+        let answer = shop.ask(command).await;
+        assert!(answer.contains(LIMITED), "{command}: {answer}");
+    }
+    shop.ask("BATCH 2\nPUBLISH S 1 --key s.a.1\nx\nPUBLISH S 1 --key s.b\nx")
+        .await;
+    assert!(shop.line().await.starts_with("ERR") && shop.line().await.contains(LIMITED));
+    shop.ask("PUBLISH S 1 --id own --key s.a.1 --delay 600000\nx\nCANCEL S own")
+        .await;
+    assert_eq!(shop.line().await, "OK cancelled own\n");
+    for command in [
+        "PUBLISH S 1 --key s.a.1\nx",
+        "TOPIC S --purge --key s.a.2",
+        "PUB other x",
+        "READ S --key s.a.1",
+    ] {
+        let answer = shop.ask(command).await;
+        assert!(!answer.starts_with("ERR"), "{command}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn the_nats_port_holds_a_user_to_its_subjects() {
+    let cluster = start();
+    let ask = async |user, subject: &str, body: &str| request(&cluster, user, subject, body).await;
+    let consumer = |name: &str, filter: &str| {
+        json!({"stream_name": "S", "config": {"durable_name": name, "filter_subject": filter}}).to_string()
+    };
+    let (theirs, own) = (
+        "$JS.API.CONSUMER.CREATE.S.theirs",
+        "$JS.API.CONSUMER.CREATE.S.own",
+    );
+    ask("admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    ask("admin", "s.b", "").await;
+    ask("admin", "s.a.1", "").await;
+    assert!(
+        ask("billing", theirs, &consumer("theirs", ""))
+            .await
+            .contains("ack_floor")
+    );
+    let expectation = "NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 0\r\n\
+                       Nats-Expected-Last-Subject-Sequence-Subject: s.b\r\n\r\n";
+    for (subject, body) in [
+        ("s.a.1", "NATS/1.0\r\nNats-Rollup: all\r\n\r\n"),
+        ("s.a.1", expectation),
+        ("$JS.API.DIRECT.GET.S.s.b", ""),
+        ("$JS.API.STREAM.MSG.GET.S", r#"{"seq":1}"#),
+        ("$JS.API.STREAM.MSG.DELETE.S", r#"{"seq":1}"#),
+        ("$JS.API.STREAM.INFO.S", r#"{"subjects_filter":">"}"#),
+        ("$JS.API.STREAM.PURGE.S", ""),
+        ("$JS.API.STREAM.UPDATE.S", r#"{"name":"S","subjects":["s.a.>"]}"#),
+        ("$JS.API.STREAM.DELETE.S", ""),
+        (own, &consumer("own", "")),
+        (theirs, &consumer("theirs", "s.a.>")),
+        ("$JS.API.CONSUMER.MSG.NEXT.S.theirs", ""),
+        ("$JS.ACK.S.theirs.1.1.1.1.0", ""),
+        ("$JS.API.CONSUMER.DELETE.S.theirs", ""),
+    ] {
+        let answer = ask("shop", subject, body).await;
+        assert!(answer.contains(LIMITED), "{subject}: {answer}");
+    }
+    for (subject, body) in [
+        ("$JS.API.DIRECT.GET.S.s.a.1", ""),
+        (own, &consumer("own", "s.a.>")),
+        ("$JS.API.CONSUMER.MSG.NEXT.S.own", ""),
+        ("$JS.API.CONSUMER.DELETE.S.own", ""),
+        ("$JS.API.STREAM.MSG.DELETE.S", r#"{"seq":2}"#),
+        ("$JS.API.STREAM.PURGE.S", r#"{"filter":"s.a.>"}"#),
+    ] {
+        let answer = ask("shop", subject, body).await;
+        assert!(
+            !answer.contains("forbidden") && !answer.contains("error"),
+            "{subject}: {answer}"
+        );
+    }
+}

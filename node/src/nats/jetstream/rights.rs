@@ -1,0 +1,26 @@
+//! Checks that a client may use a consumer, whoever has created it.
+
+use super::JetStream;
+use crate::security::{Rights, SubjectUse, TopicRight};
+
+impl JetStream {
+    /// Returns the text of the refusal if the client must not read all that the consumer `name` delivers. A consumer
+    /// that this node does not know could deliver any subject.
+    pub(super) fn check_consumer(&self, rights: &Rights, stream: &str, name: &str) -> Result<(), String> {
+        rights.check_topic(TopicRight::Subscribe, stream)?;
+        if !rights.depends_on_streams(SubjectUse::read(stream, None)) {
+            return Ok(());
+        }
+        let Some(replica) = self.clients.replica.get() else {
+            return Ok(());
+        };
+        let local = self.consumers.local(stream, name);
+        let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
+        let streams = &replica.state.read().streams;
+        let definition = local.or_else(|| Some(streams.consumer(stream, name)?.definition.clone()));
+        let filters = definition
+            .as_ref()
+            .map_or(&[][..], |definition| &definition.filters);
+        rights.check_filters(stream, filters, streams)
+    }
+}
