@@ -60,11 +60,14 @@ pub(crate) fn status(id: &str, role: Role, term: u64) -> NodeStatus {
         role,
         term,
         leader: (role == Role::Leader).then(|| id.into()),
+        quorum_ack_ms: (role == Role::Leader).then_some(50),
         peers: peers
             .map(|peer| PeerStatus {
                 id: peer.into(),
                 raft_id: raft_id(peer),
                 voter: true,
+                connected: true,
+                last_ack_ms: (role == Role::Leader).then_some(50),
                 ..PeerStatus::default()
             })
             .collect(),
@@ -97,6 +100,14 @@ pub(crate) fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) 
             .status
             .as_ref()
             .map_or(Standing::Unknown, |status| known.standing(status));
+    }
+}
+
+/// Makes the requests of the node at `from` to the node `to` go unanswered, although the connection stays open.
+pub(crate) fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
+    let peers = nodes[from].status.iter_mut().flat_map(|status| &mut status.peers);
+    for peer in peers.filter(|peer| peer.id == to) {
+        (peer.last_ack_ms, peer.suspicion) = (peer.last_ack_ms.map(|_| 9_000), Some(20.0));
     }
 }
 

@@ -86,6 +86,9 @@ pub struct NodeView {
     /// Whether the gateway has suspended the process with SIGSTOP. A frozen node is not `live`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub frozen: bool,
+    /// The damage that the node repairs at its start. Until it is done, the node is not `live`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair: Option<String>,
 }
 
 impl NodeView {

@@ -33,11 +33,9 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'wiber_voters{job="wiber-bad"}', values: "3x40" }
-      - { series: 'wiber_voters_connected{job="wiber-bad"}', values: "2x40" }
-      - { series: 'wiber_role{job="wiber-bad",role="leader"}', values: "1x40" }
+      - { series: 'wiber_voters_ready{job="wiber-bad"}', values: "2x40" }
       - { series: 'wiber_voters{job="wiber-good"}', values: "3x40" }
-      - { series: 'wiber_voters_connected{job="wiber-good"}', values: "2x40" }
-      - { series: 'wiber_role{job="wiber-good",role="leader"}', values: "0x40" }
+      - { series: 'wiber_voters_ready{job="wiber-good"}', values: "3x40" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="WiberVoterLost",alertstate="firing"})
         eval_time: 30m
@@ -173,5 +171,67 @@ tests:
       - { series: 'wiber_limit_max{job="wiber-good",limit="topics"}', values: "100x40" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="WiberNearLimit",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_can_store{job="wiber-bad"}', values: "0x40" }
+      - { series: 'wiber_can_store{job="wiber-good"}', values: "1x40" }
+      - { series: 'wiber_has_leader{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_has_leader{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberCannotStore",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_tolerated_failures{job="wiber-bad"}', values: "0x40" }
+      - { series: 'wiber_tolerated_failures{job="wiber-good"}', values: "0x40" }
+      - { series: 'wiber_voters{job="wiber-bad"}', values: "3x40" }
+      - { series: 'wiber_voters{job="wiber-good"}', values: "1x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberNoSpareNode",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_log_damaged{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_log_damaged{job="wiber-good"}', values: "0x28 1x1 0x10" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberLogDamaged",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_log_repairs_total{job="wiber-bad"}', values: "0x10 1x29" }
+      - { series: 'wiber_log_repairs_total{job="wiber-good"}', values: "1x40" }
+      - { series: 'wiber_uptime_seconds{job="wiber-bad"}', values: "9000+60x40" }
+      - { series: 'wiber_uptime_seconds{job="wiber-good"}', values: "9000+60x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberLogRepaired",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_log_repairs_total{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_log_repairs_total{job="wiber-good"}', values: "0x40" }
+      - { series: 'wiber_uptime_seconds{job="wiber-bad"}', values: "0+60x40" }
+      - { series: 'wiber_uptime_seconds{job="wiber-good"}', values: "0+60x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberLogRepaired",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_log_tail_in_doubt{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_log_tail_in_doubt{job="wiber-good"}', values: "0x28 1x1 0x10" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberLogTailInDoubt",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

@@ -20,6 +20,15 @@ groups:
           summary: "The cluster {{ $labels.job }} has no leader and takes no messages."
           description: "Bring a majority of the nodes back. `wiber status` shows which are missing."
 
+      - alert: WiberCannotStore
+        expr: max by (job) (wiber_can_store) == 0 unless max by (job) (wiber_has_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster {{ $labels.job }} has a leader, but stores no messages."
+          description: "`wiber status` says why: cut links, full disks, or a follower that must catch up."
+
       - alert: WiberAllDown
         expr: max by (job) (up{job=~"wiber.*",job!~".*gateway.*"}) == 0
         for: 1m
@@ -30,13 +39,22 @@ groups:
           description: "Start the nodes, or check the network and the credentials."
 
       - alert: WiberVoterLost
-        expr: wiber_voters - wiber_voters_connected > 0 and on (job, instance) wiber_role{role="leader"} == 1
+        expr: wiber_voters - wiber_voters_ready > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The leader {{ $labels.instance }} does not reach all voters."
-          description: "Fewer other nodes may fail now. Start or replace the member that `wiber status` names."
+          summary: "The leader {{ $labels.instance }} cannot count on all voters."
+          description: "Fewer other nodes may fail now. `wiber status` names the member that is down, cut off or far behind."
+
+      - alert: WiberNoSpareNode
+        expr: wiber_tolerated_failures == 0 and wiber_voters > 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "One more failure can stop the cluster {{ $labels.job }}."
+          description: "Restart no node until the member that `wiber status` names works again."
 
       - alert: WiberNotMember
         expr: wiber_member == 0
@@ -63,6 +81,33 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so the node takes no messages."
           description: "Free disk space, or delete records. The node continues by itself."
+
+      - alert: WiberLogDamaged
+        expr: wiber_log_damaged == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The log of {{ $labels.instance }} has damage that is not repaired."
+          description: "`wiber status` names the file and what the node waits for. Keep the other nodes running."
+
+      - alert: WiberLogRepaired
+        # `increase` misses a repair that a node finishes at its start, before the first scrape.
+        expr: increase(wiber_log_repairs_total[1h]) > 0 or (wiber_log_repairs_total > 0 and wiber_uptime_seconds < 3600)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damage in its log."
+          description: "Its disk has returned other data than was written. Check the disk, or replace it."
+
+      - alert: WiberLogTailInDoubt
+        expr: wiber_log_tail_in_doubt == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} may have lost the end of its log, so an election cannot count on it."
+          description: "Start the members that it waits for. `wiber status` names them."
 
       - alert: WiberNearLimit
         expr: max by (job, limit) (wiber_limit_used / (wiber_limit_max > 0)) >= 0.8

@@ -3,10 +3,12 @@
 mod capacity;
 mod clock;
 mod groups;
+mod integrity;
 mod load;
 mod members;
 mod nats;
 mod times;
+mod verdict;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -14,10 +16,6 @@ use wiber_protocol::status::{Activity, NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Histogram, Kind, Page};
 
 pub use self::times::render_older;
-
-/// A leader that no majority has answered for longer than this does not count as a leader, in milliseconds. It is longer
-/// than the lease of any network.
-const MAJORITY_LOST_MS: u64 = 5_000;
 
 /// The counters since the process started. All of them only rise, except for those of open connections and waiting output.
 #[derive(Debug, Default)]
@@ -99,10 +97,12 @@ pub fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> P
     identity(&mut page, status);
     positions(&mut page, status);
     members::render(&mut page, status);
+    verdict::render(&mut page, status);
     peers(&mut page, &status.peers);
     topics(&mut page, status);
     groups::render(&mut page, status);
     storage(&mut page, status);
+    integrity::render(&mut page, &status.storage);
     capacity::render(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
@@ -133,8 +133,7 @@ fn identity(page: &mut Page, status: &NodeStatus) {
             u8::from(role == status.role),
         );
     }
-    let is_cut_off = status.quorum_ack_ms.is_some_and(|age| age > MAJORITY_LOST_MS);
-    let has_leader = u8::from(status.leader.is_some() && !is_cut_off);
+    let has_leader = u8::from(status.leader.is_some() && status.majority_lost_ms().is_none());
     page.single(
         Kind::Gauge,
         "wiber_has_leader",

@@ -1,10 +1,10 @@
 //! Describes what a control would do to the cluster, for example "Leaves 1 of 3: no quorum." Pure functions.
 
-use std::cmp::Ordering;
+use wiber_protocol::status::{Outlook, Verdict};
 
 use crate::{
     service::NodeAction,
-    ui::node_state::{ClusterSummary, NodeState},
+    ui::node_state::ClusterSummary,
     view::NodeView,
     words::{count_word, list},
 };
@@ -69,32 +69,32 @@ pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary
     if let (NodeAction::Start | NodeAction::Restart, Some(refusal)) = (action, &node.start_refusal) {
         return refusal.clone();
     }
+    let after = || summary.quorum.without(id).verdict();
+    let is_replaced = || summary.leader.as_ref() == Some(id) && after().outlook == Outlook::Electing;
+    let leaves = || format!("Leaves {}", describe(&after()));
     match action {
         _ if !is_possible(action, node) => format!("{id} does not run."),
         NodeAction::Start => after_start(id, summary),
         NodeAction::Restart if !runs(node) => after_start(id, summary),
         NodeAction::Stop => {
-            let hands_over =
-                NodeState::of(node) == NodeState::Leader && left_without(id, summary) >= summary.majority();
-            let leadership = if hands_over { ", hands leadership over" } else { "" };
-            format!(
-                "SIGTERM: {id} flushes{leadership} and ends. {}",
-                leaves(id, summary)
-            )
+            let leadership = if is_replaced() {
+                ", hands leadership over"
+            } else {
+                ""
+            };
+            format!("SIGTERM: {id} flushes{leadership} and ends. {}", leaves())
         }
         NodeAction::Kill => {
-            let election = if NodeState::of(node) == NodeState::Leader
-                && left_without(id, summary) >= summary.majority()
-            {
+            let election = if is_replaced() {
                 " The others elect a new leader."
             } else {
                 ""
             };
-            format!("SIGKILL: {id} ends at once. {}{election}", leaves(id, summary))
+            format!("SIGKILL: {id} ends at once. {}{election}", leaves())
         }
         NodeAction::Freeze => format!(
             "SIGSTOP: {id} stands still, with its connections open. {}",
-            leaves(id, summary)
+            leaves()
         ),
         NodeAction::Resume => format!("SIGCONT: {id} continues where it stood, and catches up."),
         NodeAction::Restart => {
@@ -123,18 +123,17 @@ pub fn consequence_of_stop_all(summary: &ClusterSummary) -> String {
     )
 }
 
-/// Returns the number of live voters other than `id`.
-fn left_without(id: &str, summary: &ClusterSummary) -> usize {
-    summary.alive.iter().filter(|alive| *alive != id).count()
-}
-
-fn leaves(id: &str, summary: &ClusterSummary) -> String {
-    let (left, size) = (left_without(id, summary), summary.voters);
-    match left.cmp(&summary.majority()) {
-        Ordering::Less => format!("Leaves {left} of {size}: no quorum."),
-        Ordering::Equal => format!("Leaves {left} of {size}; no further node may fail."),
-        Ordering::Greater => format!("Leaves {left} of {size}."),
-    }
+/// Counts the voters that are left, and says what they can do.
+fn describe(after: &Verdict) -> String {
+    let left = after.voters.iter().filter(|voter| voter.is_present()).count();
+    let effect = match after.outlook {
+        Outlook::NoMajority => ": no quorum",
+        Outlook::DiskFull => ": no majority has disk space",
+        Outlook::CatchingUp => ": publishes wait for a follower that is behind",
+        outlook if outlook != Outlook::Unknown && after.may_fail == 0 => "; no further node may fail",
+        _ => "",
+    };
+    format!("{left} of {}{effect}.", after.voters.len())
 }
 
 fn after_start(id: &str, summary: &ClusterSummary) -> String {
@@ -144,8 +143,10 @@ fn after_start(id: &str, summary: &ClusterSummary) -> String {
     let (with, size) = (summary.alive.len() + 1, summary.voters);
     if summary.has_quorum() {
         format!("Starts {id}, which then catches up. Makes {with} of {size}.")
-    } else if with >= summary.majority() {
+    } else if summary.quorum.with(id).verdict().outlook != Outlook::NoMajority {
         format!("Starts {id}. Makes {with} of {size}: a majority.")
+    } else if with >= summary.majority() {
+        format!("Starts {id}. Makes {with} of {size}, but no quorum yet.")
     } else {
         format!(
             "Starts {id}. Makes {with} of {size}; a majority needs {}.",
@@ -159,7 +160,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::fixture::{cluster, gone, live};
+    use crate::fixture::{cluster, cut, gone, live};
 
     fn described(action: NodeAction, nodes: &[NodeView], id: &str) -> String {
         let view = cluster(nodes);
@@ -187,6 +188,18 @@ mod tests {
             described(NodeAction::Kill, &nodes, "n2"),
             "SIGKILL: n2 ends at once. Leaves 1 of 3: no quorum."
         );
+    }
+
+    #[test]
+    fn a_follower_that_is_cut_off_is_no_spare() {
+        let mut nodes = [
+            live("n1", Role::Leader, 7),
+            live("n2", Role::Follower, 7),
+            live("n3", Role::Follower, 7),
+        ];
+        cut(&mut nodes, 0, "n3");
+        assert!(described(NodeAction::Kill, &nodes, "n2").ends_with("Leaves 2 of 3: no quorum."));
+        assert!(described(NodeAction::Kill, &nodes, "n1").ends_with("The others elect a new leader."));
     }
 
     #[test]

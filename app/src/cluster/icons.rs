@@ -13,7 +13,9 @@ pub fn state_icon(state: NodeState) -> impl IntoView {
         NodeState::Follower => ("M6 1.6a4.4 4.4 0 1 0 .01 0Z", "line"),
         NodeState::Joining | NodeState::Learner => ("M6 1.6a4.4 4.4 0 1 0 .01 0ZM6 5.2v1.6", "dashed"),
         NodeState::Candidate => ("M6 1 11.2 10.6H.8Z", "dashed"),
-        NodeState::Waiting | NodeState::Starting => ("M6 1.6a4.4 4.4 0 1 0 .01 0ZM6 3.4V6l2 1.2", "line"),
+        NodeState::Waiting | NodeState::Starting | NodeState::Repairing => {
+            ("M6 1.6a4.4 4.4 0 1 0 .01 0ZM6 3.4V6l2 1.2", "line")
+        }
         NodeState::Unresponsive => ("M1.5 6h1.5M5.2 6h1.6M9 6h1.5", "line"),
         NodeState::Frozen => ("M4 1.5v9M8 1.5v9", "line"),
         NodeState::Stopped => ("M2.2 2.2h7.6v7.6H2.2Z", "line"),

@@ -1,7 +1,7 @@
 //! The members of the cluster, with the forms that add, remove and replace them. Each form also works without wasm.
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
-use wiber_protocol::status::MemberStatus;
+use wiber_protocol::status::{MemberStatus, Outlook};
 
 use super::facts::Facts;
 use crate::{
@@ -15,12 +15,16 @@ use crate::{
 
 /// Describes what removing the member `id` would do.
 fn after_removal(id: &str, summary: &ClusterSummary) -> String {
-    let is_voter = summary.alive.iter().chain(&summary.lost).any(|voter| voter == id);
-    let voters = summary.voters.saturating_sub(usize::from(is_voter));
-    let alive = summary.alive.iter().filter(|alive| *alive != id).count();
+    let after = summary.quorum.after_removal(id).verdict();
+    let voters = after.voters.len();
+    let alive = after.voters.iter().filter(|voter| voter.is_present()).count();
     let majority = voters / 2 + 1;
-    let consequence = match (voters, alive.checked_sub(majority)) {
+    let failures = (after.outlook != Outlook::NoMajority).then_some(after.may_fail);
+    let consequence = match (voters, failures) {
         (0, _) => return format!("{id} is the only voter and cannot be removed, only replaced."),
+        (_, None) if alive >= majority => {
+            return format!("{id} cannot be removed now: the other voters would have no quorum.");
+        }
         (_, None) => {
             return format!(
                 "{id} cannot be removed now: without it, {alive} of {voters} voters would run, and {majority} are needed."

@@ -310,9 +310,9 @@ mod tests {
         let mut node = live("n1", Role::Leader, 7);
         if let Some(status) = &mut node.status {
             status.peers[0].rtt_ms = Some(0.3);
+            status.peers[0].connected = false;
             status.peers[1].rtt_ms = Some(0.4);
             status.peers[1].last_ack_ms = Some(10);
-            status.peers[1].connected = true;
         }
         let lines = latencies(&node);
         assert_eq!(

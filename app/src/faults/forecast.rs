@@ -70,6 +70,7 @@ fn of_clock(after: &Model, fault: &Fault) -> String {
 pub(super) fn of_publishing(model: &Model) -> String {
     match model.outlook() {
         Outlook::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
+        Outlook::DiskFull => "No majority has disk space, so publishes are refused.".to_owned(),
         Outlook::Unstable => {
             "Heartbeats time out: publishes are slow or stall, and the leader may change.".to_owned()
         }

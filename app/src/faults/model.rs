@@ -1,9 +1,9 @@
 //! A model of the cluster, which works out what a set of faults does to publishing.
 //!
-//! A leader needs requests and answers to pass between itself and a majority of the voters. A publish takes as long as
+//! The cluster's verdict decides whether messages are stored, and this model adds how fast. A publish takes as long as
 //! the slowest member of the fastest majority. A heartbeat counts only if it is answered within one heartbeat interval.
 
-use wiber_protocol::status::{Fault, FaultKind};
+use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
 
 use crate::{injected, sort::sort_by_key, ui::node_state::ClusterSummary, view::NodeView};
 
@@ -21,6 +21,8 @@ pub(super) struct Model {
     pub(super) leader: Option<String>,
     pub(super) heartbeat_ms: i32,
     pub(super) faults: Vec<Fault>,
+    /// The cluster as it is observed. The model replaces its links by those that `faults` leave.
+    pub(super) quorum: Quorum,
 }
 
 /// What happens to publishing.
@@ -38,6 +40,8 @@ pub(super) enum Outlook<'a> {
     Election { candidates: Vec<&'a str>, is_late: bool },
     /// No node reaches a majority.
     Stops,
+    /// No majority has disk space.
+    DiskFull,
 }
 
 impl Model {
@@ -65,6 +69,7 @@ impl Model {
             running: names(&|node| node.takes_part() || node.frozen),
             allowing: names(&injected::is_allowed),
             leader: summary.leader,
+            quorum: summary.quorum,
             heartbeat_ms: heartbeat_ms.unwrap_or(i32::MAX),
             faults: nodes.iter().flat_map(injected::faults_of).collect(),
         }
@@ -111,25 +116,29 @@ impl Model {
 
     pub(super) fn outlook(&self) -> Outlook<'_> {
         let leader = self.leader.as_deref().unwrap_or_default();
-        let through = self.reached_by(leader);
-        if through.len() < self.majority() {
-            let voters = self.voters.iter().map(String::as_str);
-            let candidates: Vec<_> = voters
-                .filter(|voter| self.reached_by(voter).len() >= self.majority())
-                .collect();
-            if candidates.is_empty() {
-                return Outlook::Stops;
+        let faulty = (self.quorum).supposing(&|node| self.is_up(node), &|from, to| self.passes(from, to));
+        let verdict = faulty.verdict();
+        let voters_among = |names: &[String]| -> Vec<&str> {
+            let voters = self.voters.iter().filter(|voter| names.contains(voter));
+            voters.map(String::as_str).collect()
+        };
+        let through = match verdict.outlook {
+            status::Outlook::Stores | status::Outlook::CatchingUp => voters_among(&verdict.storing),
+            status::Outlook::DiskFull => return Outlook::DiskFull,
+            status::Outlook::NoMajority | status::Outlook::Unknown => return Outlook::Stops,
+            status::Outlook::Electing | status::Outlook::LeaderCutOff => {
+                let candidates = voters_among(&verdict.candidates);
+                let is_late = candidates.iter().any(|candidate| self.passes(leader, candidate));
+                return Outlook::Election { candidates, is_late };
             }
-            let is_late = candidates.iter().any(|candidate| self.passes(leader, candidate));
-            return Outlook::Election { candidates, is_late };
-        }
+        };
         let both_ways = |kind, voter: &str| {
             self.amount(kind, leader, Some(voter)) + self.amount(kind, voter, Some(leader))
         };
         let of_best_majority = |cost: &dyn Fn(&str) -> i32| {
             let mut costs: Vec<i32> = through.iter().map(|voter| cost(voter)).collect();
             sort_by_key(&mut costs, |cost| *cost);
-            costs[self.majority() - 1]
+            costs.into_iter().take(self.majority()).next_back().unwrap_or(0)
         };
         let is_late = |voter: &str| {
             both_ways(FaultKind::Delay, voter) >= self.heartbeat_ms

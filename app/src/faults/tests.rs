@@ -1,6 +1,7 @@
 use wiber_protocol::status::{
     Fault,
     FaultKind::{self, Cut, Delay, Disk, Freeze},
+    Role,
 };
 
 use super::{
@@ -8,18 +9,22 @@ use super::{
     model::{Model, Outlook},
     scenarios,
 };
+use crate::fixture::{live, with_members};
 
 /// Returns an intact cluster that n1 leads.
 fn cluster(size: usize) -> Model {
     let nodes: Vec<_> = (1..=size).map(|number| format!("n{number}")).collect();
+    let role = |id: &str| if id == "n1" { Role::Leader } else { Role::Follower };
+    let mut views: Vec<_> = nodes.iter().map(|id| live(id, role(id), 1)).collect();
+    with_members(
+        &mut views,
+        &nodes.iter().map(String::as_str).collect::<Vec<_>>(),
+        size,
+    );
     Model {
-        voters: nodes.clone(),
-        running: nodes.clone(),
-        allowing: nodes.clone(),
-        nodes,
-        leader: Some("n1".into()),
+        allowing: nodes,
         heartbeat_ms: 100,
-        faults: Vec::new(),
+        ..Model::of(&views)
     }
 }
 

@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_protocol::status::{MemberList, NodeStatus, PeerStatus};
 
-use super::{Page, entries::position, remark, section, table, verdict::SILENT_MS};
+use super::{Page, entries::position, remark, section, table};
 use crate::{
     cluster::members::Members,
     reactive::memo,
@@ -12,9 +12,6 @@ use crate::{
     view::{NodeView, round_trip_ms},
     words::{NBSP, address, age, count_word, grouped, list, millis},
 };
-
-/// From this φ on, a node suspects that its leader has failed.
-const SUSPECTED_PHI: f64 = 8.0;
 
 pub(super) fn peers(page: Page) -> AnyView {
     let node = page.node;
@@ -51,8 +48,8 @@ pub(super) fn peers(page: Page) -> AnyView {
 
 fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
     let (class, contact) = match (peer.last_ack_ms, peer.suspicion) {
-        (Some(ms @ SILENT_MS..), _) => ("alarm", format!("silent for {}", age(ms))),
-        (_, Some(SUSPECTED_PHI..)) => ("alarm", "suspected".to_owned()),
+        (Some(ms), _) if status.is_silence(ms) => ("alarm", format!("silent for {}", age(ms))),
+        _ if peer.is_suspected() => ("alarm", "suspected".to_owned()),
         (None, None) => ("qq", "unknown".to_owned()),
         _ => ("q", "answers".to_owned()),
     };

@@ -1,6 +1,6 @@
 //! The headline of a node's page: its role, and the most serious thing that is wrong with it.
 
-use wiber_protocol::status::{NodeStatus, Role};
+use wiber_protocol::status::{self, NodeStatus, Outlook, Role};
 
 use super::{ActivityReport, in_ms};
 use crate::{
@@ -13,10 +13,6 @@ use crate::{
     words::{counted, duration, grouped, list, millis},
 };
 
-/// A peer that has not answered the leader for this long counts as not reached.
-pub(super) const SILENT_MS: u64 = 2_000;
-/// A follower that lacks this many committed entries is behind.
-const BEHIND_ENTRIES: u64 = 1_000;
 /// A network is slow if every round trip takes this long, and [`SLOW_FACTOR`] times as long as between other nodes.
 const SLOW_ROUND_TRIP_MS: f64 = 20.0;
 const SLOW_FACTOR: f64 = 5.0;
@@ -58,11 +54,12 @@ pub(super) fn headline(
             );
         }
     };
-    let trouble = contact(status, &summary)
+    let trouble = integrity(status)
+        .or_else(|| contact(status, &summary))
         .or_else(|| disk(node, nodes, activity, &summary))
         .or_else(|| network(status, nodes))
         .or_else(|| lag(status, nodes))
-        .or_else(|| other(status, outvoted));
+        .or_else(|| other(status, outvoted, &summary));
     let (verdict, mut explanation) = if let Some((clause, explanation)) = trouble {
         (coloured(clause, Colour::Alarm), explanation)
     } else {
@@ -79,6 +76,11 @@ pub(super) fn headline(
             ),
         )
     };
+    if status.storage.repairs > 0 {
+        let places = counted(status.storage.repairs, "damaged place", "damaged places");
+        explanation =
+            format!("{explanation} Since its start, it has repaired {places} in its log: check its disk.");
+    }
     let faults: Vec<String> = injected::faults_of(node).iter().map(injected::describe).collect();
     if !faults.is_empty() {
         explanation = format!("{explanation} Injected: {}.", list(&faults));
@@ -95,6 +97,7 @@ pub(super) fn headline(
 /// Explains a node that does not take part in the cluster.
 fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
     let mut sentences: Vec<String> = node.denial.iter().cloned().collect();
+    sentences.extend(node.repair.iter().map(|damage| reports(damage)));
     if let ProcessState::Exited { how, .. } = &node.process {
         sentences.push(format!("Its process ended: {how}."));
     }
@@ -119,21 +122,33 @@ fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
     sentences.join(" ")
 }
 
+fn reports(text: &str) -> String {
+    format!("It reports: {}.", text.trim_end_matches('.'))
+}
+
+fn integrity(status: &NodeStatus) -> Option<Trouble> {
+    let storage = &status.storage;
+    let damage = storage.damage.as_ref().map(|text| ("its log is damaged", text));
+    let (clause, text) = damage.or(storage
+        .lost_tail
+        .as_ref()
+        .map(|text| ("the end of its log is in doubt", text)))?;
+    Some((clause.into(), reports(text)))
+}
+
 fn contact(status: &NodeStatus, summary: &ClusterSummary) -> Option<Trouble> {
-    let (alive, voters) = (summary.alive.len(), summary.voters);
+    let (alive, voters, majority) = (summary.alive.len(), summary.voters, summary.majority());
     if !summary.has_quorum() {
-        let why = format!(
-            "Only {alive} of {voters} voters can be seen, and a commit needs {}.",
-            summary.majority()
-        );
+        let why = if alive < majority {
+            format!("Only {alive} of {voters} voters can be seen, and a commit needs {majority}.")
+        } else {
+            format!("{alive} of {voters} voters run, but no {majority} of them work together.")
+        };
         return Some(("there is no quorum".into(), why));
     }
-    if let Some(ms) = status.quorum_ack_ms.filter(|ms| *ms >= SILENT_MS) {
-        let why = format!(
-            "A majority last answered {} ago, so it cannot commit anything.",
-            duration(ms)
-        );
-        return Some(("no majority answers it".into(), why));
+    if status.role == Role::Leader && summary.verdict.outlook == Outlook::LeaderCutOff {
+        let why = "It cannot commit anything. The other nodes can elect a new leader.";
+        return Some(("no majority answers it".into(), why.into()));
     }
     let why = match &summary.leader {
         Some(leader) => format!("{leader} leads, but its heartbeats do not arrive here."),
@@ -156,6 +171,10 @@ fn disk(
             "its disk is full".into(),
             "It takes no messages until space is free. Reads continue.".into(),
         ));
+    }
+    if summary.verdict.outlook == Outlook::DiskFull {
+        let why = "Publishes are refused until a majority has disk space. Reads continue.";
+        return Some(("the disks of others are full".into(), why.into()));
     }
     let own = in_ms(node.slow_flush_us?);
     let fast = nodes
@@ -213,7 +232,7 @@ fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let leader =
         live_statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
     let own = leader.peers.iter().find(|peer| peer.raft_id == status.raft_id)?;
-    if let Some(ms) = own.last_ack_ms.filter(|ms| *ms >= SILENT_MS) {
+    if let Some(ms) = own.last_ack_ms.filter(|ms| leader.is_silence(*ms)) {
         return Some((
             "its answers do not arrive".into(),
             format!("{} last heard from it {} ago.", leader.id, duration(ms)),
@@ -225,10 +244,12 @@ fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
         counted(behind, "entry", "entries"),
         leader.id
     );
-    (behind >= BEHIND_ENTRIES).then(|| ("it is behind".into(), why))
+    leader
+        .is_far_ahead_of(own.match_index?)
+        .then(|| ("it is behind".into(), why))
 }
 
-fn other(status: &NodeStatus, outvoted: &[String]) -> Option<Trouble> {
+fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> Option<Trouble> {
     if outvoted.contains(&status.id) {
         let why = "The other clocks outvote it, so it does not affect cluster time. The Time page has the measurements.";
         return Some(("its clock is wrong".into(), why.into()));
@@ -236,18 +257,22 @@ fn other(status: &NodeStatus, outvoted: &[String]) -> Option<Trouble> {
     let silent = status
         .peers
         .iter()
-        .filter(|peer| !peer.connected || peer.last_ack_ms >= Some(SILENT_MS));
+        .filter(|peer| !peer.connected || peer.last_ack_ms.is_some_and(|ms| status.is_silence(ms)));
     let silent: Vec<&str> = silent.map(|peer| peer.id.as_str()).collect();
     if status.role == Role::Leader && !silent.is_empty() {
         let why = "It commits as long as a majority answers, and sends the missing entries later.";
         return Some((format!("it cannot reach {}", list(&silent)), why.into()));
     }
-    (!status.warnings.is_empty()).then(|| {
-        (
-            "it has a warning".into(),
-            format!("It reports: {}.", status.warnings.join("; ")),
-        )
-    })
+    let mut voters = summary.verdict.voters.iter();
+    if voters.any(|voter| voter.id == status.id && voter.trouble == Some(status::Trouble::Apart)) {
+        let why = "If the leader fails, these nodes cannot elect each other.";
+        return Some(("it does not reach all other voters".into(), why.into()));
+    }
+    if !status.warnings.is_empty() {
+        return Some(("it has a warning".into(), reports(&status.warnings.join("; "))));
+    }
+    let why = "Its log is intact again.";
+    (status.storage.repairs > 0).then(|| ("its disk has damaged data".into(), why.into()))
 }
 
 #[cfg(test)]
@@ -277,6 +302,19 @@ mod tests {
         );
         let text = of_n2(|nodes| (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), gone("n3", true)));
         assert!(text.ends_with("publishers wait for it."), "{text}");
+    }
+
+    #[test]
+    fn damage_is_named_until_it_is_repaired_and_the_disk_stays_suspect() {
+        let with = |change: fn(&mut status::StorageStatus)| {
+            of_n2(|nodes| change(&mut nodes[1].status.as_mut().unwrap().storage))
+        };
+        let text = with(|storage| storage.damage = Some("1.seg".into()));
+        assert!(text.ends_with("its log is damaged: It reports: 1.seg."), "{text}");
+        assert!(with(|storage| storage.lost_tail = Some("n1".into())).contains("is in doubt"));
+        assert!(with(|storage| storage.repairs = 2).contains("repaired 2"));
+        let text = of_n2(|nodes| (nodes[1].live, nodes[1].repair) = (false, Some("1.seg".into())));
+        assert!(text.starts_with("n2 is repairing: It reports: 1.seg."), "{text}");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_protocol::line::TopicDetails;
+use wiber_protocol::status::Outlook;
 
 use super::{
     controls::{button, is_empty, only_if, text},
@@ -95,10 +96,15 @@ pub(super) fn problem(topic: Topic) -> Option<(&'static str, String)> {
     if let Some(error) = topic.listing.error.get() {
         return Some(("cannot be read", error.detail + &old));
     }
-    let explanation =
-        "Nothing can be published until a majority of the nodes runs. The page shows what one node has.";
-    (!ClusterSummary::of_nodes(&topic.live.nodes()).has_quorum())
-        .then(|| ("no quorum", explanation.to_owned()))
+    let (clause, until) = match ClusterSummary::of_nodes(&topic.live.nodes()).verdict.outlook {
+        Outlook::NoMajority => (
+            "no quorum",
+            "a majority of the nodes works together. The page shows what one node has",
+        ),
+        Outlook::DiskFull => ("disks are full", "a majority of the nodes has disk space"),
+        _ => return None,
+    };
+    Some((clause, format!("Nothing can be published until {until}.")))
 }
 
 fn rate(details: &TopicDetails) -> String {

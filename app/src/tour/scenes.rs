@@ -133,8 +133,8 @@ impl Scene {
             (Self::KillLeader, Some(leader)) if victim.is_some_and(|victim| victim != leader) => {
                 Step::Done(elected(leader, seen))
             }
-            (Self::KillLeader, _) if cluster.tolerated_failures() == 0 && can_start => Step::Start,
-            (Self::KillLeader, _) if cluster.tolerated_failures() == 0 => {
+            (Self::KillLeader, _) if cluster.verdict.may_fail == 0 && can_start => Step::Start,
+            (Self::KillLeader, _) if cluster.verdict.may_fail == 0 => {
                 Step::Wait("Waiting for the other nodes.")
             }
             (Self::Recover, _) if !cluster.lost.is_empty() => Step::Wait("Waiting for the other nodes."),
@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        fixture::{blank, gone, live},
+        fixture::{blank, cut, gone, live},
         view::NodeView,
     };
 
@@ -217,7 +217,9 @@ mod tests {
         ];
         assert_eq!(step(Scene::KillLeader, &two, None), Step::Start);
         assert!(matches!(step(Scene::KillLeader, &two, Some("n3")), Step::Done(_)));
-        assert_eq!(step(Scene::KillLeader, &two[..1], None).button(), None);
+        let mut bridged = [two[0].clone(), two[1].clone(), live("n3", Role::Follower, 8)];
+        cut(&mut bridged, 1, "n3");
+        assert_eq!(step(Scene::KillLeader, &bridged, None).button(), None);
     }
 
     #[test]

@@ -62,7 +62,9 @@ pub fn unknown() -> Headline {
 
 /// Returns the headline for the case that processes run, but the gateway receives no events from any node.
 pub fn no_status(nodes: &[NodeView]) -> Headline {
-    let starting = in_state(nodes, NodeState::Starting);
+    let starting = [NodeState::Starting, NodeState::Repairing]
+        .map(|state| in_state(nodes, state))
+        .concat();
     let frozen = in_state(nodes, NodeState::Frozen);
     if !frozen.is_empty() {
         return Headline {

@@ -1,6 +1,6 @@
 //! Derives the state of each node and a summary of the cluster from the [`ClusterView`].
 
-use wiber_protocol::status::{Formation, Role, Standing};
+use wiber_protocol::status::{Formation, MemberList, MemberStatus, Outlook, Quorum, Role, Standing, Verdict};
 
 use crate::view::{ClusterView, NodeView, ProcessState, newest_members};
 
@@ -51,6 +51,8 @@ pub enum NodeState {
     OutOfService,
     /// The process was started but has not read its log yet.
     Starting,
+    /// The process was started, has found damage in its log, and fetches intact copies from other nodes.
+    Repairing,
     /// The process runs, but the gateway no longer receives its events.
     Unresponsive,
     /// The gateway has suspended the process.
@@ -65,6 +67,7 @@ impl NodeState {
     pub fn of(node: &NodeView) -> Self {
         match (&node.status, node.live) {
             _ if node.frozen => Self::Frozen,
+            _ if node.repair.is_some() && node.process.is_running() => Self::Repairing,
             (Some(status), true) => match (&status.formation, node.standing, status.role) {
                 (Formation::Waiting { .. }, ..) => Self::Waiting,
                 (Formation::Formed, Standing::NotMember, _) => Self::NotMember,
@@ -103,6 +106,7 @@ impl NodeState {
             Self::NotMember => "not a member",
             Self::OutOfService => "out of service",
             Self::Starting => "starting",
+            Self::Repairing => "repairing",
             Self::Unresponsive => "not responding",
             Self::Frozen => "frozen",
             Self::Stopped => "stopped",
@@ -117,9 +121,12 @@ impl NodeState {
             Self::Candidate => Colour::Candidate,
             Self::Waiting | Self::Starting => Colour::Plain,
             Self::Stopped | Self::Frozen => Colour::Quiet,
-            Self::Deposed | Self::Unresponsive | Self::Failed | Self::NotMember | Self::OutOfService => {
-                Colour::Alarm
-            }
+            Self::Deposed
+            | Self::Repairing
+            | Self::Unresponsive
+            | Self::Failed
+            | Self::NotMember
+            | Self::OutOfService => Colour::Alarm,
         }
     }
 }
@@ -138,8 +145,8 @@ pub struct ClusterSummary {
     pub nodes: Vec<String>,
     /// The number of voters. Before a cluster has formed, the number of nodes on the page.
     pub voters: usize,
-    /// Names of the voters that take part and whose events the gateway receives. A deposed leader helps no majority,
-    /// so it is not among them.
+    /// Names of the voters that run and take part, even if they are cut off. A deposed leader helps no majority, so it is
+    /// not among them.
     pub alive: Vec<String>,
     /// Names of the other voters.
     pub lost: Vec<String>,
@@ -152,6 +159,9 @@ pub struct ClusterSummary {
     pub leader: Option<String>,
     /// The leader's term. Without a leader, the highest term that a live member reports.
     pub term: u64,
+    /// The facts behind `verdict`, for forecasts.
+    pub quorum: Quorum,
+    pub verdict: Verdict,
 }
 
 impl ClusterSummary {
@@ -168,16 +178,12 @@ impl ClusterSummary {
             let nodes = nodes.iter().filter(|node| node.takes_part() && !node.deposed);
             nodes.filter_map(|node| node.status.as_ref())
         };
+        let quorum = quorum_of(nodes);
+        let verdict = quorum.verdict();
         let (mut alive, mut lost) = (Vec::new(), Vec::new());
-        if let Some(members) = newest_members(nodes.iter()) {
-            for voter in members.voters() {
-                let is_alive = taking_part().any(|status| status.raft_id == voter.raft_id);
-                let names = if is_alive { &mut alive } else { &mut lost };
-                names.push(voter.id.clone());
-            }
-        } else {
-            alive = names(|node| node.live);
-            lost = names(|node| !node.live);
+        for voter in &verdict.voters {
+            let names = if voter.is_present() { &mut alive } else { &mut lost };
+            names.push(voter.id.clone());
         }
         let leader = taking_part()
             .filter(|status| status.role == Role::Leader)
@@ -194,6 +200,8 @@ impl ClusterSummary {
             term: leader
                 .or_else(|| taking_part().max_by_key(|status| status.term))
                 .map_or(0, |status| status.term),
+            quorum,
+            verdict,
         }
     }
 
@@ -201,14 +209,35 @@ impl ClusterSummary {
         self.voters / 2 + 1
     }
 
+    /// Returns whether some node has a majority, or can get one by an election.
     pub fn has_quorum(&self) -> bool {
-        self.voters > 0 && self.alive.len() >= self.majority()
+        self.verdict.outlook != Outlook::NoMajority
     }
+}
 
-    /// Returns how many live voters may fail while the cluster can still commit.
-    pub fn tolerated_failures(&self) -> usize {
-        self.alive.len().saturating_sub(self.majority())
+/// Collects the facts for the verdict. Before a cluster has formed, every node counts as a voter.
+fn quorum_of(nodes: &[NodeView]) -> Quorum {
+    let Some(members) = newest_members(nodes.iter()) else {
+        let voter = |node: &NodeView| MemberStatus {
+            id: node.id.clone(),
+            voter: true,
+            ..MemberStatus::default()
+        };
+        let is_live = |id: &str| nodes.iter().any(|node| node.live && node.id == id);
+        let members = MemberList(nodes.iter().map(voter).collect());
+        return Quorum::of(&members, &[], &[]).supposing(&is_live, &|_, _| true);
+    };
+    let (mut statuses, mut down) = (Vec::new(), Vec::new());
+    for node in nodes {
+        // A process with another data folder keeps the member of its name from running.
+        let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
+        if node.frozen || node.repair.is_some() || takes_no_part || !is_running(node) {
+            down.push(node.id.as_str());
+        } else if node.live {
+            statuses.extend(&node.status);
+        }
     }
+    Quorum::of(&members, &statuses, &down)
 }
 
 fn is_running(node: &NodeView) -> bool {
@@ -249,11 +278,7 @@ mod tests {
             gone("n3", false),
         ]));
         assert_eq!(
-            (
-                summary.majority(),
-                summary.has_quorum(),
-                summary.tolerated_failures()
-            ),
+            (summary.majority(), summary.has_quorum(), summary.verdict.may_fail),
             (2, true, 0)
         );
         assert_eq!(
@@ -288,7 +313,7 @@ mod tests {
     /// Returns the numbers of voters, of live ones, and of those that may fail.
     fn counted(nodes: &[NodeView]) -> (usize, usize, usize) {
         let summary = ClusterSummary::of_nodes(nodes);
-        (summary.voters, summary.alive.len(), summary.tolerated_failures())
+        (summary.voters, summary.alive.len(), summary.verdict.may_fail)
     }
 
     #[test]

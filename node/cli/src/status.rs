@@ -1,6 +1,7 @@
 //! `wiber status`: the status of every node as a table with one line per node, like `etcdctl endpoint status -w table`.
 
 mod table;
+mod verdict;
 
 use std::process::ExitCode;
 
@@ -10,7 +11,7 @@ use wiber_net::admin::host_and_port;
 use wiber_protocol::{
     config::NodeSpec,
     denial,
-    status::{Formation, MemberList, MemberStatus, NodeStatus, Role, Standing},
+    status::{Formation, MemberList, MemberStatus, NodeStatus, Quorum, Role, Standing, Verdict},
 };
 
 use crate::{
@@ -79,21 +80,12 @@ impl NodeRow<'_> {
     }
 }
 
-/// After this time without answers from a majority, a leader counts as cut off. With `network: wan`, a healthy leader
-/// may wait for up to 3 seconds.
-const MAJORITY_LOST_MS: u64 = 3_000;
-
-/// Returns for how long no majority has answered this leader, in milliseconds. `None` if the node does not lead or is
-/// not cut off.
-fn majority_lost_ms(status: &NodeStatus) -> Option<u64> {
-    status.quorum_ack_ms.filter(|ms| *ms > MAJORITY_LOST_MS)
-}
-
 /// The nodes' answers, compared with the newest membership that any of them reports.
 struct Report<'a> {
     rows: Vec<NodeRow<'a>>,
     /// `None` if no node reports a membership.
     members: Option<MemberList>,
+    verdict: Verdict,
 }
 
 impl<'a> Report<'a> {
@@ -123,6 +115,7 @@ impl<'a> Report<'a> {
         };
         Self {
             rows: answers.iter().map(row).collect(),
+            verdict: Quorum::of(&members.clone().unwrap_or_default(), &statuses, &[]).verdict(),
             members,
         }
     }
@@ -160,10 +153,17 @@ impl<'a> Report<'a> {
         let of_nodes = self.rows.iter().filter_map(|row| match row.answer {
             Answer::Error(reason) => is_needed(row.id).then(|| format!("{}: {reason}", row.id)),
             Answer::Status(status) => row.why_no_part.clone().or_else(|| {
-                let waits = self.members.is_some() && status.formation != Formation::Formed;
-                let waits = waits.then(|| format!("{} runs but has not joined the cluster", row.id));
-                let is_cut_off = majority_lost_ms(status).is_some();
-                waits.or_else(|| is_cut_off.then(|| format!("no majority answers the leader {}", row.id)))
+                let id = row.id;
+                let leads = self.verdict.leader.as_ref() == Some(&status.id);
+                if self.members.is_some() && status.formation != Formation::Formed {
+                    Some(format!("{id} runs but has not joined the cluster"))
+                } else if status.is_opening() && status.storage.damage.is_some() {
+                    Some(format!("{id} is repairing its log"))
+                } else {
+                    let is_cut_off = status.majority_lost_ms().is_some()
+                        || (leads && self.verdict.outlook.lacks_majority());
+                    is_cut_off.then(|| format!("no majority answers the leader {id}"))
+                }
             }),
         });
         let members = self.members.iter().filter(|_| is_configured);
@@ -188,18 +188,20 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
     #[derive(Serialize)]
     struct Document<'a> {
         leader: Option<&'a str>,
+        verdict: &'a Verdict,
         members: Option<&'a [MemberStatus]>,
         nodes: &'a [NodeRow<'a>],
     }
     Ok(if json {
         let document = Document {
             leader: report.leader(),
+            verdict: &report.verdict,
             members: report.members.as_ref().map(|members| &members.0[..]),
             nodes: &report.rows,
         };
         escaped(&serde_json::to_string(&document)?) + "\n"
     } else {
-        table::table(&report.rows, style)
+        table::table(&report.rows, &report.verdict, style)
     })
 }
 

@@ -9,6 +9,7 @@ mod clock;
 mod evidence;
 mod faults;
 mod members;
+mod verdict;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,7 @@ pub use self::clock::{
 pub use self::evidence::{Activity, Audit, DurationSum};
 pub use self::faults::{Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
+pub use self::verdict::{Outlook, Quorum, Trouble, Verdict, Voter};
 
 use crate::ids::{ClusterId, RaftId};
 
@@ -121,6 +123,12 @@ pub struct NodeStatus {
     /// if no majority has answered it yet.
     #[serde(default)]
     pub quorum_ack_ms: Option<u64>,
+    /// After this time without an answer, the node counts a peer as failed, in milliseconds. It depends on `network` in
+    /// `cluster.yaml`. `null` until the node has opened its log, and for nodes of older versions.
+    pub silence_ms: Option<u64>,
+    /// Whether this leader refuses messages because its own disk is full, or those of too many followers.
+    #[serde(default)]
+    pub refuses_records: bool,
     /// The name of the node that this node voted for in `term`.
     pub voted_for: Option<String>,
     /// The index of the first entry in the log. It rises when retention deletes entries.
@@ -142,6 +150,9 @@ pub struct NodeStatus {
     /// membership.
     #[serde(default)]
     pub membership_index: u64,
+    /// While the voters change, the old and the new ones: a commit needs a majority of both. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voter_sets: Vec<Vec<RaftId>>,
     /// Why this node takes part in nothing although it is in a cluster, for example because its log contradicts those
     /// of a majority. `null` if it takes part.
     #[serde(default)]

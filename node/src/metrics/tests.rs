@@ -2,7 +2,7 @@
 
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
-    status::{GroupStatus, TopicStatus},
+    status::{GroupStatus, StorageStatus, TopicStatus},
 };
 
 use super::*;
@@ -51,6 +51,13 @@ fn every_sample_follows_the_type_line_of_its_metric() {
         peers: vec![peer],
         topics: vec![topic],
         groups: vec![group],
+        storage: StorageStatus {
+            damage: Some("1.seg".into()),
+            repairs: 2,
+            scrubs: 3,
+            scrubbed_bytes: 4,
+            ..StorageStatus::default()
+        },
         ..NodeStatus::default()
     };
     let counters = Counters::default();
@@ -78,6 +85,11 @@ fn every_sample_follows_the_type_line_of_its_metric() {
         "wiber_role{role=\"leader\"} 1\n",
         "wiber_role{role=\"follower\"} 0\n",
         "wiber_commit_index 9\n",
+        "wiber_log_damaged 1\n",
+        "wiber_log_repairs_total 2\n",
+        "wiber_log_scrubs_total 3\n",
+        "wiber_log_scrubbed_bytes_total 4\n",
+        "wiber_log_tail_in_doubt 0\n",
         "wiber_peer_rtt_seconds{peer=\"n2\"} 0.00025\n",
         "wiber_peer_rtt_ms{peer=\"n2\"} 0.25\n",
         "wiber_topic_high_watermark{topic=\"a\\\"b\\\\c\\nd\"} 3\n",

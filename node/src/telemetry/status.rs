@@ -118,6 +118,8 @@ impl StatusBoard {
             .filter(|_| state.is_leader() || replica.hears_leader());
         status.leader = leader.map(|id| self.names.of(id));
         status.quorum_ack_ms = state.since_quorum_ack().map(millis);
+        status.silence_ms = Some(millis(replica.timings.member_silence));
+        status.refuses_records = state.is_leader() && replica.disk_space.is_full();
         status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
         let log = replica.log.log();
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
@@ -146,6 +148,10 @@ impl StatusBoard {
             }
         }
         status.membership_index = state.membership_index();
+        if state.next_voters().is_some() {
+            let sets = state.membership().voter_sets.into_iter();
+            status.voter_sets = sets.map(|set| set.into_iter().collect()).collect();
+        }
         status.out_of_service = replica.out_of_service();
         let figures = log.stats();
         let measured = |us: u64| (figures.fsync_count > 0).then_some(us);

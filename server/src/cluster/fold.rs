@@ -25,11 +25,7 @@ use wiber_protocol::{
 
 pub(super) use self::liveness::SILENCE_TICK;
 pub(crate) use self::members::Topology;
-use self::{
-    causal_order::CausalOrder,
-    liveness::{Hearing, is_opening},
-    moment::Reports,
-};
+use self::{causal_order::CausalOrder, liveness::Hearing, moment::Reports};
 use super::{
     event_texts::EventText,
     pace::{self, FRAME_INTERVAL, HEARTBEAT_INTERVAL, STATUS_INTERVAL, Throttle, Urgency},
@@ -155,7 +151,8 @@ impl Fold {
 
     pub(super) fn status(&mut self, node: usize, status: NodeStatus, at_ms: i64, now: Instant) {
         self.note_answer(node, status.pid, at_ms, now);
-        if is_opening(&status) {
+        self.nodes[node].set_repair(status.storage.damage.clone().filter(|_| status.is_opening()));
+        if status.is_opening() {
             return;
         }
         self.list_status(node, status.clone(), at_ms, now);
@@ -222,6 +219,7 @@ impl Fold {
     pub(super) fn disconnected(&mut self, node: usize) {
         let fold = &mut self.nodes[node];
         fold.hearing.disconnect();
+        fold.set_repair(None);
         fold.set_live(false);
         self.update_moment();
     }

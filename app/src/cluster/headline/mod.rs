@@ -5,8 +5,8 @@ mod no_quorum;
 #[cfg(test)]
 mod tests;
 
-use no_quorum::no_quorum;
-use wiber_protocol::status::Formation;
+use no_quorum::{either, no_quorum};
+use wiber_protocol::status::{Formation, Outlook, Trouble};
 
 use crate::{
     ui::{
@@ -34,16 +34,12 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
         nothing_runs(nodes, &summary)
     } else if summary.live.is_empty() {
         no_status(nodes)
-    } else if let (Some(leader), true) = (&summary.leader, summary.has_quorum()) {
-        led(leader, nodes, &summary, records_per_s)
     } else if summary.leader.is_none()
         && let Some(missing) = waits_for(nodes)
     {
         forming(&missing, &summary)
-    } else if summary.has_quorum() {
-        electing(nodes, &summary)
     } else {
-        no_quorum(nodes, &summary)
+        judged(nodes, &summary, records_per_s)
     };
     headline.invites_start = summary.running.is_empty() && !summary.nodes.is_empty();
     for (state, one, many) in NOTES {
@@ -53,6 +49,12 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
             headline.explanation += &[" ", &list(&names), " ", clause, "."].concat();
         }
     }
+    for voter in &summary.verdict.voters {
+        // The rows and the notes above show why a node is absent.
+        if let Some(trouble) = voter.trouble.filter(|trouble| *trouble != Trouble::Absent) {
+            headline.explanation += &[" ", &voter.id, " ", trouble.words(), "."].concat();
+        }
+    }
     if let Some(denial) = denial {
         headline.explanation += &[" ", denial].concat();
     }
@@ -60,7 +62,12 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
 }
 
 /// The states that the explanation mentions, with the words for one and for several nodes.
-const NOTES: [(NodeState, &str, &str); 5] = [
+const NOTES: [(NodeState, &str, &str); 6] = [
+    (
+        NodeState::Repairing,
+        "is repairing its damaged log",
+        "are repairing their damaged logs",
+    ),
     (
         NodeState::Deposed,
         "has not heard of the new term and believes that it leads; it can commit nothing",
@@ -124,10 +131,49 @@ fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     }
 }
 
+/// Returns the headline that states the cluster's verdict.
+fn judged(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
+    let (alarm, what, explanation) = match (summary.verdict.outlook, summary.verdict.leader.as_deref()) {
+        (Outlook::Stores, Some(leader)) => return led(leader, nodes, summary, records_per_s),
+        (Outlook::NoMajority, _) => return no_quorum(nodes, summary),
+        (Outlook::DiskFull, _) => (
+            "Disks are full.",
+            "No majority has space".to_owned(),
+            "Publishes are refused until you free disk space or delete records. Reads continue.",
+        ),
+        (Outlook::CatchingUp, Some(leader)) => (
+            "Publishes wait.",
+            format!("{leader} leads term {}", summary.term),
+            "Its majority needs a follower that must catch up first.",
+        ),
+        (Outlook::LeaderCutOff, Some(leader)) => (
+            "Publishes wait.",
+            format!("No majority answers {leader}"),
+            "The other nodes can elect a new leader.",
+        ),
+        (Outlook::Unknown, Some(leader)) => (
+            "No report from the leader.",
+            format!("Others follow {leader}"),
+            "This page cannot tell whether messages are stored.",
+        ),
+        _ => return electing(nodes, summary),
+    };
+    Headline {
+        clauses: vec![
+            vec![coloured(alarm, Colour::Alarm), plain(" "), plain(what)],
+            alive_clause(summary),
+        ],
+        explanation: explanation.to_owned(),
+        ..Headline::default()
+    }
+}
+
 fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
-    let explanation = match summary.tolerated_failures() {
+    let needed = &summary.verdict.needed;
+    let explanation = match summary.verdict.may_fail {
         0 if nodes.len() == 1 => "This is the only node: if it fails, the cluster stops.".to_owned(),
         0 if summary.voters == 1 => format!("Only {leader} has a vote: if it fails, the cluster stops."),
+        0 if needed.len() < summary.alive.len() => format!("Publishing stops if {} fails.", either(needed)),
         0 => "No further node may fail: without a majority, nothing can be committed.".to_owned(),
         1 => "Any one node may fail without losing a write.".to_owned(),
         spare => format!("Any {} nodes may fail without losing a write.", count_word(spare)),
@@ -189,7 +235,12 @@ fn forming(missing: &[String], summary: &ClusterSummary) -> Headline {
 
 fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     let candidates = in_state(nodes, NodeState::Candidate);
-    let clause = if candidates.is_empty() {
+    let clause = if let Some(leader) = &summary.leader {
+        vec![
+            coloured("The leader changes.", Colour::Candidate),
+            plain(format!(" {leader} has won term {}", summary.term)),
+        ]
+    } else if candidates.is_empty() {
         vec![
             coloured("No leader.", Colour::Candidate),
             plain(" An election is about to start"),

@@ -1,5 +1,7 @@
 //! The headline of a cluster without a majority, and how to regain one.
 
+use wiber_protocol::status::Trouble;
+
 use super::alive_clause;
 use crate::{
     ui::{
@@ -49,6 +51,15 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
 /// Returns how to regain a majority. Why a running node does not count is told below the log.
 fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     let needed = summary.majority().saturating_sub(summary.alive.len());
+    if needed == 0 {
+        let mut voters = summary.verdict.voters.iter();
+        let has_doubt = voters.any(|voter| voter.trouble == Some(Trouble::TailInDoubt));
+        return if has_doubt && !summary.lost.is_empty() {
+            format!("An election needs {} back.", list(&summary.lost))
+        } else {
+            "Enough nodes run, but they do not reach each other: repair the network.".to_owned()
+        };
+    }
     let is_stopped = |id: &String| !summary.running.contains(id);
     let mut usable = summary.lost.clone();
     usable.retain(|id| is_stopped(id) || summary.live.contains(id));
@@ -56,7 +67,7 @@ fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     stopped.retain(is_stopped);
     let mut frozen = summary.lost.clone();
     frozen.retain(|id| nodes.iter().any(|node| node.frozen && node.id == *id));
-    if frozen.len() >= needed.max(1) {
+    if frozen.len() >= needed {
         format!("Resume {} to regain a majority.", some_of(needed, &frozen))
     } else if usable.is_empty() {
         "The other nodes are starting.".to_owned()
@@ -80,7 +91,7 @@ fn some_of(count: usize, names: &[String]) -> String {
 }
 
 /// Joins the names for a sentence: `n1, n2 or n3`.
-fn either(names: &[String]) -> String {
+pub(super) fn either(names: &[String]) -> String {
     match names {
         [first @ .., last] if !first.is_empty() => format!("{} or {last}", first.join(", ")),
         _ => names.join(""),

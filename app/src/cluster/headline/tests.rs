@@ -4,7 +4,7 @@ use wiber_protocol::status::Role;
 
 use super::*;
 use crate::{
-    fixture::{blank, gone, live, with_members, with_other_folder},
+    fixture::{blank, cut, gone, live, with_members, with_other_folder},
     view::ProcessState,
 };
 
@@ -223,4 +223,47 @@ fn without_the_gateway_the_leader_is_named_in_the_past_tense() {
         gateway_lost(&summary).plain_text(),
         "Gateway lost · n2 led term 7 when last seen"
     );
+}
+
+#[test]
+fn cut_links_stop_a_cluster_whose_nodes_all_run() {
+    let mut nodes = three([Role::Leader, Role::Follower, Role::Follower], 7);
+    cut(&mut nodes, 0, "n3");
+    assert_eq!(
+        headline(&nodes, 0.0).explanation,
+        "Publishing stops if n2 fails. n3 is cut off from the leader."
+    );
+    cut(&mut nodes, 0, "n2");
+    assert_eq!(
+        headline(&nodes, 0.0).plain_text(),
+        "Publishes wait. No majority answers n1 · 3 of 3 alive"
+    );
+    cut(&mut nodes, 1, "n3");
+    let headline = headline(&nodes, 0.0);
+    assert_eq!(
+        headline.plain_text(),
+        "No quorum. n1 leads term 7 without a majority · 3 of 3 alive"
+    );
+    assert_eq!(headline.commit_rate, None);
+    assert!(headline.explanation.contains("repair the network"));
+}
+
+#[test]
+fn full_disks_and_a_tail_in_doubt_are_named() {
+    let mut nodes = three([Role::Leader, Role::Follower, Role::Follower], 7);
+    nodes[2].status.as_mut().unwrap().storage.lost_tail = Some("waits for n1".into());
+    assert_eq!(
+        headline(&nodes, 0.0).explanation,
+        "Publishing stops if n1 fails. n3 may have lost the end of its log."
+    );
+    let leaderless = [&[gone("n1", false)], &nodes[1..]].concat();
+    let explanation = headline(&leaderless, 0.0).explanation;
+    assert!(
+        explanation.starts_with("An election needs n1 back."),
+        "{explanation}"
+    );
+    for status in nodes[1..].iter_mut().filter_map(|node| node.status.as_mut()) {
+        status.storage.is_full = true;
+    }
+    assert!(headline(&nodes, 0.0).plain_text().starts_with("Disks are full."));
 }

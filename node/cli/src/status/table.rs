@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use wiber_net::admin::host_and_port;
-use wiber_protocol::status::{ClockState, Formation, NodeStatus, Role, Standing};
+use wiber_protocol::status::{ClockState, Formation, NodeStatus, Outlook, Role, Standing, Verdict};
 
-use super::{Answer, NodeRow, majority_lost_ms};
+use super::{Answer, NodeRow};
 use crate::{
     grid::{BAD, Cell, Column, GOOD, ODD, Style, grid},
     units,
@@ -32,22 +32,22 @@ const COLUMNS: [Column; 18] = [
     Column::text(""),
 ];
 
-pub(super) fn table(rows: &[NodeRow<'_>], style: Style) -> String {
+pub(super) fn table(rows: &[NodeRow<'_>], verdict: &Verdict, style: Style) -> String {
     let members = rows.iter().filter(|row| row.standing.takes_part());
     let statuses = members.filter_map(NodeRow::status);
     let committed = statuses.map(|status| status.commit_index).max().unwrap_or(0);
-    let rows: Vec<Vec<Cell>> = rows.iter().map(|row| cells(row, committed)).collect();
+    let rows: Vec<Vec<Cell>> = rows.iter().map(|row| cells(row, committed, verdict)).collect();
     grid(&COLUMNS, &rows, style)
 }
 
-fn cells(row: &NodeRow<'_>, committed: u64) -> Vec<Cell> {
+fn cells(row: &NodeRow<'_>, committed: u64, verdict: &Verdict) -> Vec<Cell> {
     let mut cells = vec![
         Cell::words(row.id),
         Cell::new(host_and_port(&row.address.host, row.address.port)),
     ];
     match row.answer {
         Answer::Error(reason) => cells.push(Cell::words(&format!("no answer: {reason}")).look(BAD)),
-        Answer::Status(status) => cells.extend(status_cells(row, status, committed)),
+        Answer::Status(status) => cells.extend(status_cells(row, status, committed, verdict)),
     }
     cells
 }
@@ -66,7 +66,7 @@ fn role(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
     }
 }
 
-fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64) -> [Cell; 16] {
+fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64, verdict: &Verdict) -> [Cell; 16] {
     let number = |value: u64| Cell::new(value.to_string());
     // The number of committed entries that the node has not applied yet. It is not exact, because the nodes answer at
     // slightly different times.
@@ -94,7 +94,7 @@ fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64) -> [Cell
         }),
         Cell::known_or_blank(clock.error_bound_ms, units::bound),
         Cell::new(uptime(status.uptime_ms)),
-        remarks(row, status),
+        remarks(row, status, verdict),
     ]
 }
 
@@ -114,8 +114,8 @@ fn uptime(ms: u64) -> String {
     }
 }
 
-/// Formats the last cell of a node's line: warnings, such as a lost majority.
-fn remarks(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
+/// Formats the last cell of a node's line: warnings, and in the leader's line the cluster's verdict.
+fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
     let forming = match &status.formation {
         Formation::Waiting { missing } => {
             (!missing.is_empty()).then(|| format!("waits for {}", missing.join(", ")))
@@ -125,13 +125,22 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
             (row.standing == Standing::Learner).then(|| "joining: copies the log".to_owned())
         }
     };
-    let cut_off =
-        majority_lost_ms(status).map(|ms| format!("no majority for {}", units::whole_span(ms).trim_end()));
-    let look = if cut_off.is_some() || row.why_no_part.is_some() {
-        BAD
-    } else {
-        ODD
-    };
+    let cut_off = status
+        .majority_lost_ms()
+        .map(|ms| format!("no majority for {}", units::whole_span(ms).trim_end()));
+    let leads = row.standing.takes_part() && verdict.leader.as_ref() == Some(&status.id);
+    let judged = leads.then(|| super::verdict::remarks(verdict));
+    let look =
+        if cut_off.is_some() || row.why_no_part.is_some() || (leads && verdict.outlook != Outlook::Stores) {
+            BAD
+        } else if leads
+            && status.warnings.is_empty()
+            && verdict.voters.iter().all(|voter| voter.trouble.is_none())
+        {
+            GOOD
+        } else {
+            ODD
+        };
     // The node's own warning says the same.
     let is_said = |warning: &&String| cut_off.is_some() && warning.starts_with("no majority");
     let warnings: Vec<String> = status
@@ -144,6 +153,7 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
         .into_iter()
         .chain(row.why_no_part.clone())
         .chain(cut_off)
+        .chain(judged.into_iter().flatten())
         .chain(warnings)
         .collect();
     Cell::words(&all.join("; ")).look(look)
@@ -168,6 +178,7 @@ mod tests {
             })
             .collect();
         let leader = NodeStatus {
+            id: "n1".to_owned(),
             role: Role::Leader,
             term: 4,
             leader: Some("n1".to_owned()),
@@ -215,7 +226,11 @@ mod tests {
                 answer,
             })
             .collect();
-        let text = table(&rows, Style::default());
+        let verdict = Verdict {
+            leader: Some("n1".to_owned()),
+            ..Verdict::default()
+        };
+        let text = table(&rows, &verdict, Style::default());
         assert_eq!(text, include_str!("cluster.txt"), "\n{text}");
     }
 

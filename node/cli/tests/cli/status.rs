@@ -23,12 +23,19 @@ fn a_healthy_cluster_exits_with_0_and_a_killed_node_with_1() {
     );
     assert!(lines[leader + 1].contains("  leader  "), "{table}");
     assert_eq!(table.matches("  follower  ").count(), 2, "{table}");
+    wait_for("all nodes reach each other", TIMEOUT, || {
+        let table = cluster.stdout_of(&["status"]);
+        table
+            .contains("stores messages; any 1 node may fail")
+            .then_some(())
+    });
 
     let other = (leader + 1) % 3;
     cluster.kill(other);
     let (code, table, errors) = code_and_output(&cluster.wiber(&["status"]));
     assert_eq!(code, Some(1));
     assert!(table.contains("no answer: connection refused"), "{table}");
+    assert!(table.contains("stores messages, but not without "), "{table}");
     assert_eq!(errors, format!("wiber: n{}: connection refused\n", other + 1));
 
     cluster.kill(leader);
@@ -84,6 +91,7 @@ fn a_watch_prints_a_document_per_second_until_it_is_interrupted() {
         let line = lines.next().expect("it goes on").expect("UTF-8");
         let document: Value = serde_json::from_str(&line).expect("JSON");
         assert_eq!(document["leader"], "n1");
+        assert_eq!(document["verdict"]["outlook"], "stores");
         assert_eq!(document["nodes"][0]["status"]["role"], "leader");
     }
     running.signal(Signal::INT);

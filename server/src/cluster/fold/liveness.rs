@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wiber_protocol::status::{Formation, NodeStatus, Role};
+use wiber_protocol::status::{NodeStatus, Role};
 
 use super::{Fold, NodeFold, causal_order::Step};
 use crate::cluster::pace::Urgency;
@@ -35,14 +35,6 @@ impl Hearing {
     }
 }
 
-/// Returns whether a member has not read its log yet. Its role, term and positions are then only placeholders.
-pub(super) fn is_opening(status: &NodeStatus) -> bool {
-    status.formation == Formation::Formed
-        && (status.role, status.term) == (Role::Learner, 0)
-        && status.members.is_empty()
-        && status.out_of_service.is_none()
-}
-
 fn leads_earlier_term(status: &NodeStatus, later: &NodeStatus) -> bool {
     status.role == Role::Leader && status.cluster_id == later.cluster_id && status.term < later.term
 }
@@ -50,6 +42,13 @@ fn leads_earlier_term(status: &NodeStatus, later: &NodeStatus) -> bool {
 impl NodeFold {
     pub(super) fn set_live(&mut self, live: bool) {
         if std::mem::replace(&mut self.view.live, live) != live {
+            self.throttle.raise(Urgency::Immediate);
+        }
+    }
+
+    pub(super) fn set_repair(&mut self, repair: Option<String>) {
+        if self.view.repair != repair {
+            self.view.repair = repair;
             self.throttle.raise(Urgency::Immediate);
         }
     }
@@ -123,15 +122,16 @@ impl Fold {
         }
     }
 
-    /// Marks the leaders of terms that are over. A candidate alone ends no term, because it may be the one that is cut
-    /// off.
+    /// Marks the leaders of terms that are over.
     pub(super) fn mark_deposed(&mut self) {
         for node in 0..self.nodes.len() {
             let members = self.nodes.iter().filter(|other| other.view.takes_part());
             let mut reports = members.filter_map(|other| other.view.status.as_ref());
-            let is_deposed = self.nodes[node].view.status.as_ref().is_some_and(|own| {
-                reports.any(|later| later.role != Role::Candidate && leads_earlier_term(own, later))
-            });
+            let is_deposed = self.nodes[node]
+                .view
+                .status
+                .as_ref()
+                .is_some_and(|own| reports.any(|later| own.is_deposed_by(later)));
             let fold = &mut self.nodes[node];
             if std::mem::replace(&mut fold.view.deposed, is_deposed) != is_deposed {
                 fold.throttle.raise(Urgency::Immediate);

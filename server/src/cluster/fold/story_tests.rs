@@ -142,6 +142,14 @@ fn a_restarted_node_is_starting_until_it_has_read_its_log() {
     story.report(2, Role::Learner, 0, 0);
     assert_eq!(story.state(2), NodeState::Starting);
     assert_eq!(story.fold.view().nodes[2].status.as_ref().unwrap().term, 1);
+
+    let mut repairing = status(2, Role::Learner, 0, 0);
+    repairing.storage.damage = Some("1.seg is damaged".into());
+    story.fold.status(2, repairing, 0, story.now);
+    story.report(0, Role::Leader, 1, 10);
+    assert_eq!(story.state(2), NodeState::Repairing);
+    story.report(2, Role::Follower, 1, 10);
+    assert_eq!(story.fold.view().nodes[2].repair, None);
 }
 
 #[test]

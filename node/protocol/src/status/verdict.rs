@@ -1,0 +1,346 @@
+//! Decides whether the cluster can store a message now, and which nodes may still fail. The dashboard, `wiber status` and
+//! the metrics all show this verdict.
+//!
+//! [`Quorum::of`] reduces the nodes' statuses to the facts that matter: which members work, and which reach each other.
+//! [`Quorum::verdict`] judges these facts, and tries each combination of further failures. A forecast changes the facts
+//! first, for example with [`Quorum::without`].
+
+mod observe;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+
+/// [`Verdict::may_fail`] is at most this large, because the number of combinations grows exponentially.
+const MAX_FAILURES: usize = 4;
+
+/// Whether a message can be stored now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outlook {
+    /// A leader commits messages.
+    Stores,
+    /// The leader's majority needs a follower that is far behind. Messages wait until that follower has caught up.
+    CatchingUp,
+    /// A majority answers, but no majority has disk space.
+    DiskFull,
+    /// A majority can elect a leader, or leadership is just passing to another node.
+    Electing,
+    /// No majority answers the leader, but other nodes can elect a new one.
+    LeaderCutOff,
+    /// No node can gather a majority.
+    #[default]
+    NoMajority,
+    /// Followers hear a leader whose own status is missing.
+    Unknown,
+}
+
+impl Outlook {
+    /// Returns whether the leader, if there is one, lacks the answers of a majority.
+    pub fn lacks_majority(self) -> bool {
+        matches!(self, Self::LeaderCutOff | Self::NoMajority)
+    }
+}
+
+/// Why a voter cannot be counted on. The most serious reason comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Trouble {
+    /// The node repairs its log at its start, and takes no part until then.
+    Repairing,
+    /// The node does not run, is frozen, is starting or is out of service.
+    Absent,
+    /// The node votes, but stores no messages.
+    DiskFull,
+    /// The node runs, but the leader gets no answers from it.
+    CutOff,
+    /// The node lacks so many entries that a commit would wait noticeably for it.
+    Behind,
+    /// The node stores messages, but may refuse its vote unless all voters are present.
+    TailInDoubt,
+    /// The node needs another node's copy of some entries, so it cannot replace the leader.
+    Damaged,
+    /// The node does not reach another voter that is not the leader.
+    Apart,
+}
+
+impl Trouble {
+    /// Returns the words that follow the node's name in a sentence.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Repairing => "is repairing its log",
+            Self::Absent => "takes no part",
+            Self::DiskFull => "has a full disk",
+            Self::CutOff => "is cut off from the leader",
+            Self::Behind => "is far behind",
+            Self::TailInDoubt => "may have lost the end of its log",
+            Self::Damaged => "has a damaged log",
+            Self::Apart => "does not reach all other voters",
+        }
+    }
+}
+
+/// A voter in a [`Verdict`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Voter {
+    pub id: String,
+    pub trouble: Option<Trouble>,
+}
+
+impl Voter {
+    pub fn is_present(&self) -> bool {
+        !matches!(self.trouble, Some(Trouble::Absent | Trouble::Repairing))
+    }
+}
+
+/// Whether the cluster can store a message now, and what may still fail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Verdict {
+    pub outlook: Outlook,
+    /// The leader of the newest term, even if no majority answers it.
+    pub leader: Option<String>,
+    /// Any this many voters may fail, and the others still store messages, if necessary after an election.
+    pub may_fail: usize,
+    /// The voters whose failure alone would stop the cluster. Empty if it has stopped already.
+    pub needed: Vec<String>,
+    pub voters: Vec<Voter>,
+    /// The voters that store the leader's new entries, including the leader.
+    #[serde(skip)]
+    pub storing: Vec<String>,
+    /// The voters that could win an election and then store messages.
+    #[serde(skip)]
+    pub candidates: Vec<String>,
+}
+
+/// The facts that a [`Verdict`] rests on. Members are named by their place in `members`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quorum {
+    members: Vec<Member>,
+    /// A decision needs a majority of each set. There are two sets while the voters change.
+    voter_sets: Vec<Vec<usize>>,
+    /// The pairs of members between which requests or answers are lost.
+    cuts: Vec<(usize, usize)>,
+    leader: Option<(usize, Leadership)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Member {
+    id: String,
+    /// The member's own troubles, the most serious one first. The troubles of links follow from [`Quorum::cuts`].
+    troubles: Vec<Trouble>,
+}
+
+/// What is known about a leader beyond its links.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Leadership {
+    Established,
+    /// No majority has answered the leader yet.
+    New,
+    /// A majority has stopped answering the leader.
+    Lapsed,
+    /// The leader refuses messages because its followers have no disk space.
+    FollowersFull,
+    /// Only the followers report this leader.
+    Hearsay,
+}
+
+/// The troubles that keep a member from answering, from storing messages, and from storing them at once.
+const NO_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::Absent];
+const NO_WRITE: &[Trouble] = &[Trouble::Repairing, Trouble::Absent, Trouble::DiskFull];
+const NO_PROMPT_WRITE: &[Trouble] = &[
+    Trouble::Repairing,
+    Trouble::Absent,
+    Trouble::DiskFull,
+    Trouble::Behind,
+];
+
+impl Quorum {
+    /// Judges the facts.
+    pub fn verdict(&self) -> Verdict {
+        let names = |keep: &dyn Fn(usize) -> bool| -> Vec<String> {
+            let kept = self.voters().filter(|at| keep(*at));
+            kept.map(|at| self.members[at].id.clone()).collect()
+        };
+        let leader = self.leader.map(|(at, _)| at);
+        let candidates = names(&|at| self.can_win(at, &[]) && self.gathers(at, NO_WRITE, &[]));
+        let mut survived = 0;
+        while survived <= MAX_FAILURES && self.survives_any(survived, &mut Vec::new()) {
+            survived += 1;
+        }
+        let voter = |at: usize| Voter {
+            id: self.members[at].id.clone(),
+            trouble: self.trouble(at),
+        };
+        Verdict {
+            outlook: self.outlook(!candidates.is_empty()),
+            leader: leader.map(|at| self.members[at].id.clone()),
+            may_fail: survived.saturating_sub(1),
+            needed: names(&|at| survived == 1 && !self.survives(&[at])),
+            voters: self.voters().map(voter).collect(),
+            storing: names(&|at| leader.is_some_and(|leader| self.helps(at, leader, NO_WRITE, &[]))),
+            candidates,
+        }
+    }
+
+    /// Returns the facts after the node `id` has failed.
+    #[must_use]
+    pub fn without(&self, id: &str) -> Self {
+        let mut after = self.clone();
+        for at in self.places_of(id) {
+            after.set_present(at, false);
+        }
+        after
+    }
+
+    /// Returns the facts after the node `id` has started, if it then reaches all others.
+    #[must_use]
+    pub fn with(&self, id: &str) -> Self {
+        let mut after = self.clone();
+        for at in self.places_of(id) {
+            after.set_present(at, true);
+            after.cuts.retain(|(one, other)| *one != at && *other != at);
+        }
+        after
+    }
+
+    /// Returns the facts after the member `id` was removed from the cluster.
+    #[must_use]
+    pub fn after_removal(&self, id: &str) -> Self {
+        let mut after = self.without(id);
+        for set in &mut after.voter_sets {
+            set.retain(|at| self.members[*at].id != id);
+        }
+        after
+    }
+
+    /// Returns the facts if exactly the nodes that `is_up` selects run, and packets pass from one node to another
+    /// exactly if `passes` says so. Disks and logs stay as they are.
+    #[must_use]
+    pub fn supposing(&self, is_up: &dyn Fn(&str) -> bool, passes: &dyn Fn(&str, &str) -> bool) -> Self {
+        let mut after = self.clone();
+        after.cuts.clear();
+        for (at, member) in self.members.iter().enumerate() {
+            after.set_present(at, is_up(&member.id));
+            for (to, other) in self.members.iter().enumerate() {
+                if to != at && !passes(&member.id, &other.id) {
+                    after.cuts.push((at, to));
+                }
+            }
+        }
+        if let Some((_, leadership)) = &mut after.leader
+            && *leadership != Leadership::FollowersFull
+        {
+            *leadership = Leadership::Established;
+        }
+        after
+    }
+
+    fn places_of(&self, id: &str) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(move |at| self.members[*at].id == id)
+    }
+
+    fn set_present(&mut self, at: usize, is_present: bool) {
+        let troubles = &mut self.members[at].troubles;
+        troubles.retain(|trouble| !NO_ANSWER.contains(trouble));
+        if !is_present {
+            troubles.insert(0, Trouble::Absent);
+            self.leader = self.leader.filter(|(leader, _)| *leader != at);
+        }
+    }
+
+    fn outlook(&self, has_candidate: bool) -> Outlook {
+        match self.leader {
+            Some((_, Leadership::Hearsay)) => Outlook::Unknown,
+            Some((leader, leadership))
+                if leadership != Leadership::Lapsed && self.gathers(leader, NO_ANSWER, &[]) =>
+            {
+                match leadership {
+                    Leadership::New => Outlook::Electing,
+                    Leadership::FollowersFull => Outlook::DiskFull,
+                    _ if self.gathers(leader, NO_PROMPT_WRITE, &[]) => Outlook::Stores,
+                    _ if self.gathers(leader, NO_WRITE, &[]) => Outlook::CatchingUp,
+                    // A leader with a full disk hands leadership over.
+                    _ if has_candidate && self.has(leader, NO_WRITE) => Outlook::Electing,
+                    _ => Outlook::DiskFull,
+                }
+            }
+            Some(_) if has_candidate => Outlook::LeaderCutOff,
+            None if has_candidate => Outlook::Electing,
+            None if self.voters().any(|at| self.can_win(at, &[])) => Outlook::DiskFull,
+            _ => Outlook::NoMajority,
+        }
+    }
+
+    fn trouble(&self, at: usize) -> Option<Trouble> {
+        let is_cut_off = |at| self.leader.is_some_and(|(leader, _)| self.is_cut(leader, at));
+        let is_apart = |other| {
+            let leads = self.leader.is_some_and(|(leader, _)| leader == at);
+            !leads && self.is_cut(at, other) && !self.has(other, NO_ANSWER) && !is_cut_off(other)
+        };
+        if is_cut_off(at) && !self.has(at, NO_WRITE) {
+            return Some(Trouble::CutOff);
+        }
+        let own = self.members[at].troubles.first().copied();
+        own.or_else(|| self.voters().any(is_apart).then_some(Trouble::Apart))
+    }
+
+    fn voters(&self) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(|at| self.voter_sets.iter().any(|set| set.contains(at)))
+    }
+
+    fn has(&self, at: usize, troubles: &[Trouble]) -> bool {
+        self.members[at].troubles.iter().any(|own| troubles.contains(own))
+    }
+
+    fn is_cut(&self, one: usize, other: usize) -> bool {
+        self.cuts.contains(&(one, other)) || self.cuts.contains(&(other, one))
+    }
+
+    /// Returns whether the member `at` answers `leader`, is not among the `failed`, and has none of the `troubles`.
+    fn helps(&self, at: usize, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
+        !failed.contains(&at) && !self.has(at, troubles) && !self.is_cut(leader, at)
+    }
+
+    /// Returns whether `leader` and a majority around it have none of the `troubles`.
+    fn gathers(&self, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
+        let helps = |at: usize| self.helps(at, leader, troubles, failed);
+        let has_majority = |set: &Vec<usize>| set.iter().filter(|at| helps(**at)).count() > set.len() / 2;
+        helps(leader) && self.voter_sets.iter().all(has_majority)
+    }
+
+    /// Returns whether the voter `at` can win an election. Doubts about the ends of logs are settled once all voters
+    /// answer.
+    fn can_win(&self, at: usize, failed: &[usize]) -> bool {
+        const NO_VOTE: &[Trouble] = &[Trouble::Repairing, Trouble::Absent, Trouble::TailInDoubt];
+        let all_answer = || {
+            self.voters()
+                .all(|voter| self.helps(voter, at, NO_ANSWER, failed))
+        };
+        self.leader != Some((at, Leadership::Lapsed)) && (self.gathers(at, NO_VOTE, failed) || all_answer())
+    }
+
+    /// Returns whether the members that are not among the `failed` store messages, if necessary after an election.
+    fn survives(&self, failed: &[usize]) -> bool {
+        let stores = |at| self.gathers(at, NO_PROMPT_WRITE, failed);
+        let takes_over = |at| stores(at) && !self.has(at, &[Trouble::Damaged]) && self.can_win(at, failed);
+        match self.leader {
+            Some((_, Leadership::FollowersFull | Leadership::Hearsay)) => false,
+            Some((leader, Leadership::Established | Leadership::New)) if stores(leader) => true,
+            _ => self.voters().any(takes_over),
+        }
+    }
+
+    /// Returns whether the cluster survives any `more` failures beyond `failed`, which is sorted.
+    fn survives_any(&self, more: usize, failed: &mut Vec<usize>) -> bool {
+        if more == 0 {
+            return self.survives(failed);
+        }
+        let last = failed.last().copied();
+        self.voters().filter(|at| Some(*at) > last).all(|at| {
+            failed.push(at);
+            let survives = self.survives_any(more - 1, failed);
+            failed.pop();
+            survives
+        })
+    }
+}

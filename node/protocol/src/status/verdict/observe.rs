@@ -1,0 +1,189 @@
+//! Reduces the statuses of some or all nodes to a [`Quorum`].
+//!
+//! The leader's status alone tells which followers answer and how far they are behind. The followers' statuses add the
+//! state of their disks and logs, and the links between them. Without evidence against it, a link or a disk works.
+
+use super::{Leadership, Member, Quorum, Trouble};
+use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus, Role};
+
+/// Replaces [`NodeStatus::silence_ms`] for nodes of older versions. It is long enough for `network: wan`.
+const DEFAULT_SILENCE_MS: u64 = 3_000;
+/// A follower that lacks this many committed entries is far behind.
+const BEHIND_ENTRIES: u64 = 1_000;
+/// From this [`PeerStatus::suspicion`] on, the peer counts as not reached.
+const SUSPECTED_PHI: f64 = 8.0;
+
+impl NodeStatus {
+    /// Returns whether this node counts a peer as failed after `age_ms` without an answer.
+    pub fn is_silence(&self, age_ms: u64) -> bool {
+        age_ms > self.silence_ms.unwrap_or(DEFAULT_SILENCE_MS)
+    }
+
+    /// Returns for how long no majority has answered this leader, in milliseconds. `None` if the node does not lead or
+    /// has a majority.
+    pub fn majority_lost_ms(&self) -> Option<u64> {
+        self.quorum_ack_ms.filter(|ms| self.is_silence(*ms))
+    }
+
+    /// Returns whether a follower whose log ends at `index` is far behind this leader.
+    pub fn is_far_ahead_of(&self, index: u64) -> bool {
+        self.commit_index.saturating_sub(index) >= BEHIND_ENTRIES
+    }
+
+    /// Returns whether a member has not read its log yet. Its role, term and positions are then only placeholders.
+    pub fn is_opening(&self) -> bool {
+        self.formation == Formation::Formed
+            && (self.role, self.term) == (Role::Learner, 0)
+            && self.members.is_empty()
+            && self.out_of_service.is_none()
+    }
+
+    /// Returns whether this node believes that it leads, although `other` leads or follows in a later term. A candidate
+    /// ends no term, because it may be the node that is cut off.
+    pub fn is_deposed_by(&self, other: &Self) -> bool {
+        self.role == Role::Leader
+            && other.role != Role::Candidate
+            && self.cluster_id == other.cluster_id
+            && self.term < other.term
+    }
+
+    fn peer(&self, member: &MemberStatus) -> Option<&PeerStatus> {
+        self.peers.iter().find(|peer| peer.raft_id == member.raft_id)
+    }
+
+    /// Returns whether this node's requests to `peer` get answers, as far as the node knows.
+    fn reaches(&self, peer: &PeerStatus) -> bool {
+        match self.role {
+            Role::Leader if self.quorum_ack_ms.is_none() => peer.connected,
+            Role::Leader => peer.connected && peer.last_ack_ms.is_some_and(|ms| !self.is_silence(ms)),
+            // A follower of an older version may connect to another follower only for an election.
+            _ => (peer.connected || self.silence_ms.is_none()) && !peer.is_suspected(),
+        }
+    }
+}
+
+impl PeerStatus {
+    /// Returns whether the peer's clock probes have stopped.
+    pub fn is_suspected(&self) -> bool {
+        self.suspicion.is_some_and(|phi| phi >= SUSPECTED_PHI)
+    }
+}
+
+impl Quorum {
+    /// Collects the facts about `members` from the current `statuses` of any nodes. `down` names the nodes that are known
+    /// not to work. Any other member without a status is present if it answers the leader.
+    pub fn of(members: &MemberList, statuses: &[&NodeStatus], down: &[&str]) -> Self {
+        let members = &members.0[..];
+        let is_down = |member: &MemberStatus| down.contains(&member.id.as_str());
+        let reported = |member: &MemberStatus| {
+            let mut all = statuses.iter().copied();
+            all.find(|status| status.raft_id == member.raft_id && status.formation == Formation::Formed)
+        };
+        let working: Vec<Option<&NodeStatus>> = (members.iter())
+            .map(|member| {
+                reported(member).filter(|status| {
+                    !is_down(member) && !status.is_opening() && status.out_of_service.is_none()
+                })
+            })
+            .collect();
+        let leading = leading(&working);
+        let leader = leading.map(|(_, status)| status);
+        let is_unreported = |member: &MemberStatus| !is_down(member) && reported(member).is_none();
+        let is_named = |member: &MemberStatus| {
+            let mut all = working.iter().flatten();
+            is_unreported(member) && all.any(|status| status.leader.as_ref() == Some(&member.id))
+        };
+        let hearsay = members.iter().position(is_named).filter(|_| leader.is_none());
+        let mut quorum = Self {
+            voter_sets: voter_sets(members, &working),
+            leader: (leading.map(|(at, status)| (at, leadership(status))))
+                .or(hearsay.map(|at| (at, Leadership::Hearsay))),
+            ..Self::default()
+        };
+        for (at, member) in members.iter().enumerate() {
+            let seen = leader.and_then(|leader| Some((leader, leader.peer(member)?)));
+            let answers = seen.is_some_and(|(leader, peer)| leader.reaches(peer)) || hearsay == Some(at);
+            let is_present = working[at].is_some() || (is_unreported(member) && answers);
+            quorum.members.push(Member {
+                id: member.id.clone(),
+                troubles: troubles(is_present, reported(member), seen),
+            });
+            // The leader's own measurements decide about its links.
+            let others =
+                (members.iter().enumerate()).filter(|(to, _)| leading.is_none_or(|(at, _)| at != *to));
+            for (to, other) in others {
+                if working[at].is_some_and(|own| own.peer(other).is_some_and(|peer| !own.reaches(peer))) {
+                    quorum.cuts.push((at, to));
+                }
+            }
+        }
+        quorum
+    }
+}
+
+/// Returns the place and the status of the leader whose term is not over.
+fn leading<'a>(working: &[Option<&'a NodeStatus>]) -> Option<(usize, &'a NodeStatus)> {
+    working.iter().enumerate().find_map(|(at, status)| {
+        let status = status.filter(|status| status.role == Role::Leader)?;
+        let is_deposed = working.iter().flatten().any(|other| status.is_deposed_by(other));
+        (!is_deposed).then_some((at, status))
+    })
+}
+
+fn leadership(leader: &NodeStatus) -> Leadership {
+    if leader.majority_lost_ms().is_some() {
+        Leadership::Lapsed
+    } else if leader.quorum_ack_ms.is_none() && leader.peers.iter().any(|peer| peer.voter) {
+        Leadership::New
+    } else if leader.refuses_records && !leader.storage.is_full {
+        Leadership::FollowersFull
+    } else {
+        Leadership::Established
+    }
+}
+
+fn voter_sets(members: &[MemberStatus], working: &[Option<&NodeStatus>]) -> Vec<Vec<usize>> {
+    let places = |keep: &dyn Fn(&MemberStatus) -> bool| -> Vec<usize> {
+        (0..members.len()).filter(|at| keep(&members[*at])).collect()
+    };
+    let newest = working
+        .iter()
+        .flatten()
+        .max_by_key(|status| status.membership_index);
+    match newest.filter(|status| !status.voter_sets.is_empty()) {
+        Some(status) => (status.voter_sets.iter())
+            .map(|set| places(&|member| set.contains(&member.raft_id)))
+            .collect(),
+        None => vec![places(&|member| member.voter)],
+    }
+}
+
+/// Returns the troubles of a member, from its `own` status and from what the leader has `seen` of it.
+fn troubles(
+    is_present: bool,
+    own: Option<&NodeStatus>,
+    seen: Option<(&NodeStatus, &PeerStatus)>,
+) -> Vec<Trouble> {
+    let storage = own.map(|status| &status.storage);
+    let is_damaged = storage.is_some_and(|storage| storage.damage.is_some());
+    // A new leader does not know the position of a follower before its first answer.
+    let is_behind = seen.is_some_and(|(leader, peer)| {
+        let position = peer.match_index.or(own.map(|own| own.flushed_index));
+        let position = position.or(peer.last_ack_ms.map(|_| 0));
+        position.is_some_and(|index| leader.is_far_ahead_of(index))
+    });
+    let is_opening = own.is_some_and(NodeStatus::is_opening);
+    let all = [
+        (Trouble::Repairing, is_damaged && is_opening),
+        (Trouble::Absent, !is_present),
+        (Trouble::DiskFull, storage.is_some_and(|storage| storage.is_full)),
+        (Trouble::Behind, is_behind),
+        (
+            Trouble::TailInDoubt,
+            storage.is_some_and(|storage| storage.lost_tail.is_some()),
+        ),
+        (Trouble::Damaged, is_damaged),
+    ];
+    let found = all.into_iter().filter(|(_, is_found)| *is_found);
+    found.map(|(trouble, _)| trouble).collect()
+}
