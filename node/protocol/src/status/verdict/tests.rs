@@ -208,7 +208,7 @@ fn learners_and_nodes_out_of_service_do_not_count() {
     let learners = Cluster::with_learners(3, 2).freeze(1).freeze(2);
     learners.check("NoMajority 0 n1:Absent n2:Absent");
     let out = Cluster::of(3).change(&[2], |status| {
-        status.out_of_service = Some("two histories".into())
+        status.out_of_service = Some("two histories".into());
     });
     out.check("Stores 0 needs:n0 needs:n1 n2:Absent");
 }
