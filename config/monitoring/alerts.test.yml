@@ -235,3 +235,12 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberLogTailInDoubt",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_longest_pause_seconds{job="wiber-bad"}', values: "0.3x40" }
+      - { series: 'wiber_longest_pause_seconds{job="wiber-good"}', values: "0.02x27 0.3 0.02x11" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberLongPauses",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

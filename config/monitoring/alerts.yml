@@ -127,6 +127,15 @@ groups:
           summary: "Over 1% of the flushes of {{ $labels.instance }} take more than 100 ms."
           description: "Look for other programs that use the disk."
 
+      - alert: WiberLongPauses
+        expr: wiber_longest_pause_seconds >= 0.1
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tasks keep holding a thread of {{ $labels.instance }} for 100 ms or more."
+          description: "Such pauses delay heartbeats and can cause elections. Look for a busy or swapping machine."
+
       - alert: WiberSlowPublishes
         expr: histogram_quantile(0.99, rate(wiber_publish_duration_seconds_bucket[5m])) > 1
         for: 10m
