@@ -21,6 +21,14 @@ pub enum Mutant {
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
     HandOutUnchecked,
+    /// A node that cannot apply its requests for the messages of a NATS consumer goes on making them.
+    BehindNodePulls,
+    /// A node that is behind keeps its NATS clients, and sends them heartbeats.
+    HeartbeatsWhileBehind,
+    /// A message goes to a pull that began after the message was requested.
+    GrantToLaterPull,
+    /// No disk space is reserved for consuming the messages of work queues.
+    NoRoomToConsume,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.

@@ -243,6 +243,17 @@ impl Log {
         self.inner.shared.lock().unflushed_bytes
     }
 
+    /// Returns [`LogOptions::reserve_bytes`].
+    pub fn reserve_bytes(&self) -> u64 {
+        self.inner.options.reserve_bytes
+    }
+
+    /// Keeps `bytes` of disk space reserved in addition to [`LogOptions::reserve_bytes`], from the next write on. The disk
+    /// counts as full while it lacks the space.
+    pub fn reserve_extra(&self, bytes: u64) {
+        self.inner.shared.lock().extra_bytes = bytes;
+    }
+
     /// Returns how much of the reserved disk space was left at the last check, in bytes.
     pub fn spare_bytes(&self) -> u64 {
         self.inner.shared.lock().spare_bytes

@@ -139,6 +139,8 @@ pub(crate) struct Locked {
     pub(crate) has_disk_space: bool,
     /// How much of the reserved disk space was left at the last check.
     pub(crate) spare_bytes: u64,
+    /// See [`crate::Log::reserve_extra`].
+    pub(crate) extra_bytes: u64,
     /// Whether the writer has its own thread. Without one, callers must not wait for space in the queue, because
     /// nothing would empty it.
     pub(crate) has_thread: bool,
@@ -188,6 +190,7 @@ impl Shared {
                 unflushed_bytes: 0,
                 has_disk_space: true,
                 spare_bytes: 0,
+                extra_bytes: 0,
                 has_thread: false,
             }),
             work: Condvar::new(),

@@ -144,18 +144,19 @@ impl Tail {
         with_context("write", &path, file.write_at(&header.encode(), 0))?;
         let segment = Segment::new(id, header);
         let mut tail = Self::resume(disk, path, file, &segment, end)?;
-        tail.reserve(reserve_bytes)?;
+        tail.reserve(reserve_bytes, reserve_bytes)?;
         with_context("fsync", &tail.path, tail.file.sync_all())?;
         with_context("fsync", dir, disk.sync_dir(dir))?;
         Ok(tail)
     }
 
     /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. Fails if the disk has less free space,
-    /// but then reserves a part of it. After a restart, that part is what was reserved before.
-    pub(crate) fn reserve(&mut self, ahead_bytes: u64) -> Result<(), Failure> {
+    /// but then reserves a part of it. After a restart, that part is what was reserved before. If possible, reserves
+    /// `slack_bytes` more, so that the next calls have nothing to do.
+    pub(crate) fn reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<(), Failure> {
         let len = self.len_bytes();
         if ahead_bytes > 0 && len + ahead_bytes > self.reserved_bytes {
-            let mut size = len + 2 * ahead_bytes;
+            let mut size = len + ahead_bytes + slack_bytes;
             let mut reserved = with_context("reserve disk space for", &self.path, self.file.reserve(size));
             if reserved.as_ref().is_err_and(Failure::is_full) {
                 size = len + ahead_bytes;
@@ -194,6 +195,15 @@ impl Tail {
             size_bytes: self.appender.written_bytes(),
             is_needed: self.reserved_bytes.max(self.filled_bytes) > self.appender.written_bytes(),
         }
+    }
+
+    /// Releases the unused reservation of a segment that may get further frames. Must be called after all frames are
+    /// written.
+    pub(crate) fn release_reservation(&mut self) -> Result<(), Failure> {
+        self.unused_reservation().release()?;
+        self.reserved_bytes = self.appender.written_bytes();
+        self.filled_bytes = self.reserved_bytes;
+        Ok(())
     }
 
     /// Continues `segment` after its last frame. The frames must be durable.

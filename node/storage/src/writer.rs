@@ -201,16 +201,20 @@ impl Writer {
     /// Reserves disk space for the next entries, and reports whether the disk is full. All frames must be synced before
     /// the call.
     pub(crate) fn reserve_disk_space(&mut self) -> Result<(), Failure> {
-        let has_disk_space = if self.must_roll {
-            self.roll()?
-        } else {
-            match self.tail.reserve(self.options.reserve_bytes) {
+        let (reserve_bytes, extra_bytes) = (self.options.reserve_bytes, self.shared.lock().extra_bytes);
+        let mut has_segment = !self.must_roll || self.roll()?;
+        if !has_segment && extra_bytes > 0 && self.tail.spare_bytes() > reserve_bytes + reserve_bytes / 8 {
+            // The old segment has the space for the new one. It could never be deleted if it stayed the newest.
+            self.tail.release_reservation()?;
+            has_segment = self.roll()?;
+        }
+        let is_reserved = (has_segment || extra_bytes > 0)
+            && match self.tail.reserve(reserve_bytes + extra_bytes, reserve_bytes) {
                 Ok(()) => true,
                 Err(failure) if failure.is_full() => false,
                 Err(failure) => return Err(failure),
-            }
-        };
-        self.report_disk_space(has_disk_space, self.tail.spare_bytes());
+            };
+        self.report_disk_space(has_segment && is_reserved, self.tail.spare_bytes());
         Ok(())
     }
 

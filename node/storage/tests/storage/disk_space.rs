@@ -49,6 +49,25 @@ fn a_full_disk_is_reported_before_a_write_fails_and_the_reserved_space_is_usable
     assert_eq!(driven.read_all().len() as u64, next + 16);
 }
 
+#[test]
+fn the_extra_reserve_survives_a_full_disk_and_moves_into_new_segments() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(20_000)).unwrap();
+    driven.log.reserve_extra(100_000);
+    driven.store(entries(0..1, 1, 500));
+    disk.set_free_bytes(Some(0));
+    let next = fill(&mut driven, 1);
+    assert!(driven.log.spare_bytes() > 100_000);
+    for index in next..next + 150 {
+        driven.store(entries(index..index + 1, 1, 500));
+    }
+    assert!(driven.log.stats().segments >= 4, "old segments can be deleted");
+    drop(driven);
+    disk.crash(3);
+    let driven = Driven::open(&disk, reserving(20_000)).unwrap();
+    assert_eq!(driven.read_all(), entries(0..next + 150, 1, 500));
+}
+
 /// Regression: a node that was restarted on a full disk ended, because Linux refuses to reserve 0 bytes.
 #[test]
 fn a_file_can_reserve_no_space() {
