@@ -1,30 +1,55 @@
 //! Tells the tasks of NATS consumers what applying the log has decided: the messages to deliver, and the time of the
 //! replicated clock.
 
+mod recent;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::{sync::mpsc, time::Instant};
 
+use self::recent::Recent;
 use crate::{platform::runtime, state::Delivery};
 
 /// Maximum number of results that wait for one task. A further one is dropped, and its messages are delivered again
 /// after their acknowledgement timeout.
 const QUEUED_DELIVERIES: usize = 16;
+/// The low bits of a request's receiver number the requests of one task. The other bits identify its mailbox.
+const SERIAL_MASK: u64 = 0xffff;
+
+fn mailbox_of(receiver: u64) -> u64 {
+    receiver & !SERIAL_MASK
+}
 
 #[derive(Default)]
 pub struct Deliveries {
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
+    /// The results for other nodes.
+    recent: Mutex<Recent>,
     /// The replicated clock in milliseconds, and when this node applied the entry with that time.
     clock: Mutex<Option<(u64, Instant)>>,
 }
 
-/// Receives the results of the requests that name its `id`.
+/// Receives the results of one task's requests.
 pub(crate) struct Mailbox {
-    pub id: u64,
-    pub results: mpsc::Receiver<Delivery>,
+    id: u64,
+    requests: u64,
+    results: mpsc::Receiver<Delivery>,
     all: Arc<Deliveries>,
+}
+
+impl Mailbox {
+    /// Returns the receiver for a new request.
+    pub(crate) fn next_receiver(&mut self) -> u64 {
+        self.requests += 1;
+        self.id | (self.requests & SERIAL_MASK)
+    }
+
+    pub(crate) async fn next(&mut self) -> Delivery {
+        let result = self.results.recv().await;
+        result.expect("the sender lives as long as the mailbox")
+    }
 }
 
 impl Drop for Mailbox {
@@ -35,10 +60,18 @@ impl Drop for Mailbox {
 
 impl Deliveries {
     pub(crate) fn mailbox(self: &Arc<Self>) -> Mailbox {
-        let (id, (sender, results)) = (runtime::rng().random(), mpsc::channel(QUEUED_DELIVERIES));
+        let (id, (sender, results)) = (
+            mailbox_of(runtime::rng().random()),
+            mpsc::channel(QUEUED_DELIVERIES),
+        );
         self.receivers.lock().insert(id, sender);
         let all = self.clone();
-        Mailbox { id, results, all }
+        Mailbox {
+            id,
+            requests: 0,
+            results,
+            all,
+        }
     }
 
     /// Passes on the results of a log entry. Those for other nodes have no mailbox here.
@@ -48,10 +81,18 @@ impl Deliveries {
             *clock = Some((clock_ms, Instant::now()));
         }
         for delivery in deliveries {
-            if let Some(sender) = self.receivers.lock().get(&delivery.receiver) {
-                drop(sender.try_send(delivery));
+            match self.receivers.lock().get(&mailbox_of(delivery.receiver)) {
+                Some(sender) => drop(sender.try_send(delivery)),
+                None => self.recent.lock().add(delivery),
             }
         }
+    }
+
+    /// Returns the offset and the attempt of each grant of another node's request, if this node knows them.
+    pub(crate) fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let recent = self.recent.lock();
+        let grants = recent.grants(receiver)?.iter();
+        Some(grants.map(|grant| (grant.offset, grant.attempt)).collect())
     }
 
     /// Estimates the time that the next log entry will have. `applied_ms` is the time of the last applied one.

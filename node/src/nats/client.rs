@@ -8,7 +8,7 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
-use wiber_net::tls::{Credentials, Stream};
+use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
 
 use super::{
@@ -33,7 +33,7 @@ const MAX_PINGS: u32 = 2;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(
-    stream: Stream,
+    (mut input, mut output): (Input, Output),
     caller: Caller,
     address: SocketAddr,
     client: &Registered<'_>,
@@ -41,7 +41,6 @@ pub(super) async fn serve(
     clients: &Clients,
     jetstream: Arc<JetStream>,
 ) {
-    let (mut input, mut output) = stream.into_split();
     let mut session = Session {
         client,
         outbox,
@@ -49,7 +48,7 @@ pub(super) async fn serve(
         rights: None,
         options: Options::default(),
         unanswered_pings: 0,
-        ingress: Ingress::new(jetstream),
+        ingress: Ingress::new(jetstream.clone()),
     };
     // The rest of the chunk that is being written.
     let mut chunk = bytes::Bytes::new();
@@ -60,6 +59,8 @@ pub(super) async fn serve(
             false
         }
         _ = write(outbox, &mut chunk, &mut output) => false,
+        // An error line would make some clients give up instead of connecting to another node.
+        () = jetstream.standing.await_refusal() => true,
         ended = session.read(&mut input, clients) => {
             if let Err(violation) = ended {
                 outbox.push(&format!("-ERR '{violation}'\r\n"));

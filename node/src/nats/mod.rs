@@ -8,26 +8,34 @@ mod jetstream;
 pub(crate) mod mesh;
 mod op;
 mod outbox;
+mod pipes;
 mod router;
+mod standing;
 mod subjects;
 
-use std::sync::Arc;
+use std::{io, net::SocketAddr, sync::Arc};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{
-    io::AsyncWriteExt as _,
+    io::{AsyncWrite, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     sync::Notify,
 };
 use tokio_util::sync::CancellationToken;
-use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_net::{
+    accept::{Accepted, Acceptor, AtLimit},
+    tls::Stream,
+};
 use wiber_protocol::{config::ConfigFile, ids::RaftId};
 
 pub(crate) use self::jetstream::summarise_consumers;
+pub use self::pipes::Pipes;
 use self::{
     jetstream::JetStream,
+    outbox::Outbox,
     router::{ConnectionId, Router},
+    standing::Standing,
 };
 use crate::{
     line::Clients,
@@ -71,6 +79,8 @@ impl Drop for Registered<'_> {
 #[derive(Clone)]
 pub struct Info {
     fields: Value,
+    /// The names of the other nodes that have a NATS port.
+    others: Vec<String>,
     /// Cancelled when the node is about to stop. The port then accepts no more clients, and tells the connected ones.
     pub lame_duck: CancellationToken,
 }
@@ -79,8 +89,11 @@ impl Info {
     /// Returns the `INFO` of the node `name`. `None` if that node has no NATS port.
     pub fn of(file: &ConfigFile, name: &str, id: RaftId) -> Option<Self> {
         let own = file.nodes.iter().find(|node| node.id == name)?;
-        let others = file.nodes.iter().filter(|node| node.id != name);
-        let addresses = others.filter_map(|node| {
+        let others = file
+            .nodes
+            .iter()
+            .filter(|node| node.id != name && node.nats.is_some());
+        let addresses = others.clone().filter_map(|node| {
             let (host, port) = (node.spec().host, node.nats?);
             Some(if host.contains(':') {
                 format!("[{host}]:{port}")
@@ -101,8 +114,11 @@ impl Info {
             "cluster": "wiber",
             "connect_urls": addresses.collect::<Vec<_>>(),
         });
-        let lame_duck = CancellationToken::new();
-        Some(Self { fields, lame_duck })
+        Some(Self {
+            fields,
+            others: others.map(|node| node.id.clone()).collect(),
+            lame_duck: CancellationToken::new(),
+        })
     }
 }
 
@@ -117,7 +133,7 @@ pub struct Port {
 /// Accepts NATS clients until the lame duck mode begins, and serves them until `stop` is cancelled.
 pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
-    let jetstream = JetStream::start(port.hub.clone(), port.clients.clone(), stop.clone());
+    let jetstream = port.start_jetstream(stop.clone());
     let port = Arc::new(port);
     let lame_duck = &port.info.lame_duck;
     while let Some(Some(Accepted { stream, peer, slot })) =
@@ -131,7 +147,7 @@ pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
                 biased;
                 () = stop.cancelled() => {}
                 () = port.clients.replica.await_end_of_service() => {}
-                greeted = Box::pin(port.greet(stream, jetstream)) => if let Err(error) = greeted {
+                greeted = Box::pin(port.serve_socket(stream, jetstream)) => if let Err(error) = greeted {
                     tracing::debug!(target: "nats", "cannot greet {peer}: {error}");
                 },
             }
@@ -141,19 +157,38 @@ pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     }
 }
 
+/// A client that has got its `INFO`.
+struct Greeted<'a> {
+    client: Registered<'a>,
+    outbox: Arc<Outbox>,
+    info: Value,
+}
+
 impl Port {
-    /// Sends `INFO`, and serves the client if the gate admits it. TLS begins after `INFO`.
-    async fn greet(&self, mut socket: TcpStream, jetstream: Arc<JetStream>) -> std::io::Result<()> {
-        // A node that is out of service reaches no other node. The client tries the next address.
-        if let Some(reason) = self
+    fn start_jetstream(&self, stop: CancellationToken) -> Arc<JetStream> {
+        let standing = Standing::new(self.info.others.clone());
+        JetStream::start(self.hub.clone(), self.clients.clone(), standing, stop)
+    }
+
+    /// Sends `INFO`. If this node cannot serve clients, sends the reason instead and returns `None`. The client then
+    /// tries the next address.
+    async fn greet(
+        &self,
+        socket: &mut (impl AsyncWrite + Unpin),
+        address: SocketAddr,
+        jetstream: &JetStream,
+    ) -> io::Result<Option<Greeted<'_>>> {
+        let out_of_service = self
             .clients
             .replica
             .get()
-            .and_then(|replica| replica.out_of_service())
-        {
-            return socket.write_all(format!("-ERR '{reason}'\r\n").as_bytes()).await;
+            .and_then(|replica| replica.out_of_service());
+        if let Some(reason) = out_of_service.as_deref().or(jetstream.standing.refusal()) {
+            socket
+                .write_all(format!("-ERR '{reason}'\r\n").as_bytes())
+                .await?;
+            return Ok(None);
         }
-        let address = socket.peer_addr()?;
         let (id, outbox) = self.hub.router.lock().add_client();
         let client = Registered { hub: &self.hub, id };
         let (mut info, demands) = (self.info.fields.clone(), self.gate.demands(address.ip()));
@@ -163,9 +198,23 @@ impl Port {
         info["tls_required"] = json!(demands.needs_tls);
         info["auth_required"] = json!(demands.needs_login);
         socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
-        let serve = |stream, caller| {
+        Ok(Some(Greeted { client, outbox, info }))
+    }
+
+    /// Greets a client, and serves it if the gate admits it. TLS begins after `INFO`.
+    async fn serve_socket(&self, mut socket: TcpStream, jetstream: Arc<JetStream>) -> io::Result<()> {
+        let address = socket.peer_addr()?;
+        let Some(Greeted {
+            client,
+            outbox,
+            mut info,
+        }) = self.greet(&mut socket, address, &jetstream).await?
+        else {
+            return Ok(());
+        };
+        let serve = |stream: Stream, caller| {
             client::serve(
-                stream,
+                stream.into_split(),
                 caller,
                 address,
                 &client,

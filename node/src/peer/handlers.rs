@@ -169,6 +169,7 @@ impl Handlers {
             }
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
             Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
+            Request::Grants { receiver } => Ok(Response::Grants(replica.deliveries.grants(receiver))),
             Request::ReadIndex => Ok(Response::ReadIndex(read_index(replica).await)),
             Request::DiskSpace { refuses_records } => {
                 Ok(replica.disk_space.answer(from, refuses_records, replica.timings))

@@ -55,7 +55,12 @@ impl Replica {
         confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
     }
 
-    async fn leaders_read_index(&self, id: RaftId, member: &Member) -> Result<LogId, ReadIndexError> {
+    /// Asks the member `id` for the read index. Fails unless that member is the leader.
+    pub(crate) async fn leaders_read_index(
+        &self,
+        id: RaftId,
+        member: &Member,
+    ) -> Result<LogId, ReadIndexError> {
         let link = self.links.to(member);
         let answer = link
             .call(Request::ReadIndex, Some(id), self.timings.read_index)

@@ -66,6 +66,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         Request::Probe(_)
         | Request::Join(_)
         | Request::Forward(_)
+        | Request::Grants { .. }
         | Request::ReadIndex
         | Request::DiskSpace { .. }
         | Request::Entries { .. }

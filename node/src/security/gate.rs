@@ -127,6 +127,17 @@ impl Gate {
             })
     }
 
+    /// Returns a caller that needs no password.
+    pub(crate) fn trusted(self: &Arc<Self>, address: IpAddr) -> Caller {
+        Caller {
+            gate: self.clone(),
+            address,
+            refusal: None,
+            is_password_accepted: true,
+            authenticated: CancellationToken::new(),
+        }
+    }
+
     /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, or if
     /// the caller does not get [rights](Caller::rights) in time.
     pub(crate) async fn admit<F: Future>(
@@ -135,13 +146,7 @@ impl Gate {
         serve: impl FnOnce(Stream, Caller) -> F,
     ) -> Option<F::Output> {
         let address = socket.peer_addr().ok()?.ip();
-        let mut caller = Caller {
-            gate: self.clone(),
-            address,
-            refusal: None,
-            is_password_accepted: true,
-            authenticated: CancellationToken::new(),
-        };
+        let mut caller = self.trusted(address);
         let Some(security) = self
             .security
             .as_ref()

@@ -313,6 +313,10 @@ pub enum Request {
     Snapshot(SnapshotChunk),
     Forward(ForwardRequest),
     ReadIndex,
+    /// A node that cannot apply its request for the messages of a NATS consumer asks for the result.
+    Grants {
+        receiver: u64,
+    },
     Hello(Hello),
     History(HistoryRequest),
     /// A leader asks for a follower's disk space, and says whether it refuses new records because of full disks.
@@ -341,6 +345,9 @@ pub enum Response {
     Snapshot(Vote),
     Forward(ForwardReply),
     ReadIndex(ReadIndexReply),
+    /// The offset and the attempt of each granted message. `None` if the node has not applied the request, or has
+    /// forgotten the result.
+    Grants(Option<Vec<(u64, u64)>>),
     Hello(Hello),
     History(HistoryReply),
     /// The reserved space that is left on a full disk, or `u64::MAX` if the disk is not full.
@@ -365,7 +372,7 @@ impl Request {
             Self::Transfer(_) => RpcKind::Transfer,
             Self::Snapshot(_) => RpcKind::Snapshot,
             Self::Forward(_) => RpcKind::Forward,
-            Self::ReadIndex => RpcKind::ReadIndex,
+            Self::ReadIndex | Self::Grants { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } => RpcKind::History,
         }
@@ -384,7 +391,7 @@ impl Response {
             Self::Transfer(_) => RpcKind::Transfer,
             Self::Snapshot(_) => RpcKind::Snapshot,
             Self::Forward(_) => RpcKind::Forward,
-            Self::ReadIndex(_) => RpcKind::ReadIndex,
+            Self::ReadIndex(_) | Self::Grants(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) => RpcKind::History,
             Self::Refused(_) => return None,

@@ -239,3 +239,24 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
         other => return Err(DecodeError::unknown("outcome", other)),
     })
 }
+
+pub(super) fn put_grants(out: &mut BytesMut, grants: Option<&[(u64, u64)]>) {
+    out.put_u8(u8::from(grants.is_some()));
+    let Some(grants) = grants else { return };
+    put_varint(out, grants.len() as u64);
+    for (offset, attempt) in grants {
+        put_varint(out, *offset);
+        put_varint(out, *attempt);
+    }
+}
+
+pub(super) fn read_grants(reader: &mut Reader) -> Result<Option<Vec<(u64, u64)>>, DecodeError> {
+    let grant = |reader: &mut Reader| {
+        Ok((
+            reader.varint("granted offset")?,
+            reader.varint("granted attempt")?,
+        ))
+    };
+    let is_known = reader.flag("known grants")?;
+    is_known.then(|| reader.list("grants", grant)).transpose()
+}

@@ -43,7 +43,7 @@ const VERSION: u8 = 1;
 /// | 2 | and [`Hello`], [`HistoryRequest`] |
 /// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
 /// | 4 | and connections that carry the messages of NATS clients |
-/// | 5 | and entries and snapshots in log format 3, [`Request::Entries`] |
+/// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
 pub const FRAMES: u32 = 5;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
@@ -53,6 +53,8 @@ pub const FORMAT_3_FRAMES: u32 = 5;
 pub const NATS_FRAMES: u32 = 4;
 /// The first value of [`FRAMES`] that includes [`Request::Entries`].
 pub const REPAIR_FRAMES: u32 = 5;
+/// The first value of [`FRAMES`] that includes [`Request::Grants`].
+pub const GRANTS_FRAMES: u32 = 5;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;
 /// Maximum size of a frame, in bytes. An append with a single entry always fits, because nodes write

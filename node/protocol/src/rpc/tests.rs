@@ -133,6 +133,7 @@ fn requests() -> Vec<Request> {
             term: 4,
             records: Bytes::from_static(b"batch"),
         }),
+        Request::Grants { receiver: u64::MAX },
         Request::ReadIndex,
         Request::Entries { from: 3, to: 9 },
         Request::DiskSpace {
@@ -191,6 +192,8 @@ fn responses() -> Vec<Response> {
         Response::Forward(ForwardReply::NoRoom),
         Response::ReadIndex(ReadIndexReply::Ready(log_id.expect("one"))),
         Response::ReadIndex(ReadIndexReply::NotLeader),
+        Response::Grants(None),
+        Response::Grants(Some(vec![(300, 1), (7, 2)])),
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),
         Response::DiskSpace { spare_bytes: 7 },

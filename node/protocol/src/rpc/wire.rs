@@ -15,9 +15,9 @@ use super::{
         TransferReply, TransferRequest,
     },
     fields::{
-        put_formed, put_hello, put_log_id, put_member, put_members, put_outcome, put_vote, read_formed,
-        read_hello, read_log_id, read_mark, read_member, read_members, read_outcome, read_vote,
-        read_vote_reply, read_vote_request,
+        put_formed, put_grants, put_hello, put_log_id, put_member, put_members, put_outcome, put_vote,
+        read_formed, read_grants, read_hello, read_log_id, read_mark, read_member, read_members,
+        read_outcome, read_vote, read_vote_reply, read_vote_request,
     },
 };
 use crate::{
@@ -40,6 +40,7 @@ const HELLO: u8 = 11;
 const HISTORY: u8 = 12;
 const DISK_SPACE: u8 = 13;
 const ENTRIES: u8 = 14;
+const GRANTS: u8 = 15;
 const REFUSED: u8 = 255;
 
 impl Request {
@@ -55,6 +56,7 @@ impl Request {
             Self::Snapshot(_) => SNAPSHOT,
             Self::Forward(_) => FORWARD,
             Self::ReadIndex => READ_INDEX,
+            Self::Grants { .. } => GRANTS,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
@@ -113,6 +115,7 @@ impl Request {
                 out.put_u64_le(forward.term);
                 out.put_slice(&forward.records);
             }
+            Self::Grants { receiver } => out.put_u64_le(*receiver),
             Self::ReadIndex => {}
             Self::DiskSpace { refuses_records } => out.put_u8(u8::from(*refuses_records)),
             Self::Entries { from, to } => {
@@ -162,6 +165,9 @@ impl Request {
                 records: reader.take("forward records", reader.remaining())?,
             }),
             READ_INDEX => Self::ReadIndex,
+            GRANTS => Self::Grants {
+                receiver: reader.u64("receiver")?,
+            },
             HELLO => Self::Hello(read_hello(reader)?),
             HISTORY => Self::History(HistoryRequest {
                 at: reader.list("history indexes", |reader| reader.u64("history index"))?,
@@ -190,6 +196,7 @@ impl Response {
             Self::Snapshot(_) => SNAPSHOT,
             Self::Forward(_) => FORWARD,
             Self::ReadIndex(_) => READ_INDEX,
+            Self::Grants(_) => GRANTS,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
@@ -289,6 +296,7 @@ impl Response {
                     }
                 }
             }
+            Self::Grants(grants) => put_grants(out, grants.as_deref()),
             Self::DiskSpace { spare_bytes } => out.put_u64_le(*spare_bytes),
             Self::Entries(reply) => put_entries(out, reply),
             Self::Refused(reason) => put_bytes(out, reason.as_bytes()),
@@ -359,6 +367,7 @@ impl Response {
                 2 => ReadIndexReply::Failed(reader.string("read index reason")?),
                 other => return Err(DecodeError::unknown("read index reply", other)),
             }),
+            GRANTS => Self::Grants(read_grants(reader)?),
             HELLO => Self::Hello(read_hello(reader)?),
             HISTORY => Self::History(HistoryReply {
                 committed: read_log_id(reader)?,

@@ -71,6 +71,7 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
         Request::DiskSpace { .. } => f.write_str("disk space"),
         Request::Entries { from, to } => write!(f, "entries {from}..{to}"),
         Request::ReadIndex => f.write_str("read index"),
+        Request::Grants { .. } => f.write_str("grants"),
         Request::Hello(_) => f.write_str("hello"),
         Request::History(history) => write!(f, "history at {:?}", history.at),
         Request::Forward(forward) => write!(
@@ -103,6 +104,7 @@ pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
         Response::Transfer(_) => f.write_str("transfer refused"),
         Response::Snapshot(_) => f.write_str("snapshot taken"),
         Response::ReadIndex(ReadIndexReply::Ready(at)) => write!(f, "read index {}", At(Some(*at))),
+        Response::Grants(grants) => write!(f, "grants {grants:?}"),
         Response::ReadIndex(_) => f.write_str("no read index"),
         Response::Forward(ForwardReply::Done(outcomes)) => write!(f, "forwarded {}", outcomes.len()),
         Response::Forward(ForwardReply::NoRoom) => f.write_str("forward: refused, disk full"),

@@ -73,6 +73,11 @@ impl ApiError {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
 
+    /// Returns whether a change with this error had no effect, and may succeed later.
+    pub(super) fn is_worth_repeating(&self) -> bool {
+        self.code == 503 && *self != Self::UNKNOWN_RESULT
+    }
+
     /// Returns the outcomes of a submission, or why it has none.
     pub(super) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {

@@ -36,7 +36,7 @@ use wiber_protocol::{
 pub(super) use self::ingress::Ingress;
 pub(crate) use self::listing::summarise_consumers;
 use self::{consumer::Consumers, error::ApiError, ingress::Routes};
-use super::{Hub, op::Message};
+use super::{Hub, op::Message, standing::Standing};
 use crate::{
     leadership::Leader,
     line::Clients,
@@ -58,20 +58,30 @@ pub(super) struct JetStream {
     clients: Arc<Clients>,
     routes: Mutex<Arc<Routes>>,
     consumers: Consumers,
+    pub standing: Standing,
     stop: CancellationToken,
 }
 
 impl JetStream {
     /// Starts the tasks that run until `stop` is cancelled.
-    pub(super) fn start(hub: Arc<Hub>, clients: Arc<Clients>, stop: CancellationToken) -> Arc<Self> {
+    pub(super) fn start(
+        hub: Arc<Hub>,
+        clients: Arc<Clients>,
+        standing: Standing,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
         let jetstream = Arc::new(Self {
             hub,
             clients,
             routes: Mutex::default(),
             consumers: Consumers::default(),
+            standing,
             stop,
         });
         runtime::spawn(jetstream.clone().supervise());
+        let own = jetstream.clone();
+        let checks = async move { own.standing.keep(own.clients.replica.filled().await).await };
+        runtime::spawn(jetstream.stop.clone().run_until_cancelled_owned(checks));
         jetstream
     }
 
@@ -99,9 +109,10 @@ impl JetStream {
         Ok(replica)
     }
 
-    /// Queues records for the leader. Waits for a leader until `deadline`.
+    /// Queues records for the leader that `leader` names. Waits for one until `deadline`.
     async fn submit(
         &self,
+        leader: fn(&Replica) -> Leader,
         records: Vec<Record>,
         memory: Option<OwnedSemaphorePermit>,
         deadline: Instant,
@@ -110,7 +121,7 @@ impl JetStream {
         submission.memory = memory;
         loop {
             if let Ok(replica) = self.clients.serving() {
-                match working_leader(&replica) {
+                match leader(&replica) {
                     Leader::Own { term } => {
                         replica.publisher.lead(Submission { term, ..submission }).await;
                         return result;
@@ -153,10 +164,20 @@ impl JetStream {
 
     /// Commits a change, and returns the number of records that it deleted.
     async fn commit(&self, stream: &str, op: StreamOp) -> Result<u64, ApiError> {
+        self.commit_to(working_leader, stream, op).await
+    }
+
+    /// Like [`Self::commit`], through the leader that `leader` names.
+    async fn commit_to(
+        &self,
+        leader: fn(&Replica) -> Leader,
+        stream: &str,
+        op: StreamOp,
+    ) -> Result<u64, ApiError> {
         let now = Instant::now();
         let committed = async {
             let result = self
-                .submit(vec![self.change(stream, op)], None, now + LEADER_TIMEOUT)
+                .submit(leader, vec![self.change(stream, op)], None, now + LEADER_TIMEOUT)
                 .await;
             result.await.ok()
         };

@@ -12,7 +12,9 @@ use tokio::{
 };
 use wiber_protocol::{record::Record, rpc::PublishOutcome};
 
-use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
+use super::{
+    JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target, working_leader,
+};
 use crate::{
     line::MemoryBudget,
     metrics::count,
@@ -95,7 +97,9 @@ async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, sta
             Step::Batch(mut batch) => {
                 let records = std::mem::take(&mut batch.records);
                 let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
-                let result = jetstream.submit(records, batch.memory.take(), until).await;
+                let result = jetstream
+                    .submit(working_leader, records, batch.memory.take(), until)
+                    .await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
                 (
                     Some(Started::Batch(batch, result, Instant::now() + COMMIT_TIMEOUT)),

@@ -72,7 +72,8 @@ impl Call {
         self.pull(jetstream, false)
     }
 
-    /// Handles the call if it is a pull for a known consumer.
+    /// Handles the call if it is a pull for a known consumer. Only a node that `is_current` takes a pull with `no_wait`,
+    /// whose answer says that there are no more messages.
     fn pull(&self, jetstream: &Arc<JetStream>, is_current: bool) -> bool {
         let names = self
             .name
@@ -119,7 +120,7 @@ impl Call {
             jetstream.answer(&self.reply, block.len(), &block);
         };
         match (&parts[..], api) {
-            (["CONSUMER", "MSG", "NEXT", ..], _) if self.pull(jetstream, true) => {}
+            (["CONSUMER", "MSG", "NEXT", ..], api) if self.pull(jetstream, api.is_ok()) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
                 match api.direct_get(stream, &subject.join(".")).await {
                     Ok((header_bytes, message)) => jetstream.answer(&self.reply, header_bytes, &message),

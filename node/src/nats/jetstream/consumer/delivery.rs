@@ -3,30 +3,29 @@
 //! Each round plans the next messages from this node's state and reads them. A local consumer then counts and sends
 //! them. For a replicated consumer, the node commits a request for that many messages, and sends those that applying
 //! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
-//! it is sent, and no two nodes send the same attempt.
+//! it is sent, and no two nodes send the same attempt. `grants.rs` makes the requests.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use serde_json::json;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::{
     record::Record,
-    stream_op::{Ack, ConsumerDefinition, ConsumerOp, DeliveryRequest, StreamOp},
+    stream_op::{ConsumerDefinition, DeliveryRequest},
 };
 
 use super::{
     Served,
+    grants::{Granted, Grants},
     outgoing::Outgoing,
     pulls::{Demand, Pull},
 };
 use crate::{
-    deliveries::Mailbox,
     metrics::count,
-    nats::jetstream::{error::ApiError, time_text},
-    publish::COMMIT_TIMEOUT,
+    nats::jetstream::error::ApiError,
+    platform::mutant::{self, Mutant},
     state::{Delivery, Grant, Plan, Selector},
 };
 
@@ -58,7 +57,7 @@ struct Round {
 /// The task that delivers messages.
 struct Courier<'a> {
     served: &'a Served,
-    mailbox: Mailbox,
+    grants: Grants<'a>,
     /// A revision of the consumer, and the offset below which it has no new message.
     searched: (u64, u64),
     /// The remaining messages according to an expensive count, and until when that is used.
@@ -71,14 +70,16 @@ impl Served {
     pub(super) async fn deliver(&self) {
         let mut courier = Courier {
             served: self,
-            mailbox: self.replica.deliveries.mailbox(),
+            grants: Grants::new(self),
             searched: (0, 0),
             counted: None,
             has_waited_turn: false,
         };
         let mut last_error = None;
         loop {
-            match courier.step().await {
+            let stepped = courier.step().await;
+            self.is_failing.store(stepped.is_err(), Relaxed);
+            match stepped {
                 Ok(()) => {}
                 Err(_) if !self.exists() => return,
                 Err(error) => {
@@ -113,9 +114,9 @@ impl Served {
 impl Courier<'_> {
     /// Does one round, or waits until one may be possible.
     async fn step(&mut self) -> Result<(), ApiError> {
-        // A request whose result was unknown may have been committed. Its messages precede those of the next round.
-        if let Ok(late) = self.mailbox.results.try_recv() {
-            return self.send(late, BTreeMap::new()).await;
+        if self.grants.is_unsettled() {
+            let granted = self.grants.settle().await?;
+            return self.send(granted, BTreeMap::new()).await;
         }
         let served = self.served;
         let subscribed = served.jetstream.hub.subscribed.notified();
@@ -155,7 +156,7 @@ impl Courier<'_> {
     async fn wait(&mut self, event: impl Future<Output = ()>) -> Result<(), ApiError> {
         tokio::select! {
             biased;
-            Some(late) = self.mailbox.results.recv() => return self.send(late, BTreeMap::new()).await,
+            late = self.grants.receive_any() => return self.send(late, BTreeMap::new()).await,
             () = self.served.has_demand.notified() => {}
             () = event => {}
         }
@@ -205,6 +206,9 @@ impl Courier<'_> {
 
     async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
         let (served, (ahead, nodes)) = (self.served, round.turns);
+        if !served.is_local && self.grants.catch_up().await? {
+            return Ok(());
+        }
         // With enough messages for everybody, no node needs to wait.
         if nodes > 1 && ((round.grants.len() as u64) < demand || round.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
@@ -232,7 +236,7 @@ impl Courier<'_> {
         } else {
             0
         };
-        let count = self.fit(&round, &records, remaining);
+        let (count, added) = self.fit(&round, &records, remaining);
         if served.is_local || (count == 0 && round.plan.abandoned.is_empty()) {
             return Ok(());
         }
@@ -240,16 +244,15 @@ impl Courier<'_> {
             revision: round.revision,
             skip_to: round.plan.skip_to,
             count: count as u64,
-            receiver: self.mailbox.id,
+            receiver: 0,
         };
-        self.change(ConsumerOp::Deliver(request)).await?;
-        let delivery = timeout(COMMIT_TIMEOUT, self.mailbox.results.recv()).await;
-        self.send(delivery.ok().flatten().ok_or(ApiError::UNKNOWN_RESULT)?, records)
-            .await
+        let granted = self.grants.request(request, added).await?;
+        self.send(granted, records).await
     }
 
-    /// Returns how many of the planned messages the waiting pulls take. A local consumer sends them at once.
-    fn fit(&self, round: &Round, records: &BTreeMap<u64, Record>, remaining: u64) -> usize {
+    /// Returns how many of the planned messages the waiting pulls take, and [`super::Pulls::added`]. A local consumer
+    /// sends the messages at once.
+    fn fit(&self, round: &Round, records: &BTreeMap<u64, Record>, remaining: u64) -> (usize, u64) {
         let served = self.served;
         let mut inner = served.inner.lock();
         let headers_only = inner.config.0.headers_only;
@@ -269,9 +272,8 @@ impl Courier<'_> {
             .as_mut()
             .filter(|consumer| consumer.revision == round.revision)
         else {
-            return pulls.fit(&mut router, round.grants.len(), |at| {
-                outgoing(at, round.grants[at]).size()
-            });
+            let size = |at| outgoing(at, round.grants[at]).size();
+            return (pulls.fit(&mut router, round.grants.len(), size), pulls.added);
         };
         let (now, now_us) = (
             Instant::now(),
@@ -284,57 +286,74 @@ impl Courier<'_> {
                 &outgoing(at, Grant { sequence, ..*planned }).message(),
                 now,
             ) {
-                return at;
+                return (at, pulls.added);
             }
             consumer.grant(planned.offset, 0);
             consumer.delivered_us = Some(now_us);
             count(&served.jetstream.clients.counters.nats_deliveries);
         }
-        round.grants.len()
+        (round.grants.len(), pulls.added)
     }
 
-    /// Sends the messages of a committed delivery. `records` are those that were already read.
-    async fn send(&mut self, delivery: Delivery, mut records: BTreeMap<u64, Record>) -> Result<(), ApiError> {
-        let served = self.served;
-        self.advise(&delivery.exhausted);
-        if delivery.grants.is_empty() {
+    /// Sends the messages of a committed request, and gives back those that no pull takes. `records` are those that were
+    /// already read.
+    async fn send(
+        &mut self,
+        granted: Option<Granted>,
+        mut records: BTreeMap<u64, Record>,
+    ) -> Result<(), ApiError> {
+        let Some(Granted { delivery, added }) = granted.filter(|granted| !granted.delivery.grants.is_empty())
+        else {
             return Ok(());
-        }
-        let unread = delivery
-            .grants
-            .iter()
-            .map(|grant| grant.offset)
-            .filter(|offset| !records.contains_key(offset));
-        records.extend(
-            served
-                .replica
-                .read_offsets(&served.key.0, unread.collect())
-                .await?,
-        );
+        };
+        let served = self.served;
         let mut new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
-        let (remaining, now) = (self.remaining(delivery.next, new).await?, Instant::now());
-        let mut unsent = Vec::new();
-        {
-            let mut inner = served.inner.lock();
-            let (headers_only, mut router) =
-                (inner.config.0.headers_only, served.jetstream.hub.router.lock());
+        let remaining = match self.prepare(&delivery, new, &mut records).await {
+            Ok(remaining) => remaining,
+            Err(error) => {
+                self.grants.give_back(delivery.grants);
+                return Err(error);
+            }
+        };
+        let added = if mutant::is_broken(Mutant::GrantToLaterPull) {
+            u64::MAX
+        } else {
+            added
+        };
+        let (mut inner, now) = (served.inner.lock(), Instant::now());
+        let (headers_only, mut router) = (inner.config.0.headers_only, served.jetstream.hub.router.lock());
+        inner.pulls.with_first(added, |pulls| {
             for grant in delivery.grants {
                 new -= usize::from(grant.attempt == 1);
                 let outgoing = records
                     .get(&grant.offset)
                     .map(|record| Outgoing::new(served, record, grant, remaining + new as u64, headers_only));
-                if outgoing.is_some_and(|outgoing| inner.pulls.send(&mut router, &outgoing.message(), now)) {
+                if outgoing.is_some_and(|outgoing| pulls.send(&mut router, &outgoing.message(), now)) {
                     count(&served.jetstream.clients.counters.nats_deliveries);
                 } else {
-                    unsent.push((grant.offset, Ack::Unsent(grant.attempt)));
+                    self.grants.give_back([grant]);
                 }
             }
-        }
-        if unsent.is_empty() {
-            Ok(())
-        } else {
-            self.change(ConsumerOp::Acknowledge(unsent)).await
-        }
+        });
+        Ok(())
+    }
+
+    /// Adds the missing records of a delivery with `new` first attempts, and counts the messages after it.
+    async fn prepare(
+        &mut self,
+        delivery: &Delivery,
+        new: usize,
+        records: &mut BTreeMap<u64, Record>,
+    ) -> Result<u64, ApiError> {
+        let offsets = delivery.grants.iter().map(|grant| grant.offset);
+        let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
+        records.extend(
+            self.served
+                .replica
+                .read_offsets(&self.served.key.0, unread)
+                .await?,
+        );
+        self.remaining(delivery.next, new).await
     }
 
     /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
@@ -359,32 +378,5 @@ impl Courier<'_> {
         let (remaining, was_expensive) = replica.count_wanted(selector, from).await;
         self.counted = was_expensive.then(|| (remaining, Instant::now() + COUNT_LIFETIME));
         Ok(remaining)
-    }
-
-    async fn change(&self, op: ConsumerOp) -> Result<(), ApiError> {
-        let (stream, name) = &self.served.key;
-        self.served
-            .jetstream
-            .commit(stream, StreamOp::Consumer(name.to_string(), op))
-            .await
-            .map(drop)
-    }
-
-    /// Publishes an advisory for each message whose last attempt was not acknowledged.
-    fn advise(&self, exhausted: &[(u64, u64)]) {
-        let (jetstream, (stream, name)) = (&self.served.jetstream, &self.served.key);
-        for (offset, attempts) in exhausted {
-            let advisory = json!({
-                "type": "io.nats.jetstream.advisory.v1.max_deliver",
-                "id": format!("{}-{offset}", self.served.id),
-                "timestamp": time_text(Some(jetstream.clients.stamper.moment().corrected_us)),
-                "stream": **stream,
-                "consumer": **name,
-                "stream_seq": offset,
-                "deliveries": attempts,
-            });
-            let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
-            jetstream.answer(&subject, 0, advisory.to_string().as_bytes());
-        }
     }
 }

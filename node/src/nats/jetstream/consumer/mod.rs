@@ -6,6 +6,7 @@
 
 pub(super) mod acks;
 mod delivery;
+mod grants;
 mod outgoing;
 mod pulls;
 mod request;
@@ -13,7 +14,10 @@ mod request;
 mod tests;
 mod timers;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -52,6 +56,8 @@ pub(super) struct Served {
     is_local: bool,
     /// Locked before the replicated state and before the router.
     inner: Mutex<Inner>,
+    /// Whether the last attempt to deliver has failed.
+    is_failing: AtomicBool,
     has_demand: Notify,
     has_timers: Notify,
     ended: CancellationToken,
@@ -186,6 +192,7 @@ impl JetStream {
                     check_at: Instant::now(),
                     tick_at: None,
                 }),
+                is_failing: AtomicBool::new(false),
                 has_demand: Notify::new(),
                 has_timers: Notify::new(),
                 ended: CancellationToken::new(),

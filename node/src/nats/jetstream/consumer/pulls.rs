@@ -270,6 +270,16 @@ impl Pulls {
         taken
     }
 
+    /// Calls `serve` with only the first `added` requests, as far as they still wait.
+    pub(super) fn with_first(&mut self, added: u64, serve: impl FnOnce(&mut Self)) {
+        let mut later = VecDeque::new();
+        if added < self.added {
+            (self.waiting, later) = self.waiting.drain(..).partition(|pull| pull.serial < added);
+        }
+        serve(self);
+        self.waiting.append(&mut later);
+    }
+
     /// Sends a message to the request whose turn it is. Returns false if no request takes it.
     pub(super) fn send(&mut self, router: &mut Router, message: &Message<'_>, now: Instant) -> bool {
         let size = message.size_bytes();

@@ -106,6 +106,28 @@ fn pulls_take_turns_and_one_without_a_listener_gets_nothing() {
 }
 
 #[test]
+fn a_pull_that_began_after_the_request_gets_none_of_its_messages() {
+    let mut case = Case::new();
+    case.pull("a", "1");
+    let added = case.pulls.added;
+    case.pull("b", "1");
+    let message = Message {
+        subject: "s",
+        reply: "",
+        header_bytes: 0,
+        body: b"",
+    };
+    case.pulls.with_first(added, |pulls| {
+        assert_eq!(
+            [(); 2].map(|()| pulls.send(&mut case.router, &message, case.start)),
+            [true, false]
+        );
+    });
+    assert_eq!(case.received(), ["MSG s 1 0"]);
+    assert_eq!(case.demand(), Demand::Messages(1));
+}
+
+#[test]
 fn only_the_messages_that_fit_are_requested() {
     let mut case = Case::new();
     case.pull("a", r#"{"batch":9,"max_bytes":25}"#);

@@ -1,12 +1,19 @@
 //! The timers of a consumer: pulls expire, idle clients get heartbeats, and an unused consumer is deleted.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 
 use super::{Inner, Served};
-use crate::{leadership::Leader, nats::jetstream::working_leader, platform::runtime};
+use crate::{
+    leadership::Leader,
+    nats::jetstream::working_leader,
+    platform::{
+        mutant::{self, Mutant},
+        runtime,
+    },
+};
 
 /// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
 const CHECKS: u32 = 4;
@@ -24,10 +31,17 @@ impl Served {
         }
     }
 
+    /// Returns whether this node knows that its clients have missed nothing, which is what a heartbeat says. The
+    /// messages of a replicated consumer may go to other nodes, so only a local one must be able to deliver.
+    fn is_informed(&self) -> bool {
+        working_leader(&self.replica) != Leader::Unknown
+            && (self.jetstream.standing.is_current() || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
+            && !(self.is_local && self.is_failing.load(Relaxed))
+    }
+
     /// Does what is due, and returns when to call it again. Returns `None` if the consumer has ended.
     fn tick(&self) -> Option<Instant> {
-        // A heartbeat says that the client has missed nothing. A node without a leader does not know that.
-        let is_informed = working_leader(&self.replica) != Leader::Unknown;
+        let is_informed = self.is_informed();
         let (mut inner, now) = (self.inner.lock(), Instant::now());
         let was_bound = inner.pulls.len() > 0;
         let config = self.config(&mut inner)?;

@@ -1,0 +1,76 @@
+//! Remembers the newest grants of the consumer tasks on other nodes. A node that cannot apply its own request asks the
+//! leader for them, and returns them unsent.
+
+use std::collections::BTreeMap;
+
+use super::mailbox_of;
+use crate::state::{Delivery, Grant};
+
+/// The maximum total weight of the remembered results, which is about 6 MB. Beyond it, the oldest are forgotten, and
+/// their nodes must apply them to learn the grants.
+const MAX_WEIGHT: usize = 1 << 18;
+
+#[derive(Default)]
+pub(super) struct Recent {
+    /// The key in `by_age` of each mailbox's newest result. A task waits for one result at a time.
+    newest: BTreeMap<u64, u64>,
+    /// The receiver and the grants of each result, oldest first.
+    by_age: BTreeMap<u64, (u64, Vec<Grant>)>,
+    added: u64,
+    weight: usize,
+}
+
+/// Returns the memory use of a result, in grants.
+fn weight(grants: &[Grant]) -> usize {
+    grants.len() + 8
+}
+
+impl Recent {
+    pub(super) fn add(&mut self, delivery: Delivery) {
+        self.added += 1;
+        if let Some(age) = self.newest.insert(mailbox_of(delivery.receiver), self.added)
+            && let Some((_, replaced)) = self.by_age.remove(&age)
+        {
+            self.weight -= weight(&replaced);
+        }
+        self.weight += weight(&delivery.grants);
+        self.by_age
+            .insert(self.added, (delivery.receiver, delivery.grants));
+        while self.weight > MAX_WEIGHT
+            && let Some((_, (receiver, oldest))) = self.by_age.pop_first()
+        {
+            self.newest.remove(&mailbox_of(receiver));
+            self.weight -= weight(&oldest);
+        }
+    }
+
+    pub(super) fn grants(&self, receiver: u64) -> Option<&[Grant]> {
+        let (known, grants) = self.by_age.get(self.newest.get(&mailbox_of(receiver))?)?;
+        (*known == receiver).then_some(grants)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_result_of_a_task_is_kept_and_the_oldest_tasks_are_forgotten() {
+        let mut recent = Recent::default();
+        let grant = Grant {
+            offset: 1,
+            attempt: 1,
+            sequence: 1,
+        };
+        let receivers = [1 << 32, 2 << 32, (1 << 32) + 1, (1 << 32) + 2, 3 << 32];
+        for receiver in receivers {
+            recent.add(Delivery {
+                receiver,
+                grants: vec![grant; MAX_WEIGHT / 3],
+                ..Delivery::default()
+            });
+        }
+        let known = receivers.map(|receiver| recent.grants(receiver).is_some());
+        assert_eq!(known, [false, false, false, true, true]);
+    }
+}

@@ -1,0 +1,191 @@
+//! Finds out whether this node keeps up with the leader, and sends its NATS clients elsewhere if it does not.
+//!
+//! A NATS client stays with a node as long as its connection lasts, and takes a heartbeat for proof that it has missed
+//! nothing. So while clients are connected, the node regularly asks the leader for a read index and waits until it has
+//! applied that entry. If no leader answers, no other node is known to be better, and the clients stay.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, timeout},
+};
+use wiber_protocol::membership::Member;
+
+use crate::{
+    leadership::Leader,
+    platform::mutant::{self, Mutant},
+    replica::Replica,
+};
+
+/// A successful check is valid for this multiple of [`crate::timings::Timings::read_index`]. A node that fails every
+/// check for as long sends its clients away.
+const READ_INDEX_TIMEOUTS: u32 = 2;
+
+const DISK_FULL: &str = "the disk is full, so this node does not get the newest messages";
+
+/// The result of one check.
+enum Finding {
+    /// This node has applied everything that was committed when the check began.
+    Current,
+    /// The leader works, but this node cannot follow it, for this reason.
+    Behind(Member, &'static str),
+    Undecided,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Until when the last successful check is valid.
+    current_until: Option<Instant>,
+    /// Since when every check has found this node behind.
+    behind_since: Option<Instant>,
+}
+
+pub(super) struct Standing {
+    /// The names of the other nodes that have a NATS port.
+    others: Vec<String>,
+    known: Mutex<Known>,
+    /// Why this node refuses NATS clients. Each connected client holds a receiver.
+    refusal: watch::Sender<Option<&'static str>>,
+    has_client: Notify,
+}
+
+impl Standing {
+    pub(super) fn new(others: Vec<String>) -> Self {
+        Self {
+            others,
+            known: Mutex::default(),
+            refusal: watch::Sender::new(None),
+            has_client: Notify::new(),
+        }
+    }
+
+    /// Returns whether this node had all committed entries a moment ago.
+    pub(super) fn is_current(&self) -> bool {
+        self.known.lock().current_until > Some(Instant::now())
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.known.lock().behind_since.is_some()
+    }
+
+    pub(super) fn refusal(&self) -> Option<&'static str> {
+        *self.refusal.borrow()
+    }
+
+    /// Waits until the clients must leave. The checks run only while somebody waits here, or this node is behind.
+    pub(super) async fn await_refusal(&self) {
+        let mut refusal = self.refusal.subscribe();
+        self.has_client.notify_one();
+        // The wait cannot fail, because the sender lives as long as `self`.
+        drop(refusal.wait_for(Option::is_some).await);
+    }
+
+    /// Runs forever.
+    pub(super) async fn keep(&self, replica: Arc<Replica>) {
+        let timings = replica.timings;
+        let valid = timings.read_index * READ_INDEX_TIMEOUTS;
+        loop {
+            if self.refusal.receiver_count() == 0 && !self.is_behind() {
+                self.has_client.notified().await;
+            }
+            let began = Instant::now();
+            let (refusal, pause) = match check(&replica).await {
+                Finding::Current => {
+                    *self.known.lock() = Known {
+                        current_until: Some(began + valid),
+                        behind_since: None,
+                    };
+                    (None, timings.read_index / 2)
+                }
+                Finding::Behind(leader, reason) => {
+                    let mut known = self.known.lock();
+                    known.current_until = None;
+                    let has_lasted = known.behind_since.get_or_insert_with(Instant::now).elapsed() >= valid;
+                    drop(known);
+                    let must_leave = has_lasted
+                        && self.is_served_elsewhere(&replica, &leader)
+                        && !mutant::is_broken(Mutant::HeartbeatsWhileBehind);
+                    (must_leave.then_some(reason), timings.heartbeat)
+                }
+                Finding::Undecided => {
+                    self.known.lock().behind_since = None;
+                    (None, timings.heartbeat * 2)
+                }
+            };
+            self.set_refusal(refusal);
+            sleep(pause).await;
+        }
+    }
+
+    fn set_refusal(&self, refusal: Option<&'static str>) {
+        match (self.refusal(), refusal) {
+            (None, None) => return,
+            (Some(_), Some(_)) => {}
+            (None, Some(reason)) => {
+                tracing::warn!(target: "nats", "closing the connections of NATS clients, so that they use another node: {reason}");
+            }
+            (Some(_), None) => tracing::info!(target: "nats", "accepting NATS clients again"),
+        }
+        self.refusal.send_replace(refusal);
+    }
+
+    /// Returns whether the leader, or a node of any majority without this node, has a NATS port.
+    fn is_served_elsewhere(&self, replica: &Replica, leader: &Member) -> bool {
+        let mut voters = replica.raft.state(|state| state.member_list());
+        voters.retain(|member| member.voter);
+        let without_port = voters
+            .iter()
+            .filter(|voter| voter.raft_id != replica.own && !self.others.contains(&voter.id));
+        self.others.contains(&leader.name) || without_port.count() <= voters.len() / 2
+    }
+}
+
+async fn check(replica: &Replica) -> Finding {
+    if replica.out_of_service().is_some() {
+        return Finding::Undecided;
+    }
+    let asked = match replica.leader() {
+        Leader::Own { .. } if replica.await_read_index().await.is_ok() => return Finding::Current,
+        Leader::Own { .. } => return Finding::Undecided,
+        Leader::Other { id, member, .. } => vec![(id, member)],
+        Leader::Unknown => replica.other_members(),
+    };
+    let mut answers: FuturesUnordered<_> = asked
+        .into_iter()
+        .map(|(id, member)| async move { (replica.leaders_read_index(id, &member).await, id, member) })
+        .collect();
+    while let Some((answer, id, leader)) = answers.next().await {
+        let Ok(read_index) = answer else { continue };
+        // Such a follower catches up now and then, because it takes retention's entries with all records before them.
+        if replica.disk_space.is_left_behind_by(id) {
+            return Finding::Behind(leader, DISK_FULL);
+        }
+        let applied = timeout(
+            replica.timings.read_index,
+            replica.await_applied(read_index.index),
+        )
+        .await;
+        return match applied {
+            _ if replica.leader() == Leader::Unknown => {
+                Finding::Behind(leader, "this node gets nothing from the leader")
+            }
+            Ok(()) => Finding::Current,
+            Err(_) if replica.log.log().has_disk_space() => {
+                Finding::Behind(leader, "this node does not have the newest messages")
+            }
+            Err(_) => Finding::Behind(leader, DISK_FULL),
+        };
+    }
+    let is_heard = replica
+        .leader_silence()
+        .is_some_and(|silence| silence.ran < replica.timings.lease());
+    match replica.leader() {
+        Leader::Other { id, member, .. } if is_heard && !replica.links.reaches(id, &member) => {
+            Finding::Behind(member, "this node cannot connect to the leader")
+        }
+        _ => Finding::Undecided,
+    }
+}
