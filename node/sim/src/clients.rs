@@ -1,10 +1,12 @@
 //! The simulated clients. They retry after every fault, and report to the oracle what they sent and received. The
-//! clients in `library` use the client library. All others send the line protocol themselves.
+//! clients in `library` use the client library, and those in `nats` the NATS port. All others send
+//! the line protocol themselves.
 
 mod follower;
 mod history;
 mod library;
 mod member;
+pub(crate) mod nats;
 mod operator;
 mod ordered;
 mod pattern;
@@ -57,12 +59,7 @@ pub struct Clients {
 
 impl Clients {
     pub fn start(cluster: &Cluster, publishers: u64, readers: u64) -> Self {
-        let clients = Self {
-            cluster: cluster.clone(),
-            winding_down: Arc::default(),
-            busy: Arc::new(AtomicU64::new(publishers)),
-            probes: Arc::default(),
-        };
+        let clients = Self::idle(cluster, publishers);
         let format_2_after = cluster.world.settings().format_2_after;
         if let Some(delay) = format_2_after {
             clients.start_format_2(delay);

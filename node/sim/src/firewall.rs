@@ -60,7 +60,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
 }
 
 /// Returns the index and the term of the leader. Returns `None` unless all nodes follow the same leader.
-fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
+pub(crate) fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
     if !cluster.is_whole() {
         return None;
     }

@@ -8,7 +8,11 @@ use wiber_node::{
 };
 use wiber_protocol::config::Retention;
 
-use crate::{faults::Fault, settings::Settings};
+use crate::{
+    faults::Fault,
+    settings::{Nats, Settings},
+    stuck_follower::Cause,
+};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -31,6 +35,14 @@ pub enum Broken {
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
     HandOutUnchecked,
+    /// A node that cannot apply its requests for the messages of a NATS consumer goes on making them.
+    BehindNodePulls,
+    /// A node that is behind keeps its NATS clients, and sends them heartbeats.
+    HeartbeatsWhileBehind,
+    /// A message goes to a pull that began after the message was requested.
+    GrantToLaterPull,
+    /// No disk space is reserved for consuming the messages of work queues.
+    NoRoomToConsume,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which record ids have expired.
@@ -68,6 +80,10 @@ impl Broken {
             Self::DamageNotRepaired => (&[Fault::Rot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
             Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
+            Self::BehindNodePulls
+            | Self::HeartbeatsWhileBehind
+            | Self::GrantToLaterPull
+            | Self::NoRoomToConsume => (&[Fault::Reset], 1_500),
             Self::AcksNotInCheckpoint | Self::ForgottenNotInCheckpoint | Self::GapsNotInCheckpoint => {
                 (&[Fault::Crash], 1_500)
             }
@@ -81,6 +97,7 @@ impl Broken {
             Self::GapsNotInCheckpoint | Self::CleaningSkipsRecord | Self::BatchNotAtomic
         );
         *settings = Settings {
+            nats: None,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -95,6 +112,11 @@ impl Broken {
         match self {
             Self::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
             Self::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
+            Self::BehindNodePulls | Self::GrantToLaterPull => {
+                settings.use_nats(Nats::StuckFollower(Cause::CutOff));
+            }
+            Self::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
+            Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
             _ => {}
         }
@@ -115,6 +137,10 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::AgeByWallClock) => Some(Mutant::AgeByWallClock),
         Some(Broken::BoundTooSmall) => Some(Mutant::BoundTooSmall),
         Some(Broken::HandOutUnchecked) => Some(Mutant::HandOutUnchecked),
+        Some(Broken::BehindNodePulls) => Some(Mutant::BehindNodePulls),
+        Some(Broken::HeartbeatsWhileBehind) => Some(Mutant::HeartbeatsWhileBehind),
+        Some(Broken::GrantToLaterPull) => Some(Mutant::GrantToLaterPull),
+        Some(Broken::NoRoomToConsume) => Some(Mutant::NoRoomToConsume),
         Some(Broken::AcksNotInCheckpoint) => Some(Mutant::AcksNotInCheckpoint),
         Some(Broken::ForgottenNotInCheckpoint) => Some(Mutant::ForgottenNotInCheckpoint),
         Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),

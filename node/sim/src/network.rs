@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use wiber_node::{
     line::{self, Clients},
+    nats::Pipes,
     peer::server::{Server, serve_connection},
     platform::{
         probe_socket::Received,
@@ -79,6 +80,7 @@ pub struct Listening {
     pub process: Arc<dyn Process>,
     pub server: Arc<Server>,
     pub clients: Arc<Clients>,
+    pub nats: Option<Arc<Pipes>>,
     pub ended: CancellationToken,
 }
 
@@ -160,6 +162,19 @@ impl Network {
                 () = line::serve_client(Box::new(read), Box::new(write), listening.clients) => {}
             }
         });
+        Some(near)
+    }
+
+    /// Connects a client to the NATS port of the node at `host`. Returns `None` if that node is not running.
+    pub fn connect_nats(&self, host: usize) -> Option<ClientStream> {
+        let listening = self.0.state.lock().hosts[host].listening.clone()?;
+        let (near, far) = tokio::io::duplex(CLIENT_BUFFER_BYTES);
+        let (read, write) = tokio::io::split(far);
+        let serving = listening.nats?.serve(Box::new(read), Box::new(write));
+        runtime::spawn_in(
+            &listening.process,
+            listening.ended.run_until_cancelled_owned(serving),
+        );
         Some(near)
     }
 

@@ -8,6 +8,7 @@ mod clocks;
 mod groups;
 mod log;
 mod matching;
+mod nats;
 mod short;
 mod shown;
 mod topics;
@@ -23,6 +24,7 @@ use wiber_protocol::{
     record::Record,
 };
 
+pub(crate) use self::nats::{Delivered, StreamMessage};
 use self::{
     groups::Book,
     log::{CommittedLog, Stored},
@@ -119,6 +121,7 @@ struct Inner {
     histories: Histories,
     book: Book,
     requests: Requests,
+    streams: nats::Streams,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,
@@ -391,6 +394,7 @@ impl Oracle {
         inner.histories.check(world);
         inner.settle_groups(world);
         inner.settle_expired(world);
+        inner.streams.settle(world);
     }
 
     /// Returns the number of log entries that are known to be committed.

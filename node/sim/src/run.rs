@@ -21,10 +21,12 @@ use crate::{
     count::{Count, Counters},
     dice::Dice,
     faults::Faults,
-    firewall, full_disk, fuzz,
+    firewall, full_disk, full_work_queue, fuzz,
     mutants::{self, Broken},
     network::Noise,
-    process, restored, say, settle,
+    process, restored, say,
+    settings::Nats,
+    settle, stuck_follower,
     world::World,
 };
 
@@ -238,8 +240,12 @@ async fn whole(world: &World) {
             host.release();
         });
     }
+    if world.settings().nats == Some(Nats::FullWorkQueue) {
+        return full_work_queue::run(&cluster).await;
+    }
     // Log format 2 brings clients of its own. The others are then fewer, so that all simulations take about equally long.
     let clients = match world.settings().format_2_after {
+        _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };
@@ -294,6 +300,9 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     }
     cluster.heal();
     say!(world, "RUN", "all faults ended");
+    if let Some(Nats::StuckFollower(cause)) = world.settings().nats {
+        stuck_follower::run(cluster, clients, cause).await;
+    }
     if dice.permille(250) {
         firewall::run(cluster, clients).await;
     }

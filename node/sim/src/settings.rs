@@ -8,9 +8,23 @@ use wiber_protocol::config::Retention;
 use crate::{
     dice::Dice,
     faults::{self, Fault},
+    stuck_follower::Cause,
 };
 
+/// How a simulation uses the NATS port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Nats {
+    /// NATS clients replace most other clients.
+    Clients,
+    /// The same, and after the other faults a follower cannot write.
+    StuckFollower(Cause),
+    /// The scenario of [`crate::full_work_queue`] replaces all clients and faults.
+    FullWorkQueue,
+}
+
 pub(crate) struct Settings {
+    /// `None` if the nodes have no NATS port.
+    pub nats: Option<Nats>,
     pub nodes: u16,
     /// Whether the last node joins after the others have formed the cluster.
     pub has_latecomer: bool,
@@ -32,6 +46,25 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn of(seed: u64) -> Self {
+        let mut settings = Self::without_nats(seed);
+        match Dice::new(seed, "nats", 0).between(0, 100) {
+            0..8 => settings.use_nats(Nats::Clients),
+            8..12 => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
+            12..16 => settings.use_nats(Nats::StuckFollower(Cause::CutOff)),
+            16..19 => settings.use_nats(Nats::FullWorkQueue),
+            _ => {}
+        }
+        settings
+    }
+
+    /// The first stream switches the log to format 2, without the clients of that format.
+    pub(crate) fn use_nats(&mut self, nats: Nats) {
+        (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
+        self.window = WindowLimits::DEFAULT;
+        self.has_latecomer &= nats != Nats::FullWorkQueue;
+    }
+
+    fn without_nats(seed: u64) -> Self {
         let dice = Dice::new(seed, "settings", 0);
         let format_2_after = dice
             .pick(&[None, None, None, Some(0), Some(0), Some(4)])
@@ -49,6 +82,7 @@ impl Settings {
             &[200, 600, 1_500]
         };
         Self {
+            nats: None,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

@@ -20,12 +20,17 @@ const CLOCKS: Duration = Duration::from_secs(20);
 /// `was_ahead` tells whether cluster time was ahead when the faults ended.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     let world = &cluster.world;
-    if world.oracle().is_format_2() != world.settings().format_2_after.is_some() {
+    let (has_topics, has_nats) = (
+        world.settings().format_2_after.is_some(),
+        world.settings().nats.is_some(),
+    );
+    if world.oracle().is_format_2() != (has_topics || has_nats) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
-    if world.oracle().is_format_2()
-        && let Err(reason) = settle_format_2(cluster, clients).await
-    {
+    if has_nats && let Err(reason) = clients.settle_nats().await {
+        return world.fail(reason);
+    }
+    if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {
         return world.fail(reason);
     }
     if let Err(reason) = settle(cluster).await {

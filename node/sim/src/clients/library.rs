@@ -71,7 +71,7 @@ impl Clients {
 
     /// Returns whether this simulation has servers that reply to requests.
     fn has_servers(&self) -> bool {
-        self.dice("servers", 0).permille(400)
+        self.cluster.world.settings().nats.is_none() && self.dice("servers", 0).permille(400)
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_node::{
     clock::Lamport,
     identity::Identity,
+    nats::Pipes,
     node::{self, Node, Start},
     platform::{
         atomic_file::DiskFiles,
@@ -22,7 +23,7 @@ use wiber_node::{
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 
 use super::{Host, Running};
-use crate::{count::Count, dice::Dice, disk::SimDisk, network::Listening};
+use crate::{count::Count, dice::Dice, disk::SimDisk, full_work_queue, network::Listening, settings::Nats};
 
 /// Size of a log segment. This size and `HOT_TAIL_BYTES` are small, so that even a short simulation has many segments,
 /// and some records are read from files instead of memory.
@@ -91,6 +92,7 @@ impl Host {
             machine,
             own: node::member(&config.nodes[self.index]),
             host_names: Vec::new(),
+            // The port is started below, without the connections for core messages between the nodes.
             nats: None,
             warnings: Vec::new(),
             config,
@@ -109,12 +111,7 @@ impl Host {
             lag_records: LAG_RECORDS,
             first_log_format: self.first_log_format.load(Relaxed),
             cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
-            log_options: LogOptions {
-                segment_bytes: SEGMENT_BYTES,
-                hot_tail_bytes: HOT_TAIL_BYTES,
-                fill_bytes: FILL_BYTES,
-                ..LogOptions::new(Stamp::default())
-            },
+            log_options: self.log_options(),
             lamport,
             clock: running.cluster_clock.clone(),
             run_seed: running.process.random_u64(),
@@ -130,11 +127,37 @@ impl Host {
                 process: running.process.clone(),
                 server: node.server(),
                 clients: node.clients(),
+                nats: self.start_nats(&node, &ended),
                 ended: ended.clone(),
             },
         );
         self.world.count(Count::Recovered);
         node.live(&running.stop, &ended).await
+    }
+
+    fn log_options(&self) -> LogOptions {
+        let mut options = LogOptions {
+            segment_bytes: SEGMENT_BYTES,
+            hot_tail_bytes: HOT_TAIL_BYTES,
+            fill_bytes: FILL_BYTES,
+            ..LogOptions::new(Stamp::default())
+        };
+        if self.is_watched.load(Relaxed) && self.world.settings().nats == Some(Nats::FullWorkQueue) {
+            options.reserve_bytes = full_work_queue::RESERVE_BYTES;
+        }
+        options
+    }
+
+    fn start_nats(&self, node: &Node, ended: &CancellationToken) -> Option<Arc<Pipes>> {
+        self.world.settings().nats?;
+        let names = self.config.nodes.iter().map(|node| node.id.clone());
+        let others = names.filter(|name| *name != self.name).collect();
+        Some(Pipes::start(
+            node.server().nats.clone(),
+            node.clients(),
+            others,
+            ended.clone(),
+        ))
     }
 
     /// Returns a function that runs the log's writer as a simulated task. The task sleeps before each write, like a

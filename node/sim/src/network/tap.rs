@@ -23,6 +23,9 @@ impl Network {
                 self.0.world.count(Count::CleanedSnapshot);
             }
         }
+        if matches!(&frame.body, Body::Response(Response::Grants(Some(grants))) if !grants.is_empty()) {
+            self.0.world.count(Count::GrantsFetched);
+        }
         if let Body::Request(Request::Append(append) | Request::Heartbeat(append)) = &frame.body {
             self.0
                 .world

@@ -87,6 +87,26 @@ fn delivering_a_finished_group_record_is_detected() {
 }
 
 #[test]
+fn a_node_that_pulls_while_it_is_behind_is_detected() {
+    is_detected(Broken::BehindNodePulls);
+}
+
+#[test]
+fn a_heartbeat_that_hides_an_update_is_detected() {
+    is_detected(Broken::HeartbeatsWhileBehind);
+}
+
+#[test]
+fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
+    is_detected(Broken::GrantToLaterPull);
+}
+
+#[test]
+fn a_full_work_queue_that_cannot_be_consumed_is_detected() {
+    is_detected(Broken::NoRoomToConsume);
+}
+
+#[test]
 fn acknowledgements_missing_in_a_checkpoint_are_detected() {
     is_detected(Broken::AcksNotInCheckpoint);
 }

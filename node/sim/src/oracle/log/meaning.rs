@@ -92,6 +92,12 @@ impl Inner {
             world.count(Count::ExpiredWhileIdle);
         }
         for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
+            if let Some(is_stored) = self.streams.apply(world, &records[0]) {
+                if is_stored {
+                    self.log.lamport = records[0].lamport.max(self.log.lamport + 1);
+                }
+                continue;
+            }
             if records[0].group_op.is_none() && self.requests.contains(&records[0].id) {
                 self.request(world, at, records);
                 continue;

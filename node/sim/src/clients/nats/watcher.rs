@@ -1,0 +1,74 @@
+//! Watches a bucket with an ordered consumer. A heartbeat must not hide an update.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde_json::json;
+
+use super::{BUCKET, KEYS, MS, Program};
+use crate::{count::Count, say};
+
+const HEARTBEAT_MS: u64 = 100;
+/// At a heartbeat, the watcher must have every update that was known this long ago (`docs/nats.md` says two seconds).
+const STALE_US: u64 = 2_000_000 + 2 * HEARTBEAT_MS * 1_000;
+/// The watcher gives up a node that is silent for so long.
+const SILENCE: Duration = Duration::from_secs(1);
+/// The id of the inbox for the deliveries. Requests have higher ids.
+const DELIVERIES: u64 = 0;
+
+impl Program {
+    pub(crate) async fn watch(mut self) {
+        loop {
+            self.watch_once().await;
+        }
+    }
+
+    async fn watch_once(&mut self) -> Option<()> {
+        let mut conn = self.connection().await;
+        let config = json!({
+            "deliver_subject": conn.inbox(DELIVERIES),
+            "deliver_policy": "last_per_subject",
+            "filter_subject": "$KV.b.>",
+            "ack_policy": "none",
+            "mem_storage": true,
+            "flow_control": true,
+            "idle_heartbeat": HEARTBEAT_MS * MS,
+        });
+        conn.api(
+            &format!("CONSUMER.CREATE.{BUCKET}"),
+            &json!({ "stream_name": BUCKET, "config": config }),
+        )
+        .await?;
+        conn.subscribe(DELIVERIES).await?;
+        let (world, node) = (self.world(), conn.node.clone());
+        let (mut seen, mut last, mut heard_us) = (BTreeMap::new(), (0, 0), world.now_us());
+        while self.home.is_some() || !self.dice.permille(20) {
+            let received = conn.next(SILENCE).await?;
+            // A process that was paused may have held the message back.
+            let is_punctual =
+                world.now_us() - std::mem::replace(&mut heard_us, world.now_us()) < 2 * HEARTBEAT_MS * 1_000;
+            if let Some(update) = received.delivered(BUCKET) {
+                say!(world, self.name, "watches {update:?} through {node}");
+                if update.number != last.0 + 1 || update.sequence <= last.1 {
+                    world.fail(format!(
+                        "{node} sent a watcher {update:?} after the delivery and the sequence {last:?}"
+                    ));
+                }
+                last = (update.number, update.sequence);
+                self.oracle()
+                    .nats_claims(world, &node, &update.message, Some(update.sequence));
+                seen.insert(update.message.subject, update.sequence);
+            } else if received.status() == Some(100) && is_punctual {
+                world.count(Count::NatsHeartbeat);
+                for key in KEYS {
+                    let known = self.oracle().nats_floor(key, heard_us.saturating_sub(STALE_US));
+                    if seen.get(key).copied().unwrap_or(0) < known {
+                        world.fail(format!(
+                            "{node} sent a watcher a heartbeat instead of revision {known} of {key}"
+                        ));
+                    }
+                }
+            }
+        }
+        Some(())
+    }
+}

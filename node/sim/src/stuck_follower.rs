@@ -1,0 +1,150 @@
+//! Checks a follower that cannot write, in a cluster without other faults. Its disk is full, or the others cannot connect
+//! to it. It still reaches the leader, so it can take messages that it cannot deliver.
+//!
+//! - The follower sends its NATS clients away, and accepts them again when it has caught up.
+//! - Meanwhile every message reaches a client, even if its consumer makes only one attempt.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_node::leadership::Leader;
+
+use crate::{
+    clients::{
+        Clients,
+        nats::{Conn, Consumer, STREAM},
+    },
+    cluster::Cluster,
+    count::Count,
+    dice::Dice,
+    firewall::followed_by_all,
+    host::Host,
+    run::{PROGRESS, until},
+    say,
+};
+
+const PAUSE: Duration = Duration::from_millis(50);
+/// The time for the clients to connect to the follower, and for the effects of earlier faults to end.
+const CALM: Duration = Duration::from_secs(1);
+/// The time for the follower to refuse NATS clients, and then for each consumer to deliver the messages.
+const BOUND: Duration = Duration::from_secs(10);
+
+/// Why the follower cannot write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    FullDisk,
+    CutOff,
+}
+
+pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
+    let (world, dice) = (
+        &cluster.world,
+        Dice::new(cluster.world.seed(), "stuck follower", 0),
+    );
+    let mut agreed = None;
+    let is_ready = until(|| {
+        agreed = followed_by_all(cluster)
+            .filter(|_| cluster.may_lose_a_node() && world.oracle().nats_end(STREAM) > 0);
+        agreed.is_some()
+    });
+    let (Ok(()), Some((leader, term))) = (timeout(PROGRESS, is_ready).await, agreed) else {
+        return world.fail("a healthy cluster has no leader, or stores no NATS messages".to_owned());
+    };
+    let size = cluster.hosts.len();
+    let follower = (leader + 1 + dice.index(size - 1)) % size;
+    let host = &cluster.hosts[follower];
+    let program = |kind| {
+        let mut program = clients.nats(kind);
+        program.home = Some(follower);
+        program
+    };
+    let workers = Consumer::OF_STREAM.map(|consumer| tokio::spawn(program("nwork").work(consumer)));
+    let watcher = tokio::spawn(program("nwatch").watch());
+    let _stay_until_the_end: Vec<_> = workers
+        .into_iter()
+        .chain([watcher])
+        .map(AbortOnDropHandle::new)
+        .collect();
+    sleep(CALM).await;
+
+    let first = world.oracle().nats_end(STREAM) + 1;
+    say!(world, "RUN", "{} cannot write: {cause:?}", host.name);
+    let checked = match cause {
+        Cause::FullDisk => {
+            world.count(Count::FollowerFull);
+            tokio::select! {
+                biased;
+                never = keep_full(host) => never,
+                checked = check(cluster, host, first) => checked,
+            }
+        }
+        Cause::CutOff => {
+            world.count(Count::FollowerCutOff);
+            // These cuts outlast the acknowledgement timeout, and mostly end before the follower returns its grants.
+            for _ in 0..3 {
+                cut_off(cluster, host).await;
+                sleep(dice.pause(200, 600)).await;
+                cluster.network.reject(follower, false);
+                sleep(CALM).await;
+            }
+            cut_off(cluster, host).await;
+            check(cluster, host, first).await
+        }
+    };
+    // A change of the leader may lose a message that is delivered at most once.
+    let is_same_term = cluster.hosts[leader]
+        .replica()
+        .is_some_and(|replica| replica.followed() == Leader::Own { term });
+    if is_same_term && let Err(reason) = checked {
+        return world.fail(format!("{} cannot write, and {reason}", host.name));
+    }
+    cluster.network.reject(follower, false);
+    host.set_free_bytes(None);
+    say!(world, "RUN", "{} can write again", host.name);
+    if timeout(PROGRESS, await_accepting(cluster, host, true))
+        .await
+        .is_err()
+    {
+        world.fail(format!("{} can write again, but refuses NATS clients", host.name));
+    }
+}
+
+/// Takes away the space that cleaning frees.
+async fn keep_full(host: &Host) -> ! {
+    loop {
+        host.set_free_bytes(Some(0));
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Cuts the follower off at the worst moment: it has just applied a message, and is about to request it.
+async fn cut_off(cluster: &Cluster, host: &Host) {
+    let end = || Some(host.replica()?.state.read().topics.high_watermark(STREAM));
+    let (before, began) = (end(), Instant::now());
+    while end() == before && began.elapsed() < CALM {
+        sleep(Duration::from_millis(1)).await;
+    }
+    cluster.network.reject(host.index, true);
+}
+
+/// Checks the follower's refusal, and the deliveries of the messages from `first` on.
+async fn check(cluster: &Cluster, host: &Host, first: u64) -> Result<(), String> {
+    let oracle = cluster.world.oracle();
+    let refusal = timeout(BOUND, await_accepting(cluster, host, false)).await;
+    refusal.map_err(|_| "still accepts NATS clients")?;
+    cluster.world.count(Count::NatsSentAway);
+    let sequences = first..=oracle.nats_end(STREAM);
+    for consumer in Consumer::OF_STREAM {
+        let lost = || oracle.nats_undelivered(consumer.name(), sequences.clone());
+        let delivered = timeout(BOUND, until(|| lost().is_none())).await;
+        delivered.map_err(|_| format!("{consumer:?} has sent message {:?} to no client", lost()))?;
+    }
+    Ok(())
+}
+
+async fn await_accepting(cluster: &Cluster, host: &Host, accepts: bool) {
+    while Conn::open(cluster, host.index, "probe").await.is_some() != accepts {
+        sleep(PAUSE).await;
+    }
+}
