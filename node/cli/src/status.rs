@@ -201,7 +201,11 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
         };
         escaped(&serde_json::to_string(&document)?) + "\n"
     } else {
-        table::table(&report.rows, &report.verdict, style)
+        let open = report.rows.iter().find_map(|row| row.status()?.open_log_format);
+        let hint = open.map(|format| {
+            format!("every member reads log format {format}; `wiber switch-format` switches to it for good\n")
+        });
+        table::table(&report.rows, &report.verdict, style) + &hint.unwrap_or_default()
     })
 }
 

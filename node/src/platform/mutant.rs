@@ -43,6 +43,8 @@ pub enum Mutant {
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
     GapsNotInCheckpoint,
+    /// A checkpoint omits the unfinished sweeps, so a purge stops half way after a restart.
+    SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
     /// The records of an atomic batch are stored or refused one by one.

@@ -349,7 +349,13 @@ impl State {
             },
             groups: self.groups.clone(),
             streams: self.streams.clone(),
-            sweeps: self.is_format_3.then(|| self.sweeps.clone()),
+            sweeps: self.is_format_3.then(|| {
+                if mutant::is_broken(Mutant::SweepsNotInCheckpoint) {
+                    Sweeps::default()
+                } else {
+                    self.sweeps.clone()
+                }
+            }),
         }
     }
 }

@@ -7,3 +7,4 @@ mod fuzz;
 mod healthy;
 mod mutants;
 mod restored;
+mod sweeps;

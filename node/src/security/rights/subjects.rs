@@ -84,6 +84,7 @@ impl<'a> SubjectUse<'a> {
             | Command::Nack { .. }
             | Command::Topics { .. }
             | Command::Groups { .. }
+            | Command::Origin { .. }
             | Command::Nodes
             | Command::Ping
             | Command::Quit => return None,
