@@ -10,7 +10,10 @@ mod tests;
 
 use std::{
     pin::pin,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -20,7 +23,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-pub(crate) use self::account::{Account, Charge};
+pub(crate) use self::account::{Account, Charge, Room};
 use crate::metrics::{Counters, count};
 
 /// Maximum total size of the output that waits for clients, in bytes.
@@ -28,6 +31,8 @@ pub(crate) const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
 /// messages, so that they never queue behind a crowd of large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
+/// A wait for room disconnects nobody while the output leaves this much for reads: then the room is only reserved.
+const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -45,6 +50,8 @@ pub(crate) trait Holder: Send + Sync {
 pub struct OutputBudget {
     /// [`Counters::output_bytes`] is the total.
     pub(crate) counters: Arc<Counters>,
+    /// The memory that is reserved for pages that are being read. Most of it is never used, so it only delays other reads.
+    reserved: AtomicUsize,
     holders: Mutex<Vec<Weak<dyn Holder>>>,
     /// Those who wait for memory take turns. Only the first of them watches the total.
     turn: Semaphore,
@@ -61,6 +68,7 @@ impl OutputBudget {
     pub fn new(counters: Arc<Counters>) -> Self {
         Self {
             counters,
+            reserved: AtomicUsize::new(0),
             holders: Mutex::default(),
             turn: Semaphore::new(1),
             released: Notify::new(),
@@ -78,6 +86,15 @@ impl OutputBudget {
 
     pub(crate) fn release(&self, bytes: usize) {
         self.counters.output_bytes.fetch_sub(bytes, Relaxed);
+        self.wake();
+    }
+
+    fn end_reservation(&self, bytes: usize) {
+        self.reserved.fetch_sub(bytes, Relaxed);
+        self.wake();
+    }
+
+    fn wake(&self) {
         if self.is_awaited() {
             self.released.notify_one();
         }
@@ -117,12 +134,11 @@ impl OutputBudget {
     }
 
     fn try_add(&self, bytes: usize, max_bytes: usize) -> bool {
-        let within = |total: usize| Some(total + bytes).filter(|total| *total <= max_bytes);
-        let total = &self.counters.output_bytes;
-        total.fetch_update(Relaxed, Relaxed, within).is_ok()
+        let within = |reserved: usize| Some(reserved + bytes).filter(|all| self.bytes() + all <= max_bytes);
+        self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
     }
 
-    /// Adds `bytes` if there is room. A large page must not overtake those that wait.
+    /// Reserves `bytes` if there is room. A large page must not overtake those that wait.
     fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
         if is_small {
             self.try_add(bytes, MAX_BYTES)
@@ -131,14 +147,19 @@ impl OutputBudget {
         }
     }
 
-    /// Waits for room and adds `bytes`.
+    /// Waits for room and reserves `bytes`.
     async fn reserve(&self, bytes: usize) {
         let _turn = self.turn.acquire().await;
         let mut next_search = Instant::now();
         while !self.try_add(bytes, LARGE_PAGES_BYTES) {
             let now = Instant::now();
             if now >= next_search {
-                next_search = self.disconnect_stalled(now);
+                let is_taken = self.bytes() + bytes.max(READS_BYTES) > LARGE_PAGES_BYTES;
+                next_search = if is_taken {
+                    self.disconnect_stalled(now)
+                } else {
+                    now + PATIENCE
+                };
             } else {
                 // Both outcomes lead to another attempt.
                 drop(timeout_at(next_search, pin!(self.released.notified())).await);
@@ -154,7 +175,7 @@ impl OutputBudget {
                 self.disconnect(&*stalled);
                 now
             }
-            Some((.., since)) => since + PATIENCE,
+            Some((.., since)) => since.min(now) + PATIENCE,
             None => now + PATIENCE,
         }
     }

@@ -38,13 +38,31 @@ pub(crate) const QUEUED_FORWARDS: usize = 64;
 pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;
 /// Maximum number of batches that the leader has proposed and not applied yet.
 pub(crate) const BATCHES_IN_FLIGHT: usize = 4;
-/// A batch is full when it contains this number of records, or when it reaches [`BATCH_BYTES`]. A batch may exceed
+/// A batch is full when its records have this [`weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
 /// these limits, because a submission is never split.
 pub(crate) const BATCH_RECORDS: usize = 4_096;
 /// A batch is full when its records reach this size in bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
+pub(crate) fn weight(record: &Record) -> usize {
+    let Some(extras) = record.extras.as_deref() else {
+        return 1;
+    };
+    let visits_keys = extras.stream_message.as_ref().is_some_and(|message| {
+        let expected = message.expect_subject.as_ref();
+        message.rollup.is_some() || expected.is_some_and(|(subjects, _)| !subjects.is_literal())
+    });
+    match extras.stream_op.as_deref() {
+        Some(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
+        Some(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
+        Some(_) => 512,
+        None if visits_keys => 32,
+        None => 1,
+    }
+}
 
 /// The result of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,6 +154,8 @@ struct PendingBatch {
     records: Vec<Record>,
     /// The total size of the records.
     bytes: usize,
+    /// The sum of their [`weight`]s.
+    weight: usize,
     /// The original positions of the records that were taken out because they need log format 2, in rising order.
     refused: Vec<usize>,
 }
@@ -147,6 +167,7 @@ impl PendingBatch {
             return;
         }
         self.bytes += submission.bytes();
+        self.weight += submission.records.iter().map(weight).sum::<usize>();
         let records = std::mem::take(&mut submission.records);
         self.submissions.push((records.len(), submission));
         self.records.extend(records);
@@ -163,7 +184,7 @@ impl PendingBatch {
     }
 
     fn is_full(&self) -> bool {
-        self.records.len() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES
+        self.weight >= BATCH_RECORDS || self.bytes >= BATCH_BYTES
     }
 
     /// Returns whether all submitters have stopped waiting.

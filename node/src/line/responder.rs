@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     consumer_groups::Membership,
-    output_budget::{Account, Charge},
+    output_budget::{Account, Charge, Room},
     platform::pauses::share_thread,
     replica::Replica,
     security::Rights,
@@ -35,6 +35,8 @@ use crate::{
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
+/// A client counts as reading each time that it has taken this many bytes.
+const PROGRESS_BYTES: usize = 128 << 10;
 /// Maximum capacity that the output buffer keeps after a flush, in bytes.
 const KEPT_OUT_BYTES: usize = 4 << 10;
 /// Maximum number of pages that wait to be written to one client. At this limit, the client's subscriptions pause.
@@ -142,7 +144,7 @@ type Queued = (Delivery, Charge);
 
 impl Pages {
     /// Waits until the next page may be read. The result must be kept until the page is complete.
-    pub(super) async fn room(&self) -> Charge {
+    pub(super) async fn room(&self) -> Room {
         share_thread().await;
         self.account.room_for_page().await
     }
@@ -247,7 +249,10 @@ impl Responder {
         if !self.out.is_empty() {
             let account = &self.pages.account;
             let _charge = (self.out.capacity() > KEPT_OUT_BYTES).then(|| account.charge(self.out.capacity()));
-            self.write.write_all(&self.out).await?;
+            for part in self.out.chunks(PROGRESS_BYTES) {
+                account.writing();
+                self.write.write_all(part).await?;
+            }
             self.write.flush().await?;
             account.written(self.out.len());
             self.out.clear();

@@ -1,21 +1,13 @@
-//! Decides whether a batch has a use for a newer log format.
+//! Decides whether a batch for a log in format 1 has a use for format 2.
 
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
 };
 
-use wiber_protocol::{
-    record::Record,
-    stream_op::StreamOp,
-    topic_op::{CONVERSATION_PREFIX, TopicOp},
-    upkeep::ClusterLimits,
-};
+use wiber_protocol::{record::Record, topic_op::CONVERSATION_PREFIX, upkeep::ClusterLimits};
 
-use crate::{
-    publish::BATCHES_IN_FLIGHT,
-    state::{SMALL_RECORDS, State, Table, Topic, Topics},
-};
+use crate::{publish::BATCHES_IN_FLIGHT, state::Topics};
 
 /// The log switches before it has more topics than this.
 const SWITCH_TOPICS: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;
@@ -28,21 +20,6 @@ pub(crate) enum Demand {
     Preferred,
     /// Format 1 cannot store some of the records.
     Required,
-}
-
-impl Demand {
-    /// Returns whether the batch has a deletion that would stop the nodes for a while before log format 3.
-    pub(crate) fn wants_sweep(records: &[Record], state: &State) -> bool {
-        records.iter().any(|record| {
-            let (extras, name) = (record.extras(), &*record.topic);
-            let (stream_op, topic_op) = (extras.stream_op.as_deref(), extras.topic_op.as_ref());
-            let is_partial = matches!(topic_op, Some(TopicOp::Purge { before, key }) if before.is_some() || key.is_some())
-                || matches!(stream_op, Some(StreamOp::Purge { filter, before, keep }) if filter.is_some() || *before < u64::MAX || *keep > 0);
-            let is_deletion = matches!(topic_op, Some(TopicOp::Delete)) || matches!(stream_op, Some(StreamOp::Delete));
-            let rows = || state.topics.get(name).and_then(Topic::table).map_or(0, Table::records);
-            (is_partial && rows() > SMALL_RECORDS) || (is_deletion && state.delayed.count_in(name) > SMALL_RECORDS)
-        })
-    }
 }
 
 /// The topics that each of the latest batches creates. These batches may not be applied yet.

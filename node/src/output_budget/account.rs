@@ -1,6 +1,6 @@
 //! One connection's share of the output budget, for output that can wait before it is read from the log.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -20,6 +20,9 @@ const AHEAD_BYTES: usize = 8 << 20;
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// A client whose last output was smaller counts as a reader of small pages.
 const SMALL_BYTES: usize = 256 << 10;
+/// Output that waits because the node is busy with an answer gets this much more time. It must not wait for ever, because
+/// the answer may itself wait for room.
+const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Account {
     budget: Arc<OutputBudget>,
@@ -32,6 +35,10 @@ pub(crate) struct Account {
 
 struct Held {
     bytes: usize,
+    /// The number of pages that are being read.
+    reads: usize,
+    /// Whether output waits for the client, and not for the node.
+    is_writing: bool,
     /// When the client last took its output, or when the account was last empty.
     since: Instant,
     reads_small_pages: bool,
@@ -52,9 +59,21 @@ impl Drop for Charge {
             held.bytes -= self.bytes;
             account.budget.release(self.bytes);
         }
-        if account.turn.available_permits() == 0 {
-            account.released.notify_one();
-        }
+        account.wake();
+    }
+}
+
+/// Memory that is reserved for reading a page until this value is dropped.
+pub(crate) struct Room {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.account.held.lock().reads -= 1;
+        self.account.budget.end_reservation(self.bytes);
+        self.account.wake();
     }
 }
 
@@ -64,6 +83,8 @@ impl Account {
             budget: budget.clone(),
             held: Mutex::new(Held {
                 bytes: 0,
+                reads: 0,
+                is_writing: false,
                 since: Instant::now(),
                 reads_small_pages: false,
                 is_closed: false,
@@ -77,7 +98,7 @@ impl Account {
     }
 
     /// Waits until a subscription may read its next page: the client keeps up, and the node has room.
-    pub(crate) async fn room_for_page(self: &Arc<Self>) -> Charge {
+    pub(crate) async fn room_for_page(self: &Arc<Self>) -> Room {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
             return self.room_for_answer(0).await;
         }
@@ -94,25 +115,44 @@ impl Account {
 
     /// Waits until the node has room to read a page and to keep `kept_bytes` beside it. It does not wait for the
     /// connection's other output, which is written only after the answer.
-    pub(crate) async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Charge {
+    pub(crate) async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Room {
         let bytes = READ_BYTES + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;
         if !self.budget.try_reserve(bytes, is_small) {
             Box::pin(self.budget.reserve(bytes)).await;
         }
-        self.take_over(bytes)
+        self.held.lock().reads += 1;
+        let account = self.clone();
+        Room { account, bytes }
     }
 
     /// Counts output that exists already, even beyond the limit.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        self.budget.add(bytes);
-        self.take_over(bytes)
+        let mut held = self.held.lock();
+        if !held.is_closed {
+            if held.bytes == 0 {
+                held.since = Instant::now();
+            }
+            held.bytes += bytes;
+            self.budget.add(bytes);
+        }
+        let account = self.clone();
+        Charge { account, bytes }
     }
 
-    /// Notes that the client has taken `bytes` of output.
+    /// Notes that the node begins to write the next part of its output. The client has taken all earlier parts.
+    pub(crate) fn writing(&self) {
+        let mut held = self.held.lock();
+        held.is_writing = true;
+        if held.bytes > 0 {
+            held.since = Instant::now();
+        }
+    }
+
+    /// Notes that the client has taken the whole output, which had `bytes`.
     pub(crate) fn written(&self, bytes: usize) {
         let mut held = self.held.lock();
-        held.reads_small_pages = bytes < SMALL_BYTES;
+        (held.is_writing, held.reads_small_pages) = (false, bytes < SMALL_BYTES);
         if held.bytes > 0 {
             held.since = Instant::now();
         }
@@ -124,30 +164,27 @@ impl Account {
     }
 
     fn may_read_ahead(&self) -> bool {
-        let held_bytes = self.held.lock().bytes;
+        let held = self.held.lock();
+        let held_bytes = held.bytes + held.reads * READ_BYTES;
         held_bytes == 0 || (held_bytes < AHEAD_BYTES && self.budget.bytes() < SCARCE_BYTES)
     }
 
-    /// Moves bytes that were added to the total into this account.
-    fn take_over(self: &Arc<Self>, bytes: usize) -> Charge {
-        let mut held = self.held.lock();
-        if held.is_closed {
-            self.budget.release(bytes);
-        } else {
-            if held.bytes == 0 {
-                held.since = Instant::now();
-            }
-            held.bytes += bytes;
+    fn wake(&self) {
+        if self.turn.available_permits() == 0 {
+            self.released.notify_one();
         }
-        let account = self.clone();
-        Charge { account, bytes }
     }
 }
 
 impl Holder for Account {
     fn waiting(&self) -> Option<(usize, Instant)> {
         let held = self.held.lock();
-        (held.bytes > 0).then_some((held.bytes, held.since))
+        let more = if held.is_writing {
+            Duration::ZERO
+        } else {
+            BUSY_PATIENCE
+        };
+        (held.bytes > 0).then(|| (held.bytes, held.since + more))
     }
 
     fn disconnect(&self, _: &Counters) {

@@ -7,7 +7,8 @@ async fn stall(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, Charge)> {
     let mut stalled = Vec::new();
     for _ in 0..LARGE_PAGES_BYTES / READ_BYTES {
         let account = Account::open(budget);
-        let page = account.room_for_page().await;
+        let page = account.charge(READ_BYTES);
+        account.writing();
         stalled.push((account, page));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -26,10 +27,10 @@ async fn only_the_client_that_has_not_read_for_longest_makes_room_and_only_when_
     tokio::time::sleep(10 * PATIENCE).await;
     assert!(disconnected(&stalled).is_empty());
 
-    stalled[0].0.written(READ_BYTES);
+    stalled[0].0.writing();
     let page = Account::open(&budget).room_for_page().await;
     assert_eq!(disconnected(&stalled), [1]);
-    assert_eq!(budget.bytes(), LARGE_PAGES_BYTES);
+    assert_eq!(budget.bytes(), LARGE_PAGES_BYTES - READ_BYTES);
     assert_eq!(budget.counters.slow_clients.load(Relaxed), 1);
     drop((page, stalled));
     assert_eq!(budget.bytes(), 0);
@@ -69,4 +70,19 @@ async fn many_subscriptions_of_one_client_share_one_limit() {
     assert!(account.room_for_answer(0).now_or_never().is_some());
     pages.pop();
     assert!(next.now_or_never().is_some());
+}
+
+/// Regression test: a few hundred subscribers that woke together had all lagging clients disconnected.
+#[tokio::test(start_paused = true)]
+async fn reservations_disconnect_nobody() {
+    let budget = Arc::default();
+    let account = Account::open(&budget);
+    let lagging = [(account.clone(), account.charge(1_000))];
+    account.writing();
+    let rooms: Vec<_> =
+        std::iter::from_fn(|| Account::open(&budget).room_for_page().now_or_never()).collect();
+    let waiting = Account::open(&budget);
+    let waited = tokio::time::timeout(10 * PATIENCE, waiting.room_for_page()).await;
+    budget.enforce();
+    assert!(waited.is_err() && !rooms.is_empty() && disconnected(&lagging).is_empty());
 }

@@ -175,6 +175,10 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
+        let needs_sweep = || {
+            let state = format.state.read();
+            batch.records.iter().any(|record| state.needs_sweep(record))
+        };
         let (wanted, is_required) = match format.current() {
             1 => {
                 let demand = new_topics.demand(&batch.records, &format.state.read().topics);
@@ -184,7 +188,7 @@ impl Batcher {
                     demand == Demand::Required,
                 )
             }
-            2 if Demand::wants_sweep(&batch.records, &format.state.read()) => (3, false),
+            2 if needs_sweep() => (3, false),
             _ => return Some(batch),
         };
         if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {

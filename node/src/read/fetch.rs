@@ -32,7 +32,7 @@ use wiber_storage::Log;
 use self::page::Page;
 use super::live::LiveReader;
 use crate::{
-    platform::runtime,
+    platform::{pauses::share_thread, runtime},
     replica::Replica,
     state::{EntryNote, Position, Query, Selection, Start, State, next_lamport},
 };
@@ -157,6 +157,10 @@ impl Replica {
         selection: Selection,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        if selection.is_empty() {
+            share_thread().await;
+            return Ok((Vec::new(), selection));
+        }
         let mut page = Page::new(topic, selection, max_bytes);
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
         tokio::task::yield_now().await;

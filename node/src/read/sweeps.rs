@@ -1,6 +1,6 @@
 //! Waits for the end of a deletion that takes several log entries, so that its answer means that it is complete.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 use wiber_protocol::rpc::PublishOutcome;
@@ -11,6 +11,18 @@ use crate::replica::Replica;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
+    /// Waits until the committed rollups in these streams have deleted all older messages. Their outcomes do not say whether
+    /// that takes a sweep. The messages are stored in any case, so this gives up if the node cannot follow the log.
+    pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
+        if self.await_read_index().await.is_ok() {
+            let (removed, log_index) = (0, self.applied_index());
+            for stream in streams {
+                self.await_sweep(stream, PublishOutcome::Sweeping { removed, log_index })
+                    .await;
+            }
+        }
+    }
+
     /// Turns [`PublishOutcome::Sweeping`] into [`PublishOutcome::TopicChanged`] once the sweep has ended. Returns other
     /// outcomes as they are, and also a sweep that is stuck: it ends when the cluster commits again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {

@@ -53,6 +53,10 @@ impl State {
         if record.extras.is_some() && !self.is_format_2() {
             return Some(PublishOutcome::NeedsFormat2);
         }
+        // A delayed record is acknowledged already, and a refused dead letter would block its group.
+        if self.sweeps.is_deleting(&record.topic) && extras.releases.is_none() && record.group_op.is_none() {
+            return Some(PublishOutcome::TopicBusy);
+        }
         if let Some(message) = &extras.stream_message {
             return self.stream_refusal(record, message);
         }

@@ -82,6 +82,8 @@ impl Remembered {
     }
 }
 
+const TABLES: usize = 32;
+
 /// The dedup window: a queue of the remembered message ids, and a hash table that finds an id in the queue.
 #[derive(Clone, Debug, Default)]
 pub struct DedupWindow {
@@ -90,8 +92,9 @@ pub struct DedupWindow {
     queue: VecDeque<Remembered>,
     /// The number of the oldest id in the queue. Ids are numbered from 0, in the order in which they were added.
     forgotten: u64,
-    /// Maps the key of each id in the queue to the id's number.
-    numbers: HashTable<u64>,
+    /// Maps the key of each id in the queue to the id's number. There are several tables, so that growing one takes
+    /// only a moment.
+    numbers: Box<[HashTable<u64>; TABLES]>,
     /// For each producer, the highest sequence number that has left the queue.
     pub producers: Forgotten,
 }
@@ -126,9 +129,7 @@ impl DedupWindow {
     }
 
     fn get(&self, key: Key) -> Option<&Remembered> {
-        let number = self
-            .numbers
-            .find(hash_key(key), |number| self.at(*number).key == key)?;
+        let number = self.numbers[table_of(key)].find(hash_key(key), |number| self.at(*number).key == key)?;
         Some(self.at(*number))
     }
 
@@ -150,7 +151,7 @@ impl DedupWindow {
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
         // A stream has a shorter window, so it can store an id again that is still in the queue.
         let is_same = |number: &u64| at(number).key == id.key;
-        self.numbers
+        self.numbers[table_of(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
             .insert(number);
         if self.queue.len() > self.limits.ids {
@@ -198,7 +199,7 @@ impl DedupWindow {
         let Some(oldest) = self.queue.front() else { return };
         let number = self.forgotten;
         let key = oldest.key;
-        if let Ok(place) = self.numbers.find_entry(hash_key(key), |known| *known == number) {
+        if let Ok(place) = self.numbers[table_of(key)].find_entry(hash_key(key), |known| *known == number) {
             place.remove();
         }
         if key[1] & NUMBERED != 0 {
@@ -239,6 +240,11 @@ fn key(record: &Record, scope: u64) -> Key {
 }
 
 /// Hashes both words of a key. The first word is the same for all numbered ids of a producer in a topic.
+/// Chooses by bits of the hash that a table does not use itself.
+fn table_of(key: Key) -> usize {
+    usize::from(hash_key(key).to_le_bytes()[5]) % TABLES
+}
+
 fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

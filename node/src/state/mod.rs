@@ -69,7 +69,7 @@ pub use streams::{
     Streams,
 };
 pub use survey::{Survey, Usage};
-pub use sweeps::{SMALL_RECORDS, Sweeps};
+pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
 pub use topics::{DELETED_TOPIC_MS, Topics, Totals};

@@ -17,7 +17,7 @@ use super::{
     next_lamport,
     survey::{share, weight},
     sweeps::WORK_PER_ENTRY,
-    topic::{Now, Work},
+    topic::{Keys, Now, Purge, Work},
 };
 use crate::platform::mutant::{self, Mutant};
 
@@ -157,11 +157,21 @@ impl State {
             self.delayed
                 .remove(&(record.topic.clone(), record.id.as_str().into()));
         }
+        let swept_key = record.extras().key.as_ref().filter(|key| {
+            record.extras().ends_key
+                && self.is_format_3
+                && !self.sweeps.is_full()
+                && self
+                    .topics
+                    .get(&record.topic)
+                    .is_some_and(|topic| topic.ends_many(key))
+        });
         let now = Now {
             log_index,
             segment: self.growing.first_index,
             clock_ms: self.clock_ms,
             is_hurried: self.is_format_3 && self.work.0 == 0,
+            sweeps_key: swept_key.is_some(),
         };
         let tracked = self.topics.totals().tracked_records;
         let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
@@ -169,6 +179,13 @@ impl State {
         });
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.work.spend(displaced * Work::REMOVAL);
+        if let Some(key) = swept_key {
+            self.purge(
+                &record.topic,
+                Purge::new(Keys::One(key.clone()), offset, 0),
+                false,
+            );
+        }
         if is_first {
             self.growing.add_run(log_index, offset, record.topic.clone());
         }

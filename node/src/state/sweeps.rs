@@ -6,25 +6,34 @@
 
 mod form;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
-use wiber_protocol::rpc::PublishOutcome;
+use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp};
 
 use super::{
     State, Topic,
-    topic::{Purge, Work},
+    topic::{Keys, Purge, Work},
 };
 
 /// The work of one entry for the sweeps that wait, and again for its own requests: about 4 ms each.
 pub(super) const WORK_PER_ENTRY: Work = Work(SMALL_RECORDS * Work::REMOVAL);
 /// A purge of this many records fits into one entry.
-pub const SMALL_RECORDS: u64 = if cfg!(test) { 8 } else { 4_096 };
+pub(super) const SMALL_RECORDS: u64 = if cfg!(test) { 8 } else { 4_096 };
+/// The work for a request in an entry that has none left. It covers the whole history of a key in a bucket.
+const LEAST_WORK: Work = Work(WORK_PER_ENTRY.0 / 32);
 /// While this many sweeps wait, requests that could add one are refused.
 const MAX_SWEEPS: usize = 4_096;
 
 /// The unfinished sweeps. They take turns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sweeps(VecDeque<Sweep>);
+pub struct Sweeps {
+    queue: VecDeque<Sweep>,
+    /// The topics of the sweeps with [`Task::Deletion`].
+    deleting: BTreeSet<Arc<str>>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sweep {
@@ -52,21 +61,34 @@ pub(super) struct Ended(VecDeque<(u64, Arc<str>, u64)>);
 
 impl Sweeps {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.queue.is_empty()
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.0.len() >= MAX_SWEEPS
+        self.queue.len() >= MAX_SWEEPS
     }
 
     /// Returns whether a request for `topic` in the entry `log_index` or before it is unfinished.
     pub(super) fn has(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
-        self.0.iter().any(is_meant)
+        self.queue.iter().any(is_meant)
+    }
+
+    /// Returns whether `topic` is about to be deleted. It takes nothing meanwhile, because that would be deleted with it.
+    pub(super) fn is_deleting(&self, topic: &str) -> bool {
+        self.deleting.contains(topic)
+    }
+
+    fn push(&mut self, sweep: Sweep) {
+        if sweep.task == Task::Deletion {
+            self.deleting.insert(sweep.topic.clone());
+        }
+        self.queue.push_back(sweep);
     }
 
     pub(super) fn forget_topic(&mut self, topic: &str) {
-        self.0.retain(|sweep| *sweep.topic != *topic);
+        self.deleting.remove(topic);
+        self.queue.retain(|sweep| *sweep.topic != *topic);
     }
 }
 
@@ -81,6 +103,28 @@ impl State {
         let ended = self.ended_sweeps.0.iter();
         let own = ended.filter(|(index, name, _)| *index == log_index && **name == *topic);
         has_ended.then(|| own.map(|(.., uncounted)| uncounted).sum())
+    }
+
+    /// Returns whether `record` asks for a deletion that is too large for one entry.
+    pub fn needs_sweep(&self, record: &Record) -> bool {
+        let (extras, name) = (record.extras(), &*record.topic);
+        let purge = match (&extras.topic_op, extras.stream_op.as_deref()) {
+            (Some(TopicOp::Delete), _) | (_, Some(StreamOp::Delete)) => {
+                return self.delayed.count_in(name) > SMALL_RECORDS;
+            }
+            (Some(TopicOp::Purge { before, key }), _) => Purge::new(
+                key.clone().map_or(Keys::All, Keys::One),
+                before.unwrap_or(u64::MAX),
+                0,
+            ),
+            (_, Some(StreamOp::Purge { filter, before, keep })) => {
+                Purge::new(filter.clone().map_or(Keys::All, Keys::Matching), *before, *keep)
+            }
+            _ => return false,
+        };
+        self.topics
+            .get(name)
+            .is_some_and(|topic| topic.purges_more_than(&purge, SMALL_RECORDS))
     }
 
     /// Returns the outcome of a request that has deleted `removed` records so far.
@@ -99,14 +143,14 @@ impl State {
         if let Task::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));
         }
-        let mut work = self.work;
+        let mut work = Work(self.work.0.max(LEAST_WORK.0));
         let is_complete = self.sweep_some(topic, &mut task, &mut work);
-        self.work = work;
+        self.work = Work(work.0.min(self.work.0));
         if is_complete {
             return None;
         }
         let promised = self.left_to_sweep(topic, &task);
-        self.sweeps.0.push_back(Sweep {
+        self.sweeps.push(Sweep {
             topic: topic.clone(),
             log_index: self.next_index() - 1,
             uncounted: promised.is_none().then_some(0),
@@ -119,7 +163,7 @@ impl State {
     pub(super) fn sweep(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let mut work = WORK_PER_ENTRY;
         while work.take(Work::REMOVAL)
-            && let Some(mut sweep) = self.sweeps.0.pop_front()
+            && let Some(mut sweep) = self.sweeps.queue.pop_front()
         {
             let before = self.records_of(&sweep.topic);
             let is_complete = self.sweep_some(&sweep.topic, &mut sweep.task, &mut work);
@@ -127,7 +171,7 @@ impl State {
             sweep.uncounted = sweep.uncounted.map(|earlier| earlier + removed);
             trimmed.push(sweep.topic.clone());
             if !is_complete {
-                return self.sweeps.0.push_back(sweep);
+                return self.sweeps.push(sweep);
             }
             if let Some(uncounted) = sweep.uncounted {
                 self.ended_sweeps.0.truncate(MAX_SWEEPS - 1);

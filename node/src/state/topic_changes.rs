@@ -52,6 +52,9 @@ impl State {
         name: &Arc<str>,
         op: &TopicOp,
     ) -> Result<Unfinished, PublishOutcome> {
+        if self.sweeps.is_deleting(name) && *op != TopicOp::Delete {
+            return Err(PublishOutcome::TopicBusy);
+        }
         match op {
             TopicOp::Create { settings, from_one } => self.create(log_index, name, settings, *from_one)?,
             TopicOp::Set(changes) => {

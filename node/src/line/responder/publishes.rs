@@ -22,7 +22,8 @@ use crate::{
     trace::record_lamports,
 };
 
-const TOPIC_BUSY: &str = "the topic cannot restart at offset 1 together with its last message, or too many purges are running: try again";
+const TOPIC_BUSY: &str =
+    "the topic is being deleted or has just had its last message, or too many purges are running: try again";
 
 impl Responder {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the

@@ -171,9 +171,13 @@ impl Ingress {
         ) {
             Ok(record) => {
                 self.batch.bytes += record.size_bytes();
+                self.messages += crate::publish::weight(&record);
+                let message = record.extras().stream_message.as_ref();
+                if message.is_some_and(|message| message.rollup.is_some()) {
+                    self.batch.rolled_up.push(record.topic.clone());
+                }
                 self.batch.records.push(record);
                 self.batch.answer_last(reply, Answer::Stored(target.clone()));
-                self.messages += 1;
             }
             Err(error) => {
                 let mut answer = Vec::new();

@@ -38,6 +38,8 @@ pub(super) struct Batch {
     pub records: Vec<Record>,
     /// The approximate memory use.
     pub bytes: usize,
+    /// The stream of each rollup.
+    pub rolled_up: Vec<Arc<str>>,
     /// The position of each answered record, and the place of its reply subject in `replies`.
     answers: Vec<(usize, Range<usize>, Answer)>,
     replies: String,
@@ -133,6 +135,15 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
         match step {
             Started::Batch(batch, result, deadline) => {
                 let result = timeout_at(deadline, result).await.ok().and_then(Result::ok);
+                if let Some(PublishResult::Committed(_) | PublishResult::Forwarded(_)) = result
+                    && let Some(replica) = jetstream
+                        .clients
+                        .replica
+                        .get()
+                        .filter(|_| !batch.rolled_up.is_empty())
+                {
+                    Box::pin(replica.await_rollups(&batch.rolled_up)).await;
+                }
                 answer_batch(jetstream, &batch, result.unwrap_or(PublishResult::Unknown));
                 current_at = None;
             }

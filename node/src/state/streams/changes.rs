@@ -26,9 +26,32 @@ fn require(condition: bool, refusal: StreamRefusal) -> Changed {
     condition.then_some(()).ok_or(PublishOutcome::Stream(refusal))
 }
 
-fn overlap(some: &[Pattern], others: &[Pattern]) -> bool {
-    some.iter()
-        .any(|one| others.iter().any(|other| one.overlaps(other)))
+/// Patterns by their text before the first wildcard. Two patterns overlap only if one such text begins with the other, so
+/// thousands of subjects need not be compared pair by pair.
+struct ByPrefix<'a>(BTreeMap<&'a str, Vec<&'a Pattern>>);
+
+impl<'a> ByPrefix<'a> {
+    fn of(patterns: &'a [Pattern]) -> Self {
+        let mut by_prefix = BTreeMap::<_, Vec<_>>::new();
+        for pattern in patterns {
+            by_prefix.entry(pattern.prefix()).or_default().push(pattern);
+        }
+        Self(by_prefix)
+    }
+
+    fn overlaps(&self, others: &[Pattern]) -> bool {
+        others.iter().any(|other| {
+            let prefix = other.prefix();
+            let ends = std::iter::once(0).chain(prefix.match_indices('.').map(|(at, _)| at + 1));
+            let shorter = ends.filter_map(|end| self.0.get(&prefix[..end]));
+            let longer = self
+                .0
+                .range(prefix..)
+                .take_while(|(own, _)| own.starts_with(prefix));
+            let mut candidates = shorter.chain(longer.map(|(_, own)| own)).flatten();
+            candidates.any(|own| own.overlaps(other))
+        })
+    }
 }
 
 impl State {
@@ -52,6 +75,9 @@ impl State {
         let count = |state: &Self| state.topics.get(name).map_or(0, Topic::records);
         let before = count(self);
         let changed = match op {
+            _ if self.sweeps.is_deleting(name) && !matches!(op, StreamOp::Delete) => {
+                Err(PublishOutcome::TopicBusy)
+            }
             StreamOp::Define {
                 definition,
                 settings,
@@ -87,12 +113,10 @@ impl State {
             StreamRefusal::WorkQueueNeedsKeys,
         )?;
         let (mut streams, mut subjects) = (1, definition.subjects.len());
+        let own = ByPrefix::of(&definition.subjects);
         for (_, other) in self.streams.iter().filter(|(other, _)| ***other != *name) {
             let theirs = &other.definition.subjects;
-            require(
-                !overlap(&definition.subjects, theirs),
-                StreamRefusal::SubjectsOverlap,
-            )?;
+            require(!own.overlaps(theirs), StreamRefusal::SubjectsOverlap)?;
             (streams, subjects) = (streams + 1, subjects + theirs.len());
         }
         require(
@@ -302,9 +326,10 @@ impl State {
                 .max_consumers
                 .is_none_or(|max| (stream.consumers.len() as u64) < max);
         require(has_room || revision > 0, StreamRefusal::TooManyConsumers)?;
+        let by_prefix = ByPrefix::of(&definition.filters);
         let shares_subjects = |(other, consumer): (&Arc<str>, &Consumer)| {
             let (own, theirs) = (&definition.filters, &consumer.definition.filters);
-            **other != *name && (own.is_empty() || theirs.is_empty() || overlap(own, theirs))
+            **other != *name && (own.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs))
         };
         let is_shared = stream.definition.is_work_queue && stream.consumers.iter().any(shares_subjects);
         require(!is_shared, StreamRefusal::FiltersOverlap)
@@ -363,6 +388,23 @@ impl State {
             {
                 self.topics.edit(stream, 0, |topic| topic.remove(offset));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_prefixes_find_every_overlap(texts in proptest::collection::vec(r"((a|ab|\*)\.){0,2}(a|ab|\*|>)", 2..5)) {
+            let patterns: Vec<_> = texts.iter().map(|text| Pattern::new(text).unwrap()).collect();
+            let (own, other) = patterns.split_at(patterns.len() - 1);
+            let expected = own.iter().any(|own| own.overlaps(&other[0]));
+            prop_assert_eq!(ByPrefix::of(own).overlaps(other), expected);
         }
     }
 }

@@ -25,8 +25,8 @@ const DELETION: u8 = 4;
 
 impl Sweeps {
     pub(in crate::state) fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.0.len() as u64);
-        for sweep in &self.0 {
+        put_varint(out, self.queue.len() as u64);
+        for sweep in &self.queue {
             put_bytes(out, sweep.topic.as_bytes());
             put_varint(out, sweep.log_index);
             put_option(out, sweep.uncounted);
@@ -43,7 +43,11 @@ impl Sweeps {
                 task: Task::read(reader)?,
             })
         })?;
-        Ok(Self(sweeps.into()))
+        let mut read = Self::default();
+        for sweep in sweeps {
+            read.push(sweep);
+        }
+        Ok(read)
     }
 }
 

@@ -4,13 +4,14 @@ use wiber_protocol::{
     pattern::Pattern,
     record::{Delay, Extras},
     stream_op::{StreamDefinition, StreamOp},
-    topic_op::{TopicOp, TopicSettings},
+    topic_op::{Setting, TopicOp, TopicSettings},
 };
 
 use super::{
     settings::{at, change, message},
     *,
 };
+use crate::state::sweeps::SMALL_RECORDS;
 
 /// Returns a state with the stream `t`, which has a record for each key. Key 0 stands for none.
 fn filled(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
@@ -161,6 +162,9 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
             }]
         );
     }
+    // Both would be acknowledged, and then deleted with the topic.
+    let set = change("t", TopicOp::Set(Vec::new()));
+    assert_eq!(at(&mut state, 0, [keyed(1), set]), [PublishOutcome::TopicBusy; 2]);
     while state.swept("t", 5).is_none() {
         assert!(state.topics.existing("t").is_some() && state.next_index() < 20);
         state = restarted(&state);
@@ -190,4 +194,22 @@ fn retention_visits_many_topics_in_several_steps_and_nobody_reads_in_between() {
     }
     assert!(steps > 10 && state.is_complete());
     assert!(names().all(|name| state.topics.log_start_offset(&name) == 2));
+}
+
+#[test]
+fn a_tombstone_leaves_the_many_versions_of_its_key_to_a_sweep() {
+    let mut state = filled(Upkeep::Format3, &[1; 600]);
+    let keep = TopicOp::Set(vec![Setting::KeepPerKey(Some(1_000))]);
+    at(&mut state, 0, [change("t", keep)]);
+    let extras = Extras {
+        key: key_text(1),
+        ends_key: true,
+        ..Extras::default()
+    };
+    at(&mut state, 0, [message("t", extras)]);
+    assert!(stored(&state).len() > 500);
+    while state.due_ms() == Some(0) {
+        at(&mut state, 0, []);
+    }
+    assert_eq!(stored(&state), [601]);
 }

@@ -29,6 +29,8 @@ pub(in crate::state) struct Now {
     pub clock_ms: u64,
     /// Whether the entry has deleted so much that a record should displace only a few.
     pub is_hurried: bool,
+    /// Whether the caller deletes the older records of a tombstone's key.
+    pub sweeps_key: bool,
 }
 
 impl Topic {
@@ -51,13 +53,22 @@ impl Topic {
         } else {
             self.add_to_span(bytes, now);
         }
-        let steps = if now.is_hurried {
-            HURRIED_STEPS
-        } else {
-            STEPS_AT_ONCE
+        let steps = match now {
+            // The sweep makes room.
+            Now { sweeps_key: true, .. } => 0,
+            Now { is_hurried: true, .. } => HURRIED_STEPS,
+            _ => STEPS_AT_ONCE,
         };
         self.repeat(steps, Self::discard_oldest);
         is_first
+    }
+
+    /// Returns whether a tombstone for `key` would delete more records than a publish may.
+    pub(in crate::state) fn ends_many(&self, key: &str) -> bool {
+        self.bounds().keep_per_key.is_some()
+            && self
+                .table()
+                .is_some_and(|table| table.version_count(key) > STEPS_AT_ONCE)
     }
 
     /// Repeats a step until it returns false, at most `steps` times.
@@ -82,7 +93,7 @@ impl Topic {
             key: extras.key.as_deref().map(Into::into),
             ends_key: extras.ends_key,
         });
-        if let (Some(key), Some(keep)) = (&extras.key, keep) {
+        if let (Some(key), Some(keep), false) = (&extras.key, keep, now.sweeps_key) {
             let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
             table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
         }

@@ -8,8 +8,6 @@ use crate::state::{Filter, Row, Table};
 
 /// A step finds its records by their keys if the selection has at most this many keys. Otherwise it visits every row.
 const FEW_KEYS: usize = if cfg!(test) { 4 } else { 1_024 };
-/// This many records of one key are deleted at once even if no work is left: the whole history of a key in a bucket.
-const FEW_VERSIONS: u64 = if cfg!(test) { 2 } else { 64 };
 
 /// The work that is left for one log entry. Its unit is a visit to the next row, about 50 ns.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,6 +82,22 @@ impl Topic {
         Some(selected.saturating_sub(purge.keep))
     }
 
+    /// Returns whether the purge deletes or visits more than `records` rows one by one.
+    pub(in crate::state) fn purges_more_than(&self, purge: &Purge, records: u64) -> bool {
+        let Some(table) = self.table().filter(|table| table.records() > records) else {
+            return false;
+        };
+        let Keys::Matching(filter) = &purge.keys else {
+            let is_at_once = purge.keys == Keys::All && purge.keep == 0 && table.has_few_from(purge.before);
+            return !is_at_once && self.count_purged(purge) > Some(records);
+        };
+        let mut visited = 0;
+        self.keys_matching(filter, None).any(|(_, versions)| {
+            visited += versions.map_or(1, |versions| versions.count_below(purge.before).max(1));
+            visited > records
+        })
+    }
+
     /// Goes on with a purge as far as `work` allows. Returns whether it is complete. A table that is replaced as a whole
     /// is added to `garbage`.
     pub(in crate::state) fn purge_some(
@@ -143,16 +157,16 @@ impl Topic {
     fn few_selected(&self, purge: &Purge, work: &mut Work) -> Option<Vec<u64>> {
         let keys: Vec<_> = match &purge.keys {
             Keys::One(key) => vec![self.table().and_then(|table| table.of_key(key))],
-            Keys::Matching(filter) if filter.is_literal() || work.0 > 0 => {
+            Keys::Matching(filter) => {
                 let keys = self.keys_matching(filter, None).take(FEW_KEYS + 1);
                 keys.map(|(_, versions)| versions).collect()
             }
-            Keys::Matching(_) | Keys::All => return None,
+            Keys::All => return None,
         };
         work.spend(keys.len() as u64 * Work::VISIT);
         let versions = || keys.iter().flatten();
         let count: u64 = versions().map(|of| of.count_below(purge.before)).sum();
-        if keys.len() > FEW_KEYS || (count > FEW_VERSIONS && count * Work::REMOVAL > work.0) {
+        if keys.len() > FEW_KEYS || count * Work::REMOVAL > work.0 {
             return None;
         }
         work.spend(count * Work::REMOVAL);
