@@ -490,6 +490,7 @@ impl Node {
     }
 }
 
+#[track_caller]
 fn spawn_until(ended: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
     runtime::spawn(ended.clone().run_until_cancelled_owned(task));
 }

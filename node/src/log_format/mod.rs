@@ -29,6 +29,9 @@ use crate::{
 
 /// How often the limits are checked.
 const PERIOD: Duration = Duration::from_secs(1);
+/// For this long after the start, a new log is checked more often, so that it hardly ever shows an older format.
+const FOUNDING: Duration = Duration::from_secs(5);
+const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
 /// Decides about the format of one log.
 pub struct LogFormat {
@@ -64,21 +67,21 @@ impl LogFormat {
         self.state.read().log_format()
     }
 
+    /// Returns whether the log has stored nothing yet, and is not in the format of new clusters.
+    fn is_new(&self) -> bool {
+        let state = self.state.read();
+        state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
+    }
+
     /// Returns the format that the log should have, whatever is published.
     pub(crate) fn standing_demand(&self) -> u32 {
-        let state = self.state.read();
-        let is_new = state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2();
-        // Limits of its own in `cluster.yaml` take effect only from format 2 on.
-        let for_limits = if self.configured == ClusterLimits::default() {
+        if self.is_new() && self.obstacle(self.first).is_none() {
+            self.first
+        } else if self.configured == ClusterLimits::default() {
             1
         } else {
+            // Limits of its own in `cluster.yaml` take effect only from format 2 on.
             2
-        };
-        drop(state);
-        if is_new && self.obstacle(self.first).is_none() {
-            self.first.max(for_limits)
-        } else {
-            for_limits
         }
     }
 
@@ -101,7 +104,8 @@ impl LogFormat {
 
     /// Returns the newest format if the log is older and every member reads it.
     pub(crate) fn open_switch(&self) -> Option<u32> {
-        Some(NEWEST_LOG_FORMAT).filter(|newest| self.current() < *newest && self.obstacle(*newest).is_none())
+        Some(NEWEST_LOG_FORMAT)
+            .filter(|newest| self.current() < *newest && !self.is_new() && self.obstacle(*newest).is_none())
     }
 
     /// Returns the reason for a client whose record had the outcome `NeedsFormat2`.
@@ -165,7 +169,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();
     loop {
-        replica.await_period(PERIOD).await;
+        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING;
+        replica
+            .await_period(if is_founding { FOUNDING_PERIOD } else { PERIOD })
+            .await;
         let warnings = format.warnings();
         for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
             tracing::warn!(target: "node", "{warning}");

@@ -185,6 +185,7 @@ impl Replica {
                 read = Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
             self.unless_cut(first_index, read).await?;
+            share_thread().await;
         }
         Ok((page.records, page.unread))
     }

@@ -104,6 +104,8 @@ pub(super) struct GrowingSegment {
     pub uncleaned: u64,
     /// The number of message ids that this segment added to the dedup window.
     pub ids: usize,
+    /// The number of tracked records that were stored in this segment.
+    pub rows: usize,
     pub recent: Recent,
     /// For each log entry, the Lamport time of the last record before the entry.
     lamport_before: Vec<u64>,

@@ -78,8 +78,8 @@ use delta::Sum;
 use index_segment::GrowingSegment;
 use topic::Since;
 
-/// An index segment is also sealed when this many topics and delayed records have changed in it, so that sealing takes
-/// only milliseconds. Log format 1 has fewer topics.
+/// An index segment is also sealed after this many changes, so that sealing takes only milliseconds. See
+/// [`State::is_segment_full`].
 const CHANGES_PER_SEGMENT: usize = 32_768;
 
 /// The decoded payload of a log entry.
@@ -264,11 +264,23 @@ impl State {
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
         self.walk = self.walk.take().and_then(|walk| self.walk_some(&walk));
-        let changes = self.topics.changed() + self.delayed.by_name.changed();
-        let is_full = self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT;
-        if let Some(last) = self.applied.filter(|_| is_full && !self.is_walking()) {
+        if let Some(last) = self
+            .applied
+            .filter(|_| !self.is_walking() && self.is_segment_full())
+        {
             self.seal(last);
         }
+    }
+
+    fn is_segment_full(&self) -> bool {
+        let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
+        let changes = if self.is_format_3 {
+            // Each part counts by the time that sealing needs for it.
+            topics + delayed * 4 + self.growing.rows / 2 + self.growing.ids / 8
+        } else {
+            topics + delayed
+        };
+        self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT
     }
 
     pub fn is_walking(&self) -> bool {

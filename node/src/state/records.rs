@@ -191,6 +191,7 @@ impl State {
         }
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
+        self.growing.rows += usize::from(record.extras().is_tracked());
         self.remember(record, scope, offset);
         self.stored_in_stream(record, offset);
         PublishOutcome::Published {

@@ -8,6 +8,7 @@ use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 use self::newest::{newest_pages, start_of_last};
 use super::{Disconnected, FLUSH_BYTES, ReadStep, Responder};
 use crate::{
+    platform::pauses::share_thread,
     read::fetch::{Committed, FetchError, PAGE_BYTES},
     replica::Replica,
     state::{Filter, Query, Selection, Start},
@@ -181,6 +182,7 @@ impl Responder {
             // The answer describes the topic at the moment when its first record was selected, and has no later records.
             let mut end = shown.unwrap_or_else(|| ReadEnd::from(&unread));
             for committed in &page {
+                share_thread().await;
                 let before = self.out.len();
                 write(committed, &mut self.out);
                 let line_bytes = self.out.len() - before;

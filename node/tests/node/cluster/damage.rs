@@ -110,12 +110,17 @@ fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
     cluster.settled_history("t");
 }
 
-/// Flips a bit of the message with the id `id` in a node's first segment.
+/// Flips a bit of the message with the id `id` in a node's log.
 fn damage_message(cluster: &Cluster, at: usize, id: &str) {
-    let segment = cluster.node_folder(at).join("log/00000000000000000000.seg");
-    let bytes = fs::read(&segment).expect("a segment");
-    let position = bytes.windows(id.len()).position(|found| found == id.as_bytes());
-    flip_byte(&segment, position.expect("the message") as u64);
+    let files = fs::read_dir(cluster.node_folder(at).join("log")).expect("a log");
+    let found = files.map(|file| file.expect("a file").path()).find_map(|path| {
+        path.extension().filter(|extension| *extension == "seg")?;
+        let bytes = fs::read(&path).expect("a segment");
+        let position = bytes.windows(id.len()).position(|found| found == id.as_bytes())?;
+        Some((path, position))
+    });
+    let (segment, position) = found.expect("the message");
+    flip_byte(&segment, position as u64);
 }
 
 /// Waits until the node's status has a text in this field of `storage`, and returns the text.
