@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::sort::sort_by_key;
 use wiber_protocol::{
+    census::Census,
+    config::NodeSpec,
     event::{RpcKind, TraceEvent},
     status::{MemberList, NodeStatus, Role, Standing},
 };
@@ -121,13 +123,28 @@ pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerSta
     (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
 }
 
+impl NodeView {
+    /// Returns the node's address and its current status, for a [`Census`].
+    pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
+        let spec = NodeSpec {
+            id: self.id.clone(),
+            host: self.host.clone(),
+            port: self.port,
+        };
+        (spec, self.status.as_ref().filter(|_| self.live))
+    }
+}
+
 /// Returns the newest membership that any of the nodes knows. `None` if no cluster has formed yet.
 pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<MemberList> {
-    let (mut live, mut earlier) = (Vec::new(), Vec::new());
+    let (mut live, mut earlier, mut answers) = (Vec::new(), Vec::new(), Vec::new());
     for node in nodes {
         let statuses = if node.live { &mut live } else { &mut earlier };
         statuses.extend(&node.status);
+        answers.push(node.answer());
     }
+    // While it is unclear which cluster is meant, the members stay those that were last known.
+    let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }
 

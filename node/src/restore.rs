@@ -248,7 +248,7 @@ mod tests {
             entry.bytes().clone()
         };
         let entries: Vec<Bytes> = (0..8).map(entry).collect();
-        let (mut encoder, begin) = backup::Encoder::begin(ClusterId(9), 17, (0, 7), &[])?;
+        let (mut encoder, begin) = backup::Encoder::begin(ClusterId(9), 17, (0, 7), &[], 1)?;
         let file = [begin, encoder.entries(entries.iter()), encoder.end()].concat();
         let disk = Arc::new(MemoryDisk::new());
         disk.set_free_bytes(Some(free_bytes));

@@ -5,29 +5,15 @@ use wiber_app::{
     service::ServiceError,
     view::{ClusterView, NodeView},
 };
-use wiber_protocol::{census::Census, config::NodeSpec, line::NodesLine};
+use wiber_protocol::{census::Census, config::NodeSpec};
 
 /// The clusters that the running nodes report.
 pub(crate) struct OwnCluster(Census);
 
 impl OwnCluster {
     pub(crate) fn of(view: &ClusterView) -> Self {
-        let spec = |node: &NodeView| NodeSpec {
-            id: node.id.clone(),
-            host: node.host.clone(),
-            port: node.port,
-        };
-        let specs: Vec<_> = view.nodes.iter().map(spec).collect();
-        let mut census = Census::new(&specs);
-        for (spec, node) in specs.iter().zip(&view.nodes) {
-            let status = node.status.as_ref().filter(|_| node.live);
-            if let Some(line) =
-                status.and_then(|status| NodesLine::of_status(status.cluster_id, &status.members))
-            {
-                census.note(spec, line);
-            }
-        }
-        Self(census)
+        let answers: Vec<_> = view.nodes.iter().map(NodeView::answer).collect();
+        Self(Census::of_statuses(&answers))
     }
 
     /// Returns an error if `node` reports another cluster than that of the gateway.

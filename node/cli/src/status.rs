@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use wiber_net::admin::host_and_port;
 use wiber_protocol::{
+    census::{Census, Doubt},
     config::NodeSpec,
     denial,
     status::{Formation, MemberList, MemberStatus, NodeStatus, Quorum, Role, Standing, Verdict},
@@ -86,6 +87,8 @@ struct Report<'a> {
     /// `None` if no node reports a membership.
     members: Option<MemberList>,
     verdict: Verdict,
+    /// Why the addresses stand for no single cluster.
+    doubt: Option<Doubt>,
 }
 
 impl<'a> Report<'a> {
@@ -94,7 +97,11 @@ impl<'a> Report<'a> {
             .iter()
             .filter_map(|node| node.result.as_ref().ok())
             .collect();
-        let members = MemberList::newest(&statuses, &[]);
+        let answered = answers
+            .iter()
+            .map(|node| (node.spec.clone(), node.result.as_ref().ok()));
+        let trusted = Census::of_statuses(&answered.collect::<Vec<_>>()).trusted(&statuses);
+        let members = MemberList::newest(trusted.as_deref().unwrap_or_default(), &[]);
         let row = |answer: &'a NodeAnswer<NodeStatus>| {
             let standing = |status| {
                 members
@@ -117,6 +124,7 @@ impl<'a> Report<'a> {
             rows: answers.iter().map(row).collect(),
             verdict: Quorum::of(&members.clone().unwrap_or_default(), &statuses, &[]).verdict(),
             members,
+            doubt: trusted.err(),
         }
     }
 
@@ -179,7 +187,8 @@ impl<'a> Report<'a> {
             .iter()
             .any(|row| matches!(row.answer, Answer::Error(reason) if denial::is_any(reason)));
         let leaderless = (self.leader().is_none() && !is_hidden).then(|| "there is no leader".to_owned());
-        of_nodes.chain(unknown).chain(leaderless).collect()
+        let doubt = self.doubt.iter().map(Doubt::to_string);
+        doubt.chain(of_nodes).chain(unknown).chain(leaderless).collect()
     }
 }
 
@@ -278,6 +287,44 @@ mod tests {
         let report = Report::new(answers);
         assert_eq!(report.leader(), expected_leader);
         assert_eq!(report.problems(true), expected);
+    }
+
+    /// Regression test: the last node of the cluster was called a stranger, with the advice to rebuild it.
+    #[test]
+    fn a_node_of_another_cluster_does_not_say_who_the_members_are() {
+        let of_cluster = |id, port, cluster, ports: [u16; 3], membership_index| {
+            let mut node = answer(id, Role::Follower, 2, None);
+            node.spec.port = port;
+            let status = node.result.as_mut().unwrap();
+            status.cluster_id = Some(wiber_protocol::ids::ClusterId(u128::from(cluster)));
+            status.raft_id.0 += cluster;
+            status.membership_index = membership_index;
+            let member = |(number, port)| MemberStatus {
+                id: format!("n{number}"),
+                raft_id: RaftId(cluster + number),
+                host: "127.0.0.1".to_owned(),
+                port,
+                voter: true,
+            };
+            status.members = (1..).zip(ports).map(member).collect();
+            node
+        };
+        let mut n2 = gone("n2");
+        n2.spec.port = 2;
+        let answers = [
+            of_cluster("n1", 1, 10, [1, 2, 3], 0),
+            n2,
+            of_cluster("n3", 3, 20, [7, 8, 3], 9),
+        ];
+        let standings: Vec<_> = Report::new(&answers)
+            .rows
+            .iter()
+            .map(|row| row.standing)
+            .collect();
+        assert_eq!(
+            standings,
+            [Standing::Voter, Standing::Unknown, Standing::NotMember]
+        );
     }
 
     #[test]

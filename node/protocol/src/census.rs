@@ -11,7 +11,7 @@ mod tests;
 
 use std::{cmp::Reverse, time::Duration};
 
-use crate::{address::host_and_port, config::NodeSpec, line::NodesLine};
+use crate::{address::host_and_port, config::NodeSpec, line::NodesLine, status::NodeStatus};
 
 /// How long a client still waits for more answers after [`Progress::Likely`].
 pub const GRACE: Duration = Duration::from_millis(150);
@@ -68,6 +68,26 @@ impl Census {
             }
         }
         census
+    }
+
+    /// Creates a census from each address and the current status of its node.
+    pub fn of_statuses(nodes: &[(NodeSpec, Option<&NodeStatus>)]) -> Self {
+        let mut census = Self::new(nodes.iter().map(|(spec, _)| spec));
+        for (spec, status) in nodes {
+            if let Some(line) =
+                status.and_then(|status| NodesLine::of_status(status.cluster_id, &status.members))
+            {
+                census.note(spec, line);
+            }
+        }
+        census
+    }
+
+    /// Returns those of `statuses` that may say who the members are: all but those of other clusters.
+    pub fn trusted<'a>(&self, statuses: &[&'a NodeStatus]) -> Result<Vec<&'a NodeStatus>, Doubt> {
+        let chosen = self.choice()?.map(|choice| choice.cluster_id);
+        let is_own = |status: &&NodeStatus| status.cluster_id.is_none_or(|id| Some(id.to_string()) == chosen);
+        Ok(statuses.iter().copied().filter(is_own).collect())
     }
 
     /// Returns the addresses that have not named a cluster.

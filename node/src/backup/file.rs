@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  0  magic            8 bytes "WIBERBAK"
-//!  8  version u32      1
+//!  8  version u32      1, or 2 for a log in format 3, so that older programs refuse it
 //! 12  snapshot_len u32 0 if retention has not deleted anything
 //! 16  cluster u128     the cluster that the backup was made of
 //! 32  made_at_us i64   by the node's clock, since the Unix epoch
@@ -34,7 +34,7 @@ use wiber_storage::MAX_ENTRY_BYTES;
 use crate::state::Snapshot;
 
 const MAGIC: &[u8; 8] = b"WIBERBAK";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 const HEADER_BYTES: usize = 64;
 const END_MAGIC: u32 = u32::from_le_bytes(*b"WEND");
 const END_BYTES: usize = 16;
@@ -44,7 +44,7 @@ const END_BYTES: usize = 16;
 pub enum BackupError {
     #[error("it is not a backup that `wiber backup` wrote; if it is compressed, decompress it first")]
     NotABackup,
-    #[error("it has format version {0}, this program reads version {VERSION}")]
+    #[error("it has format version {0}, this program reads versions up to {VERSION}")]
     Version(u32),
     #[error("it is incomplete: it ends after {0} bytes")]
     CutOff(u64),
@@ -88,13 +88,14 @@ impl Encoder {
         made_at_us: i64,
         (first_index, last_index): (u64, u64),
         snapshot: &[u8],
+        log_format: u32,
     ) -> io::Result<(Self, Bytes)> {
         let snapshot_len = u64::try_from(snapshot.len())
             .map_err(io::Error::other)?
             .to_le_bytes();
         let mut out = BytesMut::with_capacity(HEADER_BYTES + snapshot.len());
         out.put_slice(MAGIC);
-        out.put_u32_le(VERSION);
+        out.put_u32_le(if log_format >= 3 { VERSION } else { 1 });
         out.put_slice(&snapshot_len[..4]);
         out.put_u128_le(cluster_id.0);
         out.put_i64_le(made_at_us);
@@ -158,7 +159,7 @@ impl<R: Read> Reader<R> {
         if found != expected {
             return Err(damaged(sum, "the checksum of the header is wrong"));
         }
-        if version != VERSION {
+        if !(1..=VERSION).contains(&version) {
             return Err(BackupError::Version(version));
         }
         let lower_half = u64::from(bytes.get_u32_le());
@@ -292,7 +293,7 @@ mod tests {
             ..Snapshot::default()
         };
         let (mut encoder, begin) =
-            Encoder::begin(ClusterId(9), 17, (5, 7), &snapshot.encode().unwrap()).unwrap();
+            Encoder::begin(ClusterId(9), 17, (5, 7), &snapshot.encode().unwrap(), 1).unwrap();
         let entries = [entry(1, 5), entry(1, 6), entry(3, 7)];
         [begin, encoder.entries(entries.iter()), encoder.end()].concat()
     }
@@ -342,7 +343,7 @@ mod tests {
         snapshot.checkpoint.applied = Some(LogId { term: 1, index: 4 });
         let snapshot = snapshot.at_cut(Some(7)).encode().unwrap();
         for last in [6, 7] {
-            let (_, begin) = Encoder::begin(ClusterId(9), 17, (5, last), &snapshot).unwrap();
+            let (_, begin) = Encoder::begin(ClusterId(9), 17, (5, last), &snapshot, 1).unwrap();
             assert_eq!(Reader::new(&begin[..]).is_ok(), last == 7);
         }
     }
@@ -354,7 +355,7 @@ mod tests {
             [entry(1, 0), entry(1, 0)],
             [entry(2, 0), entry(1, 1)],
         ] {
-            let (mut encoder, begin) = Encoder::begin(ClusterId(9), 17, (0, 1), &[]).unwrap();
+            let (mut encoder, begin) = Encoder::begin(ClusterId(9), 17, (0, 1), &[], 1).unwrap();
             let backup = [begin, encoder.entries(entries.iter()), encoder.end()].concat();
             let error = read_all(&backup).unwrap_err();
             assert!(error.to_string().contains("instead of entry 1"), "{error}");
@@ -364,7 +365,7 @@ mod tests {
     /// Files of version 1 must stay readable, so the bytes that this test expects must never change.
     #[test]
     fn version_1_is_these_bytes() {
-        let (encoder, begin) = Encoder::begin(ClusterId(9), 17, (0, 0), &[]).unwrap();
+        let (encoder, begin) = Encoder::begin(ClusterId(9), 17, (0, 0), &[], 1).unwrap();
         let hex = |bytes: &[u8]| {
             let pairs: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
             pairs.concat()

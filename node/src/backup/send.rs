@@ -96,6 +96,12 @@ fn begin(
             "this node is still copying records from the leader; try again later",
         ));
     }
-    let (encoder, begin) = Encoder::begin(cluster_id, made_at_us, (first, last), &bytes)?;
+    let (encoder, begin) = Encoder::begin(
+        cluster_id,
+        made_at_us,
+        (first, last),
+        &bytes,
+        replica.log.log().version(),
+    )?;
     Ok(((first, last), encoder, begin))
 }

@@ -25,8 +25,7 @@ use crate::platform::atomic_file::{at, sync_folder};
 /// The name of the file that holds the identity of a data folder.
 pub(crate) const IDENTITY_FILE: &str = "identity.json";
 /// Tells an operator what to do when the node cannot repair a damaged file.
-pub(crate) const REBUILD: &str =
-    "start the node with --rebuild to set its data aside and copy it from the other nodes";
+pub(crate) const REBUILD: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";
 
 /// Why the data folder cannot be used.
 #[derive(Debug, thiserror::Error)]

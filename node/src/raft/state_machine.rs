@@ -16,7 +16,7 @@ use wiber_protocol::{
 
 use super::{
     convert,
-    log_store::{done, flushed},
+    log_store::{done, flushed, raise_version_for},
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -68,6 +68,8 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 impl StateMachine {
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
+        // An older version may have appended the entry, without knowing what it needs.
+        raise_version_for(self.index.log(), entry);
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;
         let (mut applied, mut is_unfinished, lamport, garbage) = {

@@ -78,7 +78,7 @@ impl AtStart<'_> {
                     tracing::warn!(target: "storage", "{text}: deleting the log from entry {from} on");
                     let (ClosedLog { dir, disk }, options) = (self.log.clone(), self.options.clone());
                     runtime::blocking(move || damage.cut(&dir, &options, &*disk)).await??;
-                    self.repairs.0.lock().repairs += 1;
+                    self.repairs.0.lock().repairs += u64::from(self.given_up != Some(from));
                     break;
                 }
             }

@@ -41,7 +41,7 @@ impl Answers {
                 .to_owned();
         }
         format!(
-            "waiting for a copy from {}. Start a node that has one, or restart this node with --rebuild",
+            "waiting for a copy from {}. Start these nodes. If they run and report the same damage, restore a backup",
             self.silent.join(" or ")
         )
     }

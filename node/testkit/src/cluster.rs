@@ -177,7 +177,13 @@ impl Cluster {
         for at in 0..self.nodes.len() {
             self.start_node(at);
         }
-        self.wait_for_leader();
+        let leader = self.wait_for_leader();
+        // The released versions report no commit, and begin in format 1.
+        wait_for("a new cluster has its log format", TIMEOUT, || {
+            let status = self.status(leader)?;
+            (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())
+                .then_some(())
+        });
     }
 
     /// Returns the client address of a node.

@@ -48,7 +48,12 @@ fn call(port: u16, from: RaftId, request: Request) -> Response {
 /// deleted. The cluster must not make it a voter, and must still accept a new node with the same name.
 #[test]
 fn a_learner_that_disappeared_gets_no_vote_and_does_not_block_the_next_one() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::of(3);
+    // The node that disappears says no version, so it counts as one of the first release.
+    for at in 0..3 {
+        cluster.start_node_with(at, &["--first-log-format", "1"]);
+    }
+    cluster.wait_for_leader();
     let leader = cluster.wait_for_leader();
     let wiped = cluster.follower();
     cluster.kill(wiped);
