@@ -297,7 +297,7 @@ mod tests {
             node.spec.port = port;
             let status = node.result.as_mut().unwrap();
             status.cluster_id = Some(wiber_protocol::ids::ClusterId(u128::from(cluster)));
-            status.raft_id.0 += cluster;
+            status.raft_id = RaftId(cluster + u64::from(port));
             status.membership_index = membership_index;
             let member = |(number, port)| MemberStatus {
                 id: format!("n{number}"),

@@ -102,10 +102,13 @@ impl Disk for SimDisk {
 }
 
 /// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for the Lamport
-/// clock's file and its folder, because the node can write that file again later.
+/// clock's file, the versions of the peers and their folder, because the node can write these files again later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
-    is_folder || path.file_stem().is_some_and(|stem| stem == "lamport")
+    is_folder
+        || path
+            .file_stem()
+            .is_some_and(|stem| stem == "lamport" || stem == "peers.json")
 }
 
 struct SimFile {
