@@ -90,7 +90,8 @@ impl Origin {
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
-            None => line.applied_index >= seen,
+            // Topics from log format 1 name entry 0, although a node may have applied many entries without them.
+            None => seen > 0 && line.applied_index >= seen,
         })
     }
 
@@ -150,5 +151,19 @@ mod tests {
         assert_eq!(start("a", 100), None);
         assert_eq!(start("b", 200), Some(SubscribeStart::Since(101)));
         assert_eq!(start("c", 150), Some(SubscribeStart::Beginning));
+    }
+
+    /// Regression test: a subscriber began again at offset 1 when it moved to a node that was behind.
+    #[test]
+    fn a_node_that_does_not_have_a_topic_of_format_1_yet_proves_no_restart() {
+        let line = |created_index, applied_index| OriginLine {
+            created_index,
+            applied_index,
+            now_us: 0,
+        };
+        let mut origin = Origin::new(false);
+        origin.note(line(Some(0), 90));
+        assert!(!origin.has_restarted(line(None, 3)));
+        assert!(origin.has_restarted(line(Some(95), 99)));
     }
 }
