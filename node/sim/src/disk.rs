@@ -108,7 +108,7 @@ fn may_be_tried_again(path: &Path) -> bool {
     is_folder
         || path
             .file_stem()
-            .is_some_and(|stem| stem == "lamport" || stem == "peers.json")
+            .is_some_and(|stem| stem == "lamport" || stem == "peers" || stem == "peers.json")
 }
 
 struct SimFile {
