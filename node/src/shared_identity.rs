@@ -110,7 +110,7 @@ impl SharedIdentity {
         self.0.stored.lock().continued_log
     }
 
-    /// Returns the stamp in the files of this node's log.
+    /// Returns the ids that each file of this node's log must carry.
     pub(crate) fn log_stamp(&self) -> wiber_storage::Stamp {
         let cluster = self.continued_log().map(|log| log.cluster_id).or(self.ids().0);
         wiber_storage::Stamp {

@@ -146,8 +146,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     cluster.network.unblock_all();
 }
 
-/// Acts as the operator of nodes that wait for a member that stays away or has lost its data. Their logs were only torn
-/// by a power failure, which they cannot know.
+/// Restarts nodes with `--give-up-entry`, as an operator would, if they wait for a member that is gone for good. That is
+/// safe here: a power failure tore their last write, so it was never acknowledged.
 pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     let doubt = |host: &Arc<Host>| host.replica()?.log.tail_in_doubt();
     loop {

@@ -132,7 +132,7 @@ pub(super) struct Delivery {
     pub receipt: Option<crate::consumer_groups::Receipt>,
 }
 
-/// The way from the subscriptions of a connection to its responder.
+/// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
 #[derive(Clone)]
 pub(super) struct Pages {
     queue: mpsc::Sender<Queued>,

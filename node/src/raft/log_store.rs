@@ -3,16 +3,14 @@
 //! This node acknowledges an entry or a vote only after it is on disk. The newest entries are read from memory. Older
 //! entries are read from files, on the blocking pool, so that no runtime thread blocks.
 
+mod damage;
+
 use std::{
     collections::VecDeque,
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+    sync::Arc,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -30,8 +28,9 @@ use wiber_protocol::{
     ids,
     status::{EntryMark, TAIL_ENTRIES},
 };
-use wiber_storage::{Done, Log, Patch, Recovered, StoredEntry};
+use wiber_storage::{Done, Log, Recovered, StoredEntry};
 
+use self::damage::LostBound;
 use super::{
     convert,
     entry::LogEntry,
@@ -43,7 +42,6 @@ use crate::{
         mutant::{self, Mutant},
         runtime,
     },
-    repair::lost_tail::Bound as LostBound,
     rpc::names::Names,
     trace::Trace,
 };
@@ -53,10 +51,6 @@ use crate::{
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that the engine reads at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-
-/// A read that has found damage waits this long for the repair, and looks this often.
-const REPAIR_WAIT: Duration = Duration::from_secs(1);
-const REPAIR_LOOK: Duration = Duration::from_millis(5);
 
 /// The replicated log as the engine's log store. Clones share the log.
 #[derive(Clone)]
@@ -120,52 +114,6 @@ impl LogStore {
     /// Returns the last entry, whether it is flushed or not.
     pub fn last(&self) -> Option<ids::LogId> {
         self.log.last().map(|(term, index)| ids::LogId { term, index })
-    }
-
-    /// Returns how far the log may have reached before recovery removed its end.
-    pub(crate) fn bound(&self) -> &LostBound {
-        &self.shared.bound
-    }
-
-    /// Returns the first removed entry while the log may lack entries that this node has acknowledged.
-    pub fn tail_in_doubt(&self) -> Option<u64> {
-        self.shared
-            .lost_from
-            .filter(|_| self.bound().is_above(self.last()))
-    }
-
-    /// See [`Log::settle_lost_tail`].
-    pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
-        let (done, wait) = done();
-        self.log.settle_lost_tail(done);
-        flushed(wait).await
-    }
-
-    /// Returns whether the patch was written, see [`Log::patch`].
-    pub(crate) async fn patch(&self, patch: Patch) -> io::Result<bool> {
-        let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
-        self.log.patch(patch, Arc::clone(&is_written), done);
-        flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
-    }
-
-    /// Call this after a failed read. Returns whether the read should be repeated, because it has found damage that is
-    /// repaired now.
-    pub(crate) async fn await_repair(&self, error: &io::Error) -> bool {
-        if !wiber_storage::is_damage(error) {
-            return false;
-        }
-        let repaired = async {
-            loop {
-                tokio::time::sleep(REPAIR_LOOK).await;
-                if self.log.damage().is_none() {
-                    return;
-                }
-            }
-        };
-        // This wait is rare. The box keeps its timers out of the memory of every subscription.
-        Box::pin(tokio::time::timeout(REPAIR_WAIT, repaired))
-            .await
-            .is_ok()
     }
 
     /// Returns the last entry that this node knows to be committed and has in its log.
@@ -246,24 +194,6 @@ impl LogStore {
         }
         let log = self.log.clone();
         runtime::blocking(move || log.read(from, to, max_bytes)).await?
-    }
-
-    /// Like [`Self::stored`], but waits a moment for the repair of damaged entries.
-    pub async fn repaired(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
-        loop {
-            match self.stored(from, to, max_bytes).await {
-                Err(error) if self.await_repair(&error).await => {}
-                read => return read,
-            }
-        }
-    }
-
-    /// Returns `None` while the entries are damaged. An error would stop the engine.
-    async fn try_read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Option<Vec<LogEntry>>> {
-        match self.repaired(from, to, max_bytes).await {
-            Err(error) if wiber_storage::is_damage(&error) => Ok(None),
-            read => read?.into_iter().map(decode).collect::<io::Result<_>>().map(Some),
-        }
     }
 
     /// Waits until the entries are intact.

@@ -3,12 +3,12 @@
 //! Until then, the node votes as if it still had them: only for a log that reaches the *bound*, which is the highest log
 //! id that they can have had. Its own log does not, so it cannot lead. Two things lower the bound. A current leader has
 //! all entries that count, so its last entry is enough. And once every member has answered, the longest of their logs
-//! has every entry that is left anywhere. The second rule ends a power failure that tore the logs of all nodes.
+//! has every entry that is left anywhere. The second rule lets a cluster restart after a power failure has torn
+//! the last write of every node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
     membership::Member,
@@ -17,39 +17,12 @@ use wiber_protocol::{
 use wiber_storage::LostTail;
 
 use super::Repairs;
-use crate::{
-    platform::mutant::{self, Mutant},
-    replica::Replica,
-};
+use crate::replica::Replica;
 
 /// The pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The wait is logged after this many rounds. Usually it ends sooner.
 const QUIET_ROUNDS: u32 = 20;
-
-/// The bound of a node that may have lost entries.
-pub(crate) struct Bound(Mutex<Option<LogId>>);
-
-impl Bound {
-    pub(crate) fn of(lost: Option<LostTail>) -> Self {
-        let lost = lost.filter(|_| !mutant::is_broken(Mutant::LostTailForgotten));
-        Self(Mutex::new(lost.map(
-            |LostTail {
-                 last: (term, index), ..
-             }| LogId { term, index },
-        )))
-    }
-
-    /// Returns whether a log that ends at `last` may lack entries that this node has acknowledged.
-    pub(crate) fn is_above(&self, last: Option<LogId>) -> bool {
-        *self.0.lock() > last
-    }
-
-    fn lower_to(&self, last: Option<LogId>) {
-        let mut bound = self.0.lock();
-        *bound = last.min(*bound);
-    }
-}
 
 /// Lowers the bound until this node's log reaches it, and then forgets the loss. `given_up` is the value of
 /// `--give-up-entry`.
