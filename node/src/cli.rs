@@ -51,7 +51,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["form_without", "rebuild"])]
     pub force_new_cluster: bool,
     /// Go on without this log entry and all later ones, because they are damaged and no other node will send them.
-    /// Acknowledged messages may be lost. The node's log names the index; any other index has no effect
+    /// Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is needed,
+    /// too; any other index has no effect
     #[arg(long, value_name = "INDEX", conflicts_with = "rebuild")]
     pub give_up_entry: Option<u64>,
     /// Start with a clock that is ahead of the machine's clock by this much (negative: behind)

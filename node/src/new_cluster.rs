@@ -1,8 +1,11 @@
 //! `--force-new-cluster`: makes a node whose cluster has lost its majority for good the first member of a new cluster.
 //!
 //! The node keeps its log and gets a new identity: a new cluster id and a new Raft id. So the members of the old cluster
-//! can neither reach it nor be reached by it. Replacing the identity file is the only change here. The node writes the
-//! new membership to the log when it opens the log ([`ContinuedLog::founding_entry`]).
+//! can neither reach it nor be reached by it. The node writes the new membership to the log when it opens the log
+//! ([`ContinuedLog::founding_entry`]).
+//!
+//! This is also the only way to give up damaged entries in the middle of a log. Their offsets are then used again, and the
+//! new cluster id tells readers so.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,13 +25,14 @@ use wiber_protocol::{
     membership::Membership,
     status::NodeStatus,
 };
-use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp};
+use wiber_storage::{Log, LogOptions, NoObserver, OpenError, RealDisk, Stamp};
 
 use crate::{
     identity::{ContinuedLog, Identity, random_cluster_id},
     index,
     node::member,
     platform::{atomic_file::OsFiles, data_dir::DataDir},
+    raft::term_of_vote,
     state::StateLimits,
 };
 
@@ -52,12 +56,13 @@ struct Found {
 /// Gives the data folder of the node `own` a new identity, as the first member of a new cluster. Logs first which
 /// messages may be missing. Does nothing if an earlier start with `--force-new-cluster` has already done it.
 ///
-/// Fails if the old cluster still has a majority.
+/// `given_up` is the value of `--give-up-entry`. Fails if the old cluster still has a majority.
 pub fn force(
     identity: Identity,
     own: &NodeSpec,
     config: &ClusterConfig,
     folder: &DataDir,
+    given_up: Option<u64>,
     rng: &mut dyn Rng,
 ) -> anyhow::Result<Identity> {
     let id = &own.id;
@@ -76,15 +81,29 @@ pub fn force(
         return Ok(identity);
     }
     let log_cluster = identity.continued_log.map_or(old_cluster, |log| log.cluster_id);
-    let found = examine(folder, log_cluster)?;
+    let options = LogOptions {
+        must_exist: true,
+        term_of_vote,
+        ..LogOptions::new(Stamp {
+            cluster: log_cluster.0,
+            group: 0,
+        })
+    };
+    let others: Vec<NodeSpec> = config
+        .nodes
+        .iter()
+        .filter(|node| node.id != *id)
+        .cloned()
+        .collect();
+    give_up_damage(folder, &options, given_up, &others)?;
+    let found = examine(folder, options)?;
     let answering = answering_members(&found.membership, &identity, own, config)?;
     refuse_majority(&found.membership, &identity, &answering)?;
     refuse_older(id, found.last, &answering)?;
     report_missing(&found, id, old_cluster, &answering);
-    let others = config.nodes.iter().filter(|node| node.id != *id).map(member);
     let forced = Identity::of_new_cluster(
         member(own),
-        others.collect(),
+        others.iter().map(member).collect(),
         random_cluster_id(rng),
         ContinuedLog::new(log_cluster, found.last, true),
         rng,
@@ -100,16 +119,48 @@ pub fn force(
     Ok(forced)
 }
 
+/// Cuts a damaged log at the entry `given_up`. Fails if the damage is elsewhere, or if one of the `others` runs: it may
+/// have an intact copy.
+fn give_up_damage(
+    folder: &DataDir,
+    options: &LogOptions,
+    given_up: Option<u64>,
+    others: &[NodeSpec],
+) -> anyhow::Result<()> {
+    let (dir, disk) = (folder.log_dir(), Arc::new(RealDisk::new()));
+    let error = match Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver)) {
+        Ok((log, _)) => {
+            log.close();
+            return Ok(());
+        }
+        Err(error) => error,
+    };
+    let OpenError::Damaged {
+        damage: Some(damage), ..
+    } = &error
+    else {
+        return Err(error.into());
+    };
+    let from = damage.lost.from;
+    if given_up != Some(from) {
+        bail!(
+            "--force-new-cluster: {error}. Start this node without the option, so that the others can repair it. If no \
+             intact copy is left, add --give-up-entry {from}, which deletes this log entry and all later ones"
+        );
+    }
+    if let Some(running) = statuses(others)?.into_iter().flatten().next() {
+        bail!(
+            "--give-up-entry: {} still runs. Stop all other nodes first",
+            running.id
+        );
+    }
+    tracing::warn!(target: "storage", "{error}: deleting the log from entry {from} on, as --give-up-entry says");
+    Ok(damage.cut(&dir, options, &*disk)?)
+}
+
 /// Reads the data folder of a stopped node.
-fn examine(folder: &DataDir, log_cluster: ClusterId) -> anyhow::Result<Found> {
-    let stamp = Stamp {
-        cluster: log_cluster.0,
-        group: 0,
-    };
-    let options = LogOptions {
-        must_exist: true,
-        ..LogOptions::new(stamp)
-    };
+fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<Found> {
+    let stamp = options.stamp;
     let disk = Arc::new(RealDisk::new());
     let (log, recovered) = Log::open(&folder.log_dir(), options, disk.clone(), Arc::new(NoObserver))?;
     let indexed = index::open(folder.index_dir(), disk, stamp, StateLimits::default(), &log)?.state;

@@ -144,7 +144,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         tracing::warn!(target: "node", "renamed the old data folder to {}; rejoining as a new member", aside.display());
     }
     if args.force_new_cluster {
-        identity = new_cluster::force(identity, &spec, &config, &folder, &mut rng)?;
+        identity = new_cluster::force(identity, &spec, &config, &folder, args.give_up_entry, &mut rng)?;
     } else {
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
     }

@@ -37,7 +37,6 @@ impl Node {
             others: others.cloned().collect(),
             timings: self.local.timings,
             repairs: &self.board.repairs,
-            given_up: self.given_up_entry,
         };
         let mut repaired = None;
         loop {

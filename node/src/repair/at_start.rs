@@ -34,8 +34,6 @@ pub(crate) struct AtStart<'a> {
     pub others: Vec<Member>,
     pub timings: &'a Timings,
     pub repairs: &'a Repairs,
-    /// The value of `--give-up-entry`.
-    pub given_up: Option<u64>,
 }
 
 impl AtStart<'_> {
@@ -44,7 +42,7 @@ impl AtStart<'_> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
         let give_up = format!(
             "If no intact copy is left, restore a backup, or save a copy of the data folder and start this node with \
-             --give-up-entry {from}, which deletes this log entry and all later ones"
+             --force-new-cluster --give-up-entry {from}, which deletes this log entry and all later ones"
         );
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {
@@ -58,7 +56,7 @@ impl AtStart<'_> {
                     self.repairs.repaired(gap, &source);
                     break;
                 }
-                (Err(answers), _) if !self.may_cut(&damage, &answers) => {
+                (Err(answers), _) if !may_cut(&damage, &answers) => {
                     if answers.silent.is_empty() {
                         let rebuild = if self.others.is_empty() {
                             String::new()
@@ -78,7 +76,7 @@ impl AtStart<'_> {
                     tracing::warn!(target: "storage", "{text}: deleting the log from entry {from} on");
                     let (ClosedLog { dir, disk }, options) = (self.log.clone(), self.options.clone());
                     runtime::blocking(move || damage.cut(&dir, &options, &*disk)).await??;
-                    self.repairs.0.lock().repairs += u64::from(self.given_up != Some(from));
+                    self.repairs.0.lock().repairs += 1;
                     break;
                 }
             }
@@ -86,12 +84,11 @@ impl AtStart<'_> {
         self.repairs.end_wait();
         Ok(())
     }
+}
 
-    /// Returns whether the other nodes have every committed entry that a cut would delete.
-    fn may_cut(&self, damage: &Damage, answers: &Answers) -> bool {
-        let committed = damage.committed.map(|(term, index)| LogId { term, index });
-        let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();
-        let is_backed = (answers.has_leader || have_all_answered) && answers.last >= committed;
-        is_backed || self.given_up == Some(damage.lost.from)
-    }
+/// Returns whether the other nodes have every committed entry that a cut would delete.
+fn may_cut(damage: &Damage, answers: &Answers) -> bool {
+    let committed = damage.committed.map(|(term, index)| LogId { term, index });
+    let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();
+    (answers.has_leader || have_all_answered) && answers.last >= committed
 }

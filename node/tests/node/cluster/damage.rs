@@ -150,6 +150,48 @@ fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_sta
     }
 }
 
+/// Regression: the cluster kept its id, so a subscriber waited at its old offset and skipped the new messages.
+#[test]
+fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
+    let mut cluster = Cluster::start_steady();
+    let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 30);
+    cluster.settled_history("t");
+    let old_id = cluster.status(0).expect("a status")["cluster_id"].clone();
+    cluster.kill_all();
+    for at in 0..3 {
+        damage_message(&cluster, at, &acknowledged[20]);
+        cluster.start_node(at);
+    }
+    let waiting = await_storage(&cluster, 0, "damage");
+    let (_, way_out) = waiting.split_once("start this node with ").expect("the way out");
+    let options: Vec<&str> = way_out.split([' ', ',']).take(3).collect();
+    cluster.kill(0);
+
+    cluster.start_node_with(0, &options[1..]);
+    await_storage(&cluster, 0, "damage");
+    cluster.kill(0);
+    for (options, refusal) in [
+        (&options[..1], "add --give-up-entry"),
+        (&options[..], "n2 still runs"),
+    ] {
+        cluster.start_node_with(0, options);
+        assert!(!cluster.wait_for_exit(0).success());
+        assert!(console(&cluster, 0).contains(refusal), "{}", console(&cluster, 0));
+    }
+
+    cluster.kill_all();
+    cluster.start_node_with(0, &options);
+    cluster.wait_for_leader();
+    for at in 1..3 {
+        cluster.start_node_with(at, &["--rebuild"]);
+    }
+    let kept = rows(&cluster.settled_history("t"));
+    assert_complete(&kept, &acknowledged[..20]);
+    assert_eq!(kept.len(), 20);
+    let new_id = cluster.status(0).expect("a status")["cluster_id"].clone();
+    assert!(new_id.is_string() && new_id != old_id, "{new_id}");
+}
+
 #[test]
 fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
     let mut cluster = Cluster::start_steady();

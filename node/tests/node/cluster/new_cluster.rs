@@ -171,7 +171,14 @@ fn a_crash_right_after_the_change_of_the_identity_needs_no_further_option() {
     let folder = DataDir::open(&cluster.data_root(), &own.id, StartedBy::Hand, 0, 0).expect("a data folder");
     let mut rng = rand::rng();
     let identity = Identity::load_or_create(&folder.identity_path(), &own.id, &mut rng, &OsFiles);
-    let forced = new_cluster::force(identity.expect("an identity"), own, &config, &folder, &mut rng);
+    let forced = new_cluster::force(
+        identity.expect("an identity"),
+        own,
+        &config,
+        &folder,
+        None,
+        &mut rng,
+    );
     let forced = forced
         .expect("no member answers")
         .cluster_id
