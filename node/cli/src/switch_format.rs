@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, bail};
+use anyhow::{anyhow, bail};
 use clap::Args;
 use serde::Deserialize;
 use wiber_bench::nodes::NodesOptions;
@@ -46,7 +46,7 @@ async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {
     let leader = members::leader(nodes).await?;
     let body = serde_json::json!({ "log_format": NEWEST_LOG_FORMAT }).to_string();
     let answer = admin::fetch(&leader, admin::post("/switch-format", body.into_bytes()), TIMEOUT).await;
-    let (status, body) = answer.with_context(|| format!("the leader {}", leader.id))?;
+    let (status, body) = answer.map_err(|error| anyhow!("the leader {}: {error}", leader.id))?;
     match serde_json::from_slice(&body) {
         Ok(Answer::Switched { before, log_format }) if before == log_format => {
             Ok(format!("the cluster has log format {log_format} already\n"))
