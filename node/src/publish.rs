@@ -60,6 +60,8 @@ pub(crate) fn weight(record: &Record) -> usize {
         Some(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
         Some(_) => 512,
         None if visits_keys => 32,
+        None if extras.delay.is_some() || extras.releases.is_some() => 4,
+        None if extras.is_tracked() => 2,
         None => 1,
     }
 }

@@ -89,7 +89,7 @@ impl Index {
             return Ok(());
         }
         // Reserve space for retention's next snapshot first, because this segment may fill the disk.
-        self.reserve_if_possible(&mut written, segment.snapshot_bytes)?;
+        self.reserve_if_possible(&mut written, segment.snapshot_bytes())?;
         self.write(segment)
     }
 

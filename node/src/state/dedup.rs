@@ -239,12 +239,16 @@ fn key(record: &Record, scope: u64) -> Key {
     }
 }
 
-/// Hashes both words of a key. The first word is the same for all numbered ids of a producer in a topic.
-/// Chooses by bits of the hash that a table does not use itself.
+/// Chooses by bits of the hash that a table does not use itself. The first table gets half as many keys as the last, so
+/// that the tables do not all grow at the same moment.
 fn table_of(key: Key) -> usize {
-    usize::from(hash_key(key).to_le_bytes()[5]) % TABLES
+    const ONE: u64 = 1 << 16;
+    let x = (hash_key(key) >> 32) % ONE;
+    let table = x * (4 * ONE - x) * TABLES as u64 / (3 * ONE * ONE);
+    usize::try_from(table).unwrap_or_default()
 }
 
+/// Hashes both words of a key. The first word is the same for all numbered ids of a producer in a topic.
 fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -365,5 +369,27 @@ mod tests {
         let known = |offset| Some(PublishOutcome::Duplicate { offset });
         assert_eq!(window.known_outcome(&record("1"), 0), known(1));
         assert_eq!(window.known_outcome(&record("a"), 0), known(7));
+    }
+
+    #[test]
+    fn the_tables_do_not_grow_at_the_same_moment() {
+        let mut window = DedupWindow::default();
+        let capacities = |window: &DedupWindow| window.numbers.each_ref().map(HashTable::capacity);
+        for thousand in 0..200_u64 {
+            let before = capacities(&window);
+            for number in thousand * 1_000..(thousand + 1) * 1_000 {
+                window.put(Remembered {
+                    key: [word(&blake3::hash(&number.to_le_bytes()).as_bytes()[..8]), 0],
+                    content: 0,
+                    offset: number,
+                    clock_ms: 0,
+                });
+            }
+            let grown = before
+                .iter()
+                .zip(capacities(&window))
+                .filter(|(old, new)| *old != new);
+            assert!(thousand < 100 || grown.count() <= 4, "after {thousand},000 ids");
+        }
     }
 }

@@ -229,14 +229,14 @@ impl GroupState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
     /// The groups of each topic, by name. The maps are ordered, so that the encoding is the same on every node. Topics
-    /// without a group are not in the map.
-    by_topic: BTreeMap<Arc<str>, BTreeMap<Arc<str>, GroupState>>,
+    /// without a group are not in the map. A checkpoint shares the groups, and each is copied at its next change.
+    by_topic: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<GroupState>>>,
     count: usize,
 }
 
 impl Groups {
     pub fn get(&self, topic: &str, group: &str) -> Option<&GroupState> {
-        self.by_topic.get(topic)?.get(group)
+        self.by_topic.get(topic)?.get(group).map(Arc::as_ref)
     }
 
     pub fn len(&self) -> usize {
@@ -331,12 +331,12 @@ impl Groups {
             .into_iter()
             .flat_map(BTreeMap::values_mut)
         {
-            group.seek(1);
+            Arc::make_mut(group).seek(1);
         }
     }
 
     fn get_mut(&mut self, topic: &str, group: &str) -> Option<&mut GroupState> {
-        self.by_topic.get_mut(topic)?.get_mut(group)
+        self.by_topic.get_mut(topic)?.get_mut(group).map(Arc::make_mut)
     }
 
     fn create(
@@ -357,7 +357,7 @@ impl Groups {
 
     fn insert(&mut self, topic: Arc<str>, group: Arc<str>, state: GroupState) {
         let groups = self.by_topic.entry(topic).or_default();
-        self.count += usize::from(groups.insert(group, state).is_none());
+        self.count += usize::from(groups.insert(group, Arc::new(state)).is_none());
     }
 
     fn delete(&mut self, topic: &str, group: &str) -> PublishOutcome {
@@ -377,9 +377,9 @@ impl Groups {
 
 fn named<'a>(
     topic: &'a Arc<str>,
-    groups: &'a BTreeMap<Arc<str>, GroupState>,
+    groups: &'a BTreeMap<Arc<str>, Arc<GroupState>>,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a GroupState)> {
     groups
         .iter()
-        .map(move |(group, state)| (&**topic, &**group, state))
+        .map(move |(group, state)| (&**topic, &**group, &**state))
 }

@@ -381,13 +381,18 @@ pub struct SealedSegment {
     /// The ids of this segment's messages that are still remembered at the end of the segment, oldest first. They are
     /// needed to detect duplicates.
     pub ids: Vec<Remembered>,
-    /// The disk space to reserve for a snapshot at the end of the segment.
-    pub snapshot_bytes: u64,
+    /// [`Self::snapshot_bytes`] without the checkpoint.
+    pub(super) bytes_after_checkpoint: u64,
     /// The state after the segment's last entry.
     pub after: Checkpoint,
 }
 
 impl SealedSegment {
+    /// Returns the disk space to reserve for a snapshot at the end of the segment.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.after.encode().len() as u64 + self.bytes_after_checkpoint
+    }
+
     /// Returns the segment's memory use in bytes.
     pub fn size_bytes(&self) -> usize {
         size_of_val(&*self.ids)

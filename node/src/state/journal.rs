@@ -1,9 +1,6 @@
 //! A sorted map that knows which keys changed, so that a checkpoint contains only those.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Deref,
-};
+use std::{collections::BTreeMap, ops::Deref};
 
 /// The new value of each changed key. `None` means that the key was removed.
 pub(super) type Changes<K, V> = Vec<(K, Option<V>)>;
@@ -11,14 +8,15 @@ pub(super) type Changes<K, V> = Vec<(K, Option<V>)>;
 #[derive(Clone, Debug)]
 pub(super) struct Journaled<K, V> {
     map: BTreeMap<K, V>,
-    changed: BTreeSet<K>,
+    /// The values are repeated here, because looking them up in a large map would make sealing slow.
+    changed: BTreeMap<K, Option<V>>,
 }
 
 impl<K, V> Default for Journaled<K, V> {
     fn default() -> Self {
         Self {
             map: BTreeMap::new(),
-            changed: BTreeSet::new(),
+            changed: BTreeMap::new(),
         }
     }
 }
@@ -47,18 +45,18 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
         }
         Self {
             map,
-            changed: BTreeSet::new(),
+            changed: BTreeMap::new(),
         }
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {
-        self.changed.insert(key.clone());
+        self.changed.insert(key.clone(), Some(value.clone()));
         self.map.insert(key, value);
     }
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let (key, value) = self.map.remove_entry(key)?;
-        self.changed.insert(key);
+        self.changed.insert(key, None);
         Some(value)
     }
 
@@ -68,10 +66,7 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
 
     /// Returns the changes since the last call.
     pub(super) fn take_changes(&mut self) -> Changes<K, V> {
-        let changed = std::mem::take(&mut self.changed).into_iter();
-        changed
-            .map(|key| (key.clone(), self.map.get(&key).cloned()))
-            .collect()
+        std::mem::take(&mut self.changed).into_iter().collect()
     }
 
     /// Returns the changes that turn an empty map into this one.

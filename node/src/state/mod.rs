@@ -276,7 +276,7 @@ impl State {
         let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
         let changes = if self.is_format_3 {
             // Each part counts by the time that sealing needs for it.
-            topics + delayed * 4 + self.growing.rows / 2 + self.growing.ids / 8
+            topics * 4 + delayed * 2 + self.growing.rows / 2 + self.growing.ids / 8
         } else {
             topics + delayed
         };
@@ -321,7 +321,7 @@ impl State {
             },
             tables: grown.tables(runs.into_iter()),
             ids: self.dedup.newest(grown.ids).collect(),
-            snapshot_bytes: self.snapshot_bytes(),
+            bytes_after_checkpoint: self.bytes_after_checkpoint(),
             after: self.checkpoint(),
         });
         self.segments.push_back(IndexSegment {

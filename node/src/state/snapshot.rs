@@ -32,8 +32,12 @@ const SLACK_BYTES: usize = 64;
 impl State {
     /// Returns the disk space to reserve for a snapshot of this state.
     pub fn snapshot_bytes(&self) -> u64 {
-        let bytes = self.checkpoint().encode().len() + self.dedup.len() * Remembered::BYTES + SLACK_BYTES;
-        bytes as u64 + self.delta_bytes()
+        self.checkpoint().encode().len() as u64 + self.bytes_after_checkpoint()
+    }
+
+    /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
+    pub(super) fn bytes_after_checkpoint(&self) -> u64 {
+        (self.dedup.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
     }
 
     /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.

@@ -44,7 +44,8 @@ pub struct Stream {
     pub last_id: String,
     /// The cluster time of the newest message, even if that is deleted.
     pub last_us: Option<i64>,
-    pub consumers: BTreeMap<Arc<str>, Consumer>,
+    /// A checkpoint shares the consumers, and each is copied at its next change.
+    pub consumers: BTreeMap<Arc<str>, Arc<Consumer>>,
 }
 
 /// All streams, by the name of their topic.
@@ -68,7 +69,7 @@ impl Streams {
     }
 
     pub fn consumer(&self, stream: &str, name: &str) -> Option<&Consumer> {
-        self.get(stream)?.consumers.get(name)
+        self.get(stream)?.consumers.get(name).map(Arc::as_ref)
     }
 
     pub fn is_work_queue(&self, name: &str) -> bool {
@@ -130,7 +131,7 @@ impl Streams {
         if let Some(due_ms) = consumer.expiry_ms() {
             self.expiries.remove(&(due_ms, stream.clone(), name.clone()));
         }
-        Some((name, consumer))
+        Some((name, Arc::unwrap_or_clone(consumer)))
     }
 
     fn put_consumer(&mut self, stream: &Arc<str>, name: Arc<str>, consumer: Consumer) {
@@ -143,6 +144,6 @@ impl Streams {
             .expiry_ms()
             .map(|due_ms| (due_ms, stream.clone(), name.clone()));
         self.expiries.extend(expiry);
-        known.consumers.insert(name, consumer);
+        known.consumers.insert(name, Arc::new(consumer));
     }
 }

@@ -327,7 +327,7 @@ impl State {
                 .is_none_or(|max| (stream.consumers.len() as u64) < max);
         require(has_room || revision > 0, StreamRefusal::TooManyConsumers)?;
         let by_prefix = ByPrefix::of(&definition.filters);
-        let shares_subjects = |(other, consumer): (&Arc<str>, &Consumer)| {
+        let shares_subjects = |(other, consumer): (&Arc<str>, &Arc<Consumer>)| {
             let (own, theirs) = (&definition.filters, &consumer.definition.filters);
             **other != *name && (own.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs))
         };

@@ -84,7 +84,12 @@ impl Api<'_> {
         }
         let state = self.replica.state.read();
         let stream = state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
-        stream.consumers.get(name).map(look).ok_or(ApiError::NO_CONSUMER)
+        stream
+            .consumers
+            .get(name)
+            .map(AsRef::as_ref)
+            .map(look)
+            .ok_or(ApiError::NO_CONSUMER)
     }
 
     fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {

@@ -11,6 +11,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, headers, time_text};
 use crate::{
+    platform::runtime,
     replica::Replica,
     security::{Rights, SubjectUse, TopicRight},
 };
@@ -141,10 +142,24 @@ impl Call {
                     _ => json!({ "error": error }),
                 });
                 answer["type"] = json!(format!("io.nats.jetstream.api.v1.{kind}_response"));
-                jetstream.answer(&self.reply, 0, answer.to_string().as_bytes());
+                if let Some(text) = text_of(answer).await {
+                    jetstream.answer(&self.reply, 0, text.as_bytes());
+                }
             }
         }
     }
+}
+
+/// Encodes an answer. One that lists a stream's subjects or gaps can be long, and is encoded on another thread. Returns
+/// `None` if the node stops meanwhile.
+async fn text_of(answer: Value) -> Option<String> {
+    if ["subjects", "deleted"]
+        .iter()
+        .all(|list| answer["state"][list].is_null())
+    {
+        return Some(answer.to_string());
+    }
+    runtime::blocking(move || answer.to_string()).await.ok()
 }
 
 /// Returns the name of a request in the `type` of its answer, such as `stream_create`.

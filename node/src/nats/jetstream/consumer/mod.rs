@@ -317,6 +317,7 @@ impl Served {
             None => stream
                 .consumers
                 .get(&self.key.1)
+                .map(Arc::as_ref)
                 .filter(|consumer| consumer.id == self.id),
         };
         consumer.map(|consumer| look(consumer, &state))
