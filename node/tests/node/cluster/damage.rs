@@ -176,7 +176,8 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     ] {
         cluster.start_node_with(0, options);
         assert!(!cluster.wait_for_exit(0).success());
-        assert!(console(&cluster, 0).contains(refusal), "{}", console(&cluster, 0));
+        let said = fs::read_to_string(cluster.path("n1.stderr")).expect("the node's stderr");
+        assert!(said.contains(refusal), "{said}");
     }
 
     cluster.kill_all();
