@@ -3,6 +3,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    sync::atomic::Ordering::Relaxed,
     time::Duration,
 };
 
@@ -299,6 +300,13 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     cluster.heal();
+    // The scenarios below expect a steady leader, and the operator may still be removing it.
+    if timeout(PROGRESS, until(|| !cluster.is_changing.load(Relaxed)))
+        .await
+        .is_err()
+    {
+        return world.fail("a change of the members did not end after the faults".to_owned());
+    }
     say!(world, "RUN", "all faults ended");
     if let Some(Nats::StuckFollower(cause)) = world.settings().nats {
         stuck_follower::run(cluster, clients, cause).await;
