@@ -40,10 +40,29 @@ impl Responder {
         order: Option<Duration>,
         kept: bool,
     ) -> Result<(), Disconnected> {
+        if matches!(start, SubscribeStart::Since(_)) && self.is_behind(&replica).await? {
+            // The search would end at this node's newest record, and the older ones that follow would be delivered.
+            self.refuse_start(&pattern, FetchError::Incomplete.into());
+            return Ok(());
+        }
         match Pattern::new(&pattern) {
             Ok(parts) if !parts.is_literal() => self.follow_pattern(replica, parts, start, order, kept).await,
             _ => self.follow_topic(replica, pattern, start, order).await,
         }
+    }
+
+    /// Waits a moment for the committed entries, and returns whether this node still lacks some. Without an answer of a
+    /// majority, it knows of none.
+    async fn is_behind(&mut self, replica: &Replica) -> Result<bool, Disconnected> {
+        self.flush().await?;
+        replica.await_caught_up().await;
+        let Ok(Ok(committed)) = timeout(replica.timings.subscription_start, replica.read_index()).await
+        else {
+            return Ok(false);
+        };
+        Ok(timeout(CATCH_UP_TIMEOUT, replica.await_applied(committed.index))
+            .await
+            .is_err())
     }
 
     async fn follow_topic(

@@ -67,6 +67,33 @@ fn ids(rows: &[Row]) -> Vec<&str> {
     rows.iter().map(|row| row.id.as_str()).collect()
 }
 
+/// Regression: a node that was still copying found no record after the time, and delivered the topic from its start.
+#[test]
+fn a_subscription_from_a_time_gets_no_older_records_from_a_node_that_is_behind() {
+    let mut cluster = Cluster::start_steady();
+    let (leader, behind) = (cluster.wait_for_leader(), cluster.follower());
+    cluster.settled_history("t");
+    cluster.kill(behind);
+    let (mut conn, text) = (cluster.conn(leader), "x".repeat(500_000));
+    for _ in 0..40 {
+        let answer = conn.ask(&format!("PUB t {text}"));
+        assert!(answer.starts_with("OK "), "{answer}");
+    }
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970");
+    cluster.start_node(behind);
+    let answer = wait_for("the node takes the subscription", TIMEOUT, || {
+        cluster.status(behind)?;
+        let answer = cluster
+            .conn(behind)
+            .ask(&format!("SUBSCRIBE t --since {}", now.as_secs() + 1));
+        (!answer.starts_with("ERR unavailable")).then_some(answer)
+    });
+    assert!(
+        answer.starts_with("OK subscribed") && answer.ends_with(" 41"),
+        "{answer}"
+    );
+}
+
 #[test]
 fn restored_nodes_catch_up_from_the_intact_node() {
     let mut cluster = restored();
