@@ -50,7 +50,7 @@ struct Found {
     membership: Membership,
     last: LogId,
     /// The newest entry that is known to be committed.
-    committed: u64,
+    committed: Option<u64>,
 }
 
 /// Gives the data folder of the node `own` a new identity, as the first member of a new cluster. Logs first which
@@ -72,14 +72,6 @@ pub fn force(
              start {id} without it"
         );
     };
-    if identity.continued_log.is_some_and(|log| log.forced) {
-        tracing::warn!(
-            target: "node",
-            "ignored --force-new-cluster: an earlier start has already made the new cluster {old_cluster}. Remove the \
-             option from the command. It takes effect again after a start without it"
-        );
-        return Ok(identity);
-    }
     let log_cluster = identity.continued_log.map_or(old_cluster, |log| log.cluster_id);
     let options = LogOptions {
         must_exist: true,
@@ -95,7 +87,23 @@ pub fn force(
         .filter(|node| node.id != *id)
         .cloned()
         .collect();
-    give_up_damage(folder, &options, given_up, &others)?;
+    let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
+    // An option that was left in the command must not keep the others from repairing this node.
+    let is_cut = match give_up_damage(folder, &options, given_up, &others) {
+        Err(error) if is_repeated => {
+            tracing::warn!(target: "node", "{error:#}");
+            false
+        }
+        result => result?,
+    };
+    if is_repeated && !is_cut {
+        tracing::warn!(
+            target: "node",
+            "ignored --force-new-cluster: an earlier start has already made the new cluster {old_cluster}. Remove the \
+             option from the command. It takes effect again after a start without it"
+        );
+        return Ok(identity);
+    }
     let found = examine(folder, options)?;
     let answering = answering_members(&found.membership, &identity, own, config)?;
     refuse_majority(&found.membership, &identity, &answering)?;
@@ -119,19 +127,19 @@ pub fn force(
     Ok(forced)
 }
 
-/// Cuts a damaged log at the entry `given_up`. Fails if the damage is elsewhere, or if one of the `others` runs: it may
-/// have an intact copy.
+/// Cuts a damaged log at the entry `given_up`, and returns whether it was damaged. Fails if the damage is elsewhere, or if
+/// one of the `others` runs: it may have an intact copy.
 fn give_up_damage(
     folder: &DataDir,
     options: &LogOptions,
     given_up: Option<u64>,
     others: &[NodeSpec],
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let (dir, disk) = (folder.log_dir(), Arc::new(RealDisk::new()));
     let error = match Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver)) {
         Ok((log, _)) => {
             log.close();
-            return Ok(());
+            return Ok(false);
         }
         Err(error) => error,
     };
@@ -155,7 +163,8 @@ fn give_up_damage(
         );
     }
     tracing::warn!(target: "storage", "{error}: deleting the log from entry {from} on, as --give-up-entry says");
-    Ok(damage.cut(&dir, options, &*disk)?)
+    damage.cut(&dir, options, &*disk)?;
+    Ok(true)
 }
 
 /// Reads the data folder of a stopped node.
@@ -190,7 +199,7 @@ fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<Found> {
     Ok(Found {
         membership,
         last: LogId { term, index },
-        committed: committed.max(indexed.applied.map(|at| at.index)).unwrap_or(0),
+        committed: committed.max(indexed.applied.map(|at| at.index)),
     })
 }
 
@@ -286,17 +295,19 @@ fn list(members: &Answering) -> String {
 
 /// Logs which messages the new cluster may lack or may have in addition.
 fn report_missing(found: &Found, id: &str, old_cluster: ClusterId, answering: &Answering) {
-    let (last, committed) = (found.last.index, found.committed.min(found.last.index));
+    let last = found.last.index;
     tracing::warn!(
         target: "node",
         "--force-new-cluster: making a new cluster of the data of {id}, which ends with log entry {last}. Messages that \
          cluster {old_cluster} acknowledged later are lost, if there were any: they were on the other nodes only"
     );
-    tracing::warn!(
-        target: "node",
-        "log entry {committed} is the last one known to be committed. Later entries are kept, although their messages may \
-         never have been acknowledged"
-    );
+    if let Some(committed) = found.committed.map(|committed| committed.min(last)) {
+        tracing::warn!(
+            target: "node",
+            "log entry {committed} is the last one known to be committed. Later entries are kept, although their messages may \
+             never have been acknowledged"
+        );
+    }
     if !answering.is_empty() {
         let names = list(answering);
         tracing::warn!(

@@ -40,10 +40,6 @@ impl AtStart<'_> {
     /// Repairs the first `damage` of the log, which `text` describes. Waits while a node that may help does not answer.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
-        let give_up = format!(
-            "If no intact copy is left, restore a backup, or save a copy of the data folder and start this node with \
-             --force-new-cluster --give-up-entry {from}, which deletes this log entry and all later ones"
-        );
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {
                 Some(header) => Ok((header, "the rest of the log".to_owned())),
@@ -57,6 +53,7 @@ impl AtStart<'_> {
                     break;
                 }
                 (Err(answers), _) if !may_cut(&damage, &answers) => {
+                    let give_up = last_resort(from, &answers);
                     if answers.silent.is_empty() {
                         let rebuild = if self.others.is_empty() {
                             String::new()
@@ -83,6 +80,22 @@ impl AtStart<'_> {
         }
         self.repairs.end_wait();
         Ok(())
+    }
+}
+
+/// Says how to go on without the entry `from`, and lose as little as possible.
+fn last_resort(from: u64, answers: &Answers) -> String {
+    let longer = answers.last.zip(answers.longest.as_ref());
+    match longer.filter(|(last, _)| last.index >= from) {
+        Some((last, node)) => format!(
+            "If no intact copy is left, restore a backup, or stop all nodes and start {node} with --force-new-cluster: its \
+             log goes further, to entry {}",
+            last.index
+        ),
+        None => format!(
+            "If no intact copy is left, restore a backup, or stop all nodes, save a copy of the data folder and start this \
+             node with --force-new-cluster --give-up-entry {from}, which deletes this log entry and all later ones"
+        ),
     }
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Answers {
     pub(super) has_leader: bool,
     /// The newest entry of all nodes that have answered.
     pub(super) last: Option<LogId>,
+    /// The node that has this entry.
+    pub(super) longest: Option<String>,
 }
 
 impl Answers {
@@ -72,7 +74,9 @@ pub(super) async fn find(
             Offer::Patch(patch) => return Ok((*patch, name)),
             Offer::Lacks(reply) => {
                 answers.has_leader |= reply.leads;
-                answers.last = answers.last.max(reply.last);
+                if reply.last > answers.last {
+                    (answers.last, answers.longest) = (reply.last, Some(name));
+                }
             }
             Offer::Older => answers.has_older = true,
             Offer::Silent => answers.silent.push(name),

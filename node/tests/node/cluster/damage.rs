@@ -193,6 +193,31 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     assert!(new_id.is_string() && new_id != old_id, "{new_id}");
 }
 
+/// Regression: the node advised giving up its whole segment, although another node had most of it.
+#[test]
+fn a_node_without_its_newest_segment_names_the_node_whose_log_goes_further() {
+    let mut cluster = Cluster::start_steady();
+    let leader = cluster.wait_for_leader();
+    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    publish(&cluster, leader, 10, 30);
+    cluster.settled_history("t");
+    cluster.stop(damaged);
+    cluster.kill(leader);
+    let files = fs::read_dir(cluster.node_folder(damaged).join("log")).expect("a log");
+    let paths = files.map(|file| file.expect("a file").path());
+    let newest = paths
+        .filter(|path| path.extension().is_some_and(|extension| extension == "seg"))
+        .max();
+    fs::remove_file(newest.expect("a segment")).expect("a file");
+    cluster.start_node(damaged);
+    let advice = format!("start {} with --force-new-cluster:", node_id(other));
+    wait_for(&advice, TIMEOUT, || {
+        await_storage(&cluster, damaged, "damage")
+            .contains(&advice)
+            .then_some(())
+    });
+}
+
 #[test]
 fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
     let mut cluster = Cluster::start_steady();
