@@ -65,8 +65,8 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
 const NOTES: [(NodeState, &str, &str); 6] = [
     (
         NodeState::Repairing,
-        "is repairing its damaged log",
-        "are repairing their damaged logs",
+        "has a damaged log and waits for a copy",
+        "have damaged logs and wait for copies",
     ),
     (
         NodeState::Deposed,

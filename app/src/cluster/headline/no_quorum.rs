@@ -70,7 +70,7 @@ fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     if frozen.len() >= needed {
         format!("Resume {} to regain a majority.", some_of(needed, &frozen))
     } else if usable.is_empty() {
-        "The other nodes run, but do not answer: they are starting, or they hang.".to_owned()
+        "The other nodes run, but do not answer: they are starting, or they hang. A majority must answer again.".to_owned()
     } else if stopped.len() >= needed.min(usable.len()) {
         format!("Start {} to regain a majority.", some_of(needed, &stopped))
     } else {

@@ -129,6 +129,11 @@ impl MemberList {
             Standing::NotMember if self.asks_to_join(status) => Some(format!(
                 "{id} is not a member yet: it asks to join in place of the member {id}, which has another data folder"
             )),
+            // A node that does not ask to join has a leader of its own.
+            Standing::NotMember if self.has_name(id) && status.leader.is_some() => Some(format!(
+                "{id} is not a member: it runs in another cluster, with another data folder than the member {id}; stop it, \
+                 and start the member with its own folder"
+            )),
             Standing::NotMember if self.has_name(id) => Some(format!(
                 "{id} is not a member: it runs with another data folder than the member {id}; start it with that folder \
                  or, if that folder is lost, once with --rebuild"
