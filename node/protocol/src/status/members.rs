@@ -131,7 +131,7 @@ impl MemberList {
             )),
             // A node that does not ask to join has a leader of its own.
             Standing::NotMember if self.has_name(id) && status.leader.is_some() => Some(format!(
-                "{id} is not a member: it runs in another cluster, with another data folder than the member {id}; stop it, \
+                "{id} is not a member: it has another data folder than the member {id}, and seems to run in another cluster; stop it, \
                  and start the member with its own folder"
             )),
             Standing::NotMember if self.has_name(id) => Some(format!(
