@@ -108,7 +108,10 @@ impl Joining {
         if let Some(reason) = replica.log_format.join_refusal(join.raft_id, name) {
             return JoinReply::Refused(reason);
         }
-        replica.links.addresses.announce(join.member.clone());
+        replica
+            .links
+            .addresses
+            .announce_as(join.raft_id, join.member.clone());
         if let Some(slot) = self.busy.begin(join.raft_id, name) {
             let requested = self.requested.clone();
             crate::platform::runtime::spawn(async move {

@@ -86,7 +86,7 @@ impl Handlers {
     async fn introduce(&self, hello: Hello) -> Response {
         let own_cluster = self.local.identity.ids().0;
         if own_cluster.is_none() {
-            self.links.addresses.announce(hello.member);
+            self.links.addresses.announce_as(hello.raft_id, hello.member);
             return Response::Hello(self.local.hello());
         }
         let Some(replica) = self.replica.get() else {
@@ -112,7 +112,7 @@ impl Handlers {
                     other.host, other.port
                 ));
             }
-            self.links.addresses.announce(hello.member);
+            self.links.addresses.announce_as(hello.raft_id, hello.member);
         }
         Response::Hello(self.local.hello())
     }

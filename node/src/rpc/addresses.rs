@@ -8,6 +8,9 @@
 //! 3. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
 //!    membership.
 //!
+//! A node whose log is not open yet cannot tell members from other nodes. As a last resort, it tries the address that any
+//! node of that name said, because it may need that node to repair its log.
+//!
 //! A copy of a whole cluster has other addresses in its `cluster.yaml`, so its nodes never connect to the original.
 
 use std::{
@@ -31,6 +34,8 @@ pub struct Addresses {
     /// Whether this node has the address that the membership says. False until [`Self::check_own`] has found that out: a
     /// copied node must not reach the original before.
     is_at_home: AtomicBool,
+    /// Whether [`Self::admit`] was called.
+    knows_members: AtomicBool,
 }
 
 impl Addresses {
@@ -54,7 +59,12 @@ impl Addresses {
         let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
         let mut found: Vec<Member> = Vec::new();
         let announced = self.announced.lock().get(&member.name).cloned();
-        for address in announced.iter().chain(configured).chain(stored) {
+        let waiting = self.waiting.lock();
+        let is_opening = !self.knows_members.load(Ordering::Relaxed);
+        let noted = waiting
+            .values()
+            .filter(|noted| is_opening && noted.name == member.name);
+        for address in announced.iter().chain(configured).chain(stored).chain(noted) {
             if !found.contains(address) {
                 found.push(address.clone());
             }
@@ -71,6 +81,12 @@ impl Addresses {
         announced.insert(member.name.clone(), member);
     }
 
+    /// Like [`Self::announce`], and forgets the older address that [`Self::note`] may have for the node.
+    pub fn announce_as(&self, id: RaftId, member: Member) {
+        self.waiting.lock().remove(&id);
+        self.announce(member);
+    }
+
     /// Remembers the address of a node that is not known to be a member. It counts once [`Self::admit`] finds that the node
     /// is one.
     pub fn note(&self, id: RaftId, member: Member) {
@@ -83,6 +99,7 @@ impl Addresses {
 
     /// Announces the nodes that have become members since they said their address.
     pub fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
+        self.knows_members.store(true, Ordering::Relaxed);
         let joined = {
             let mut waiting = self.waiting.lock();
             let joined = waiting.extract_if(.., |id, _| is_member(*id));
@@ -131,6 +148,23 @@ mod tests {
         addresses.admit(|id| id == RaftId(6));
         assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
         addresses.admit(|id| id == RaftId(7));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+    }
+
+    #[test]
+    fn a_node_whose_log_is_not_open_also_tries_the_address_that_another_node_said() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.note(RaftId(7), at("n2", 22));
+        addresses.note(RaftId(8), at("n3", 33));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2), at("n2", 22)]);
+    }
+
+    #[test]
+    fn an_address_that_was_noted_earlier_does_not_replace_a_newer_one() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.note(RaftId(7), at("n2", 2));
+        addresses.announce_as(RaftId(7), at("n2", 22));
+        addresses.admit(|_| true);
         assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
     }
 
