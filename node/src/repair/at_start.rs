@@ -40,6 +40,7 @@ impl AtStart<'_> {
     /// Repairs the first `damage` of the log, which `text` describes. Waits while a node that may help does not answer.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
+        let mut others = Others::default();
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {
                 Some(header) => Ok((header, "the rest of the log".to_owned())),
@@ -53,6 +54,7 @@ impl AtStart<'_> {
                     break;
                 }
                 (Err(answers), _) if !may_cut(&damage, &answers) => {
+                    others.observe(&answers);
                     let give_up = last_resort(from, &answers);
                     if answers.silent.is_empty() {
                         let rebuild = if self.others.is_empty() {
@@ -64,8 +66,15 @@ impl AtStart<'_> {
                     }
                     if round >= QUIET_ROUNDS {
                         let silent = answers.silent.join(" or ");
+                        let way_out = if others.are_working {
+                            format!(
+                                "The cluster works without this node. Let it reach the leader, or {REBUILD}"
+                            )
+                        } else {
+                            give_up
+                        };
                         self.repairs
-                            .wait(&format!("{text}; waiting for a copy from {silent}. {give_up}"));
+                            .wait(&format!("{text}; waiting for a copy from {silent}. {way_out}"));
                     }
                     sleep(PAUSE).await;
                 }
@@ -80,6 +89,26 @@ impl AtStart<'_> {
         }
         self.repairs.end_wait();
         Ok(())
+    }
+}
+
+/// What the answers of several rounds show.
+#[derive(Default)]
+struct Others {
+    /// The node with the longest log in the previous round, and its last entry.
+    longest: Option<(String, LogId)>,
+    /// Whether that log has grown, so that there is a leader. Nobody must then be told to force a new cluster.
+    are_working: bool,
+}
+
+impl Others {
+    fn observe(&mut self, answers: &Answers) {
+        let longest = answers.longest.clone().zip(answers.last);
+        self.are_working = match (&self.longest, &longest) {
+            (Some(before), Some(now)) => self.are_working || (before.0 == now.0 && before.1 < now.1),
+            _ => false,
+        };
+        self.longest = longest;
     }
 }
 
@@ -104,4 +133,27 @@ fn may_cut(damage: &Damage, answers: &Answers) -> bool {
     let committed = damage.committed.map(|(term, index)| LogId { term, index });
     let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();
     (answers.has_leader || have_all_answered) && answers.last >= committed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_others_count_as_working_once_the_log_of_one_of_them_has_grown() {
+        let mut others = Others::default();
+        let mut observe = |longest: Option<(&str, u64)>| {
+            others.observe(&Answers {
+                longest: longest.map(|(name, _)| name.to_owned()),
+                last: longest.map(|(_, index)| LogId { term: 1, index }),
+                ..Answers::default()
+            });
+            others.are_working
+        };
+        assert!(!observe(Some(("n2", 5))));
+        assert!(!observe(Some(("n3", 9))), "another node has started");
+        assert!(observe(Some(("n3", 10))));
+        assert!(observe(Some(("n3", 10))), "the cluster is idle");
+        assert!(!observe(None));
+    }
 }
