@@ -202,6 +202,16 @@ impl Coordinator {
     /// Takes a record away from a member that does not want to process it, so that the record is redelivered. Returns
     /// `false` if the member did not hold the record.
     pub(crate) fn nack(&mut self, member: MemberId, offset: u64) -> bool {
+        // The member cannot know of a delivery that is still on its way. It means an earlier one, which has timed out.
+        let is_unsent = self.pending_acks.get(&offset).is_some_and(|pending_ack| {
+            let delivery = pending_ack.delivery;
+            self.history.unsent.contains(DeliveredRecord { offset, delivery })
+        });
+        !is_unsent && self.take_back(member, offset)
+    }
+
+    /// Takes a record away from a member. Returns `false` if the member did not hold the record.
+    pub(crate) fn take_back(&mut self, member: MemberId, offset: u64) -> bool {
         if self
             .pending_acks
             .get(&offset)

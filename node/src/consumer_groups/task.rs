@@ -248,7 +248,7 @@ impl Task {
             // This task is about to end. Without an answer, the member tries again and joins the new topic's group.
             Request::Join { .. } if self.proposer.is_outdated(&self.proposer.replica.state.read()) => {}
             Request::Deleted { member, offset } => {
-                self.core.nack(member, offset);
+                self.core.take_back(member, offset);
                 self.core.refund(member);
             }
             Request::Join { reply, .. } if self.members.len() >= MAX_MEMBERS => {

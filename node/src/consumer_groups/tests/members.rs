@@ -78,6 +78,19 @@ fn a_record_that_was_never_sent_keeps_its_attempt_unless_it_times_out() {
 }
 
 #[test]
+fn a_late_nack_does_not_return_the_next_delivery_before_it_is_sent() {
+    let mut case = Case::of(1);
+    let member = case.core.join(1);
+    assert_eq!(case.round()[&member], [(1, 1)]);
+    case.now += TIMEOUT;
+    let plan = case.plan();
+    case.commit(&plan);
+    assert_eq!(case.assign(&plan)[&member][0].delivery, 2);
+    assert!(!case.core.nack(member, 1));
+    assert!(case.round().is_empty(), "the second delivery would be sent twice");
+}
+
+#[test]
 fn a_record_that_times_out_is_redelivered_to_another_member() {
     let mut case = Case::of(1);
     let a = case.core.join(9);
