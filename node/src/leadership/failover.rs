@@ -13,6 +13,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use tokio::time::Instant;
 use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
     membership::{Member, Membership},
@@ -158,8 +159,16 @@ async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) ->
     if !is_majority(&membership, &agreed) {
         return false;
     }
-    if !has_longest_log && another_leads(replica, newest_term).await {
-        return true;
+    if !has_longest_log {
+        let began = Instant::now();
+        if another_leads(replica, newest_term).await {
+            return true;
+        }
+        // The other voter may have held back because the leader is heard again.
+        let silence = replica.leader_silence();
+        if silence.is_some_and(|silence| silence.ran + silence.starved < began.elapsed()) {
+            return false;
+        }
     }
     for _ in 0..MAX_ELECTIONS {
         replica.candidacy.note_cause(vote.term + 1, cause);
