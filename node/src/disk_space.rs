@@ -158,7 +158,7 @@ fn consuming_bytes(state: &State) -> u64 {
     of_queues.sum()
 }
 
-/// Adjusts the extra reserve, and keeps track of the followers' space while this node leads. Runs forever.
+/// Adjusts the reserves of the log and the index, and keeps track of the followers' space while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let space = &replica.disk_space;
     let (mut earlier_last, mut was_full) = (None, false);
@@ -168,6 +168,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             space.extra_bytes.store(extra_bytes, Relaxed);
             space.log.reserve_extra(extra_bytes);
         }
+        replica.index.expect(&replica.state.read());
         replica.await_period(PERIOD).await;
         let (leads, committed, last) = replica
             .raft

@@ -23,6 +23,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
@@ -62,6 +63,8 @@ pub struct Index {
     /// The log that damaged segments are rebuilt from.
     log: Log,
     writing: Mutex<Written>,
+    /// The disk space that the next snapshot may need, in bytes.
+    expected_bytes: watch::Sender<u64>,
     /// The checkpoint of the snapshot on disk, if it is known.
     cut_checkpoint: Mutex<Option<Checkpoint>>,
     /// Whether the [`IndexWriter`] is paused because the disk is full.

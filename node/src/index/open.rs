@@ -63,6 +63,7 @@ pub(crate) fn open(
         log: log.clone(),
         writing: Mutex::default(),
         cut_checkpoint: Mutex::default(),
+        expected_bytes: tokio::sync::watch::Sender::new(0),
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
         cached: Mutex::new(Vec::new()),

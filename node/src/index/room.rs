@@ -3,6 +3,8 @@
 //! Retention must write a snapshot before it can free disk space. A temporary file reserves the space for this snapshot
 //! in advance, so that retention works even on a full disk. The message ids in a snapshot take up to 40 MB.
 //!
+//! The reservation stays ahead of the state, because the log still accepts records when the disk has no free space left.
+//!
 //! After a restart, the old temporary file is deleted and not reused. A power failure during a rename may have left it
 //! as a second name of the current snapshot.
 
@@ -33,6 +35,25 @@ impl Index {
         reserved
     }
 
+    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it.
+    pub(crate) fn expect(&self, state: &State) {
+        let needed_bytes = state.bytes_after_checkpoint();
+        let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
+        self.expected_bytes.send_if_modified(|expected_bytes| {
+            let is_short = *expected_bytes < needed_bytes + ahead_bytes / 4 * 3;
+            if is_short {
+                *expected_bytes = needed_bytes + ahead_bytes;
+            }
+            is_short
+        });
+    }
+
+    /// Reserves the space that [`Self::expect`] has asked for, unless the disk is full.
+    pub(super) fn reserve_expected(&self) -> io::Result<()> {
+        let expected_bytes = *self.expected_bytes.borrow();
+        self.reserve_if_possible(&mut self.writing.lock(), expected_bytes)
+    }
+
     /// Returns whether the disk had no space for the last snapshot that the leader sent. The log may still have space.
     pub fn is_snapshot_refused(&self) -> bool {
         self.is_snapshot_refused.load(Relaxed)
@@ -48,12 +69,19 @@ impl Index {
         };
         let file = file.map_err(|e| at(&path, "cannot create", &e))?;
         let wanted = size_bytes.max(written.reserved_bytes);
-        if let Err(error) = file.reserve(wanted) {
-            self.reset_reservation(written)?;
-            return Err(at(&path, "cannot reserve disk space for", &error));
+        let Err(mut error) = file.reserve(wanted) else {
+            written.reserved_bytes = wanted;
+            return Ok(());
+        };
+        self.reset_reservation(written)?;
+        // The previous snapshot has used the reservation up. A full disk may still have space for a smaller one.
+        if size_bytes < wanted && is_full(&error) {
+            match file.reserve(size_bytes) {
+                Ok(()) => return Ok(()),
+                Err(again) => error = again,
+            }
         }
-        written.reserved_bytes = wanted;
-        Ok(())
+        Err(at(&path, "cannot reserve disk space for", &error))
     }
 
     /// Like [`Self::reserve_for_snapshot`], but returns `Ok` if the disk is full, because the callers try again later.

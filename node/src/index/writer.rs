@@ -38,10 +38,13 @@ impl IndexWriter {
     /// Runs until `stop` is cancelled. Returns an error if a file cannot be written for any reason other than a full
     /// disk.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> io::Result<()> {
+        let reserving = keep_reserved(self.index.clone());
+        tokio::pin!(reserving);
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
+                result = &mut reserving => return result,
                 result = self.do_next_job() => result?,
             }
         }
@@ -110,4 +113,15 @@ impl IndexWriter {
         };
         runtime::blocking(write).await?
     }
+}
+
+/// Reserves disk space whenever [`Index::expect`] asks for more. Runs until an error occurs.
+async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
+    let mut expected_bytes = index.expected_bytes.subscribe();
+    expected_bytes.mark_changed();
+    while expected_bytes.changed().await.is_ok() {
+        let index = index.clone();
+        runtime::blocking(move || index.reserve_expected()).await??;
+    }
+    Ok(())
 }

@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
-    pub(super) fn bytes_after_checkpoint(&self) -> u64 {
+    pub(crate) fn bytes_after_checkpoint(&self) -> u64 {
         (self.dedup.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
     }
 

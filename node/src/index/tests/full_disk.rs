@@ -87,6 +87,21 @@ fn retention_works_on_a_full_disk() {
     check(&node, &model);
 }
 
+/// Regression test: the snapshot had grown after the disk was full, so no cut could free the disk again.
+#[test]
+fn retention_works_if_the_disk_filled_up_before_the_last_segments_were_sealed() {
+    let (mut node, mut model) = with_saved_segments(1);
+    add_unsaved_segments(&mut node, &mut model, 4);
+    node.index.expect(&node.state);
+    node.index.reserve_expected().expect("enough disk space");
+    add_unsaved_segments(&mut node, &mut model, 5);
+    let entry = model.cut(4).expect("enough segments");
+    node.commit(&entry);
+    node.disk.set_free_bytes(Some(0));
+    node.do_jobs(1);
+    assert!(node.index.snapshot().expect("the read succeeds").is_some());
+}
+
 #[test]
 fn a_restart_reserves_disk_space_for_the_next_snapshot() {
     let (node, mut model) = with_saved_segments(4);
