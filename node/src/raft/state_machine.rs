@@ -85,6 +85,11 @@ impl StateMachine {
             // Without this, readers on other threads would not get the lock before the next step.
             RwLockWriteGuard::unlock_fair(state);
         }
+        if self.state.read().is_segment_full() {
+            // Sealing takes as long as a large entry.
+            share_thread().await;
+            self.state.write().finish();
+        }
         if !garbage.is_empty() {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
         }

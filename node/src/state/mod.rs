@@ -231,11 +231,12 @@ impl State {
         while self.is_walking() {
             self.walk_on();
         }
+        self.finish();
         applied
     }
 
     /// Like [`Self::apply`], but an entry that changes every topic changes only the first ones. The caller must then call
-    /// [`Self::walk_on`] while [`Self::is_walking`], and may release the lock in between.
+    /// [`Self::walk_on`] while [`Self::is_walking`], and then [`Self::finish`]. It may release the lock in between.
     ///
     /// # Panics
     /// If the previous entry is unfinished.
@@ -264,15 +265,16 @@ impl State {
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
         self.walk = self.walk.take().and_then(|walk| self.walk_some(&walk));
-        if let Some(last) = self
-            .applied
-            .filter(|_| !self.is_walking() && self.is_segment_full())
-        {
+    }
+
+    /// Ends the current entry: seals the growing segment if it is full.
+    pub fn finish(&mut self) {
+        if let Some(last) = self.applied.filter(|_| self.is_segment_full()) {
             self.seal(last);
         }
     }
 
-    fn is_segment_full(&self) -> bool {
+    pub fn is_segment_full(&self) -> bool {
         let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
         let changes = if self.is_format_3 {
             // Each part counts by the time that sealing needs for it.
