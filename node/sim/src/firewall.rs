@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use wiber_node::leadership::Leader;
 
 use crate::{
     clients::Clients,
     cluster::Cluster,
     count::Count,
-    run::{PROGRESS, until},
     say,
+    steady::{self, followed_by_all},
 };
 
 /// How long the firewall is enabled. This is several times the longest election timeout.
@@ -23,12 +22,7 @@ const BOUND: Duration = Duration::from_secs(2);
 /// simulation if the leader loses its leadership.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     let world = &cluster.world;
-    let mut agreed = None;
-    let found = until(|| {
-        agreed = followed_by_all(cluster);
-        agreed.is_some()
-    });
-    let (Ok(()), Some((leader, term))) = (timeout(PROGRESS, found).await, agreed) else {
+    let Some((leader, term)) = steady::leader(cluster).await else {
         return world.fail("the nodes of a healthy cluster do not all follow one leader".to_owned());
     };
     say!(
@@ -57,28 +51,4 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     }
     cluster.network.reject(leader, false);
     world.count(Count::KeepsLeading);
-}
-
-/// Returns the index and the term of the leader. Returns `None` unless all nodes follow the same leader.
-pub(crate) fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
-    if !cluster.is_whole() {
-        return None;
-    }
-    let groups: Option<Vec<_>> = cluster.hosts.iter().map(|host| host.replica()).collect();
-    let groups = groups?;
-    let leads = |replica: &wiber_node::replica::Replica| match replica.followed() {
-        Leader::Own { term } => Some(term),
-        _ => None,
-    };
-    let leader = groups.iter().position(|replica| leads(replica).is_some())?;
-    let (own, term) = (groups[leader].own, leads(&groups[leader])?);
-    let follows = |replica: &wiber_node::replica::Replica| match replica.followed() {
-        Leader::Own { .. } => replica.own == own,
-        Leader::Other { id, term: of, .. } => id == own && of == term,
-        Leader::Unknown => false,
-    };
-    groups
-        .iter()
-        .all(|replica| follows(replica))
-        .then_some((leader, term))
 }

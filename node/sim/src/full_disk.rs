@@ -19,7 +19,7 @@ use crate::{
     count::Count,
     dice::Dice,
     run::{PROGRESS, progress, until},
-    say,
+    say, steady,
 };
 
 /// Timeout for filling the disks. The clients publish until the log of at least one node reports that its disk is full.
@@ -42,9 +42,7 @@ enum Whose {
 /// Fills some disks of a healthy cluster, checks the cluster, and frees the disks again.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
-    let leader = || (0..cluster.hosts.len()).find(|host| cluster.hosts[*host].leads());
-    let ready = || leader().filter(|_| cluster.is_whole());
-    let Ok(leader) = timeout(PROGRESS, when(ready)).await else {
+    let Some((leader, _)) = steady::leader(cluster).await else {
         return world.fail("a healthy cluster lacks a voter or a leader".to_owned());
     };
     let whose = dice.pick(&[Whose::Leader, Whose::Majority, Whose::All]);
@@ -157,14 +155,4 @@ fn free_disks(cluster: &Cluster, full: &[usize]) {
         cluster.hosts[*host].set_free_bytes(None);
         cluster.hosts[*host].disk().copy_on_write(false);
     }
-}
-
-async fn when<T>(mut there: impl FnMut() -> Option<T>) -> T {
-    let mut found = None;
-    until(|| {
-        found = there();
-        found.is_some()
-    })
-    .await;
-    found.expect("the loop ends only with a value")
 }

@@ -30,5 +30,6 @@ mod restored;
 pub mod run;
 mod settings;
 mod settle;
+mod steady;
 mod stuck_follower;
 pub mod world;

@@ -2,6 +2,7 @@
 //! to it. It still reaches the leader, so it can take messages that it cannot deliver.
 //!
 //! - The follower sends its NATS clients away, and accepts them again when it has caught up.
+//! - It starts no subscription to new records, because it would deliver the records that it lacks.
 //! - Meanwhile every message reaches a client, even if its consumer makes only one attempt.
 
 use std::time::Duration;
@@ -12,16 +13,16 @@ use wiber_node::leadership::Leader;
 
 use crate::{
     clients::{
-        Clients,
+        Clients, Wire,
         nats::{Conn, Consumer, STREAM},
     },
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    firewall::followed_by_all,
     host::Host,
     run::{PROGRESS, until},
     say,
+    steady::followed_by_all,
 };
 
 const PAUSE: Duration = Duration::from_millis(50);
@@ -134,11 +135,33 @@ async fn check(cluster: &Cluster, host: &Host, first: u64) -> Result<(), String>
     let refusal = timeout(BOUND, await_accepting(cluster, host, false)).await;
     refusal.map_err(|_| "still accepts NATS clients")?;
     cluster.world.count(Count::NatsSentAway);
+    for topic in [STREAM, "in.*"] {
+        check_subscription(cluster, host, topic).await?;
+    }
     let sequences = first..=oracle.nats_end(STREAM);
     for consumer in Consumer::OF_STREAM {
         let lost = || oracle.nats_undelivered(consumer.name(), sequences.clone());
         let delivered = timeout(BOUND, until(|| lost().is_none())).await;
         delivered.map_err(|_| format!("{consumer:?} has sent message {:?} to no client", lost()))?;
+    }
+    Ok(())
+}
+
+async fn check_subscription(cluster: &Cluster, host: &Host, topic: &str) -> Result<(), String> {
+    let committed = cluster.world.oracle().committed();
+    let ask = async {
+        let mut wire = Wire::connect(cluster, host.index)?;
+        wire.send(&format!("SUBSCRIBE {topic}")).await?;
+        wire.line(BOUND).await
+    };
+    let answer = ask.await.ok_or("does not answer a subscription")?;
+    let is_behind = host
+        .replica()
+        .is_some_and(|replica| replica.applied_index() + 1 < committed);
+    if is_behind && !answer.starts_with("ERR unavailable") {
+        return Err(format!(
+            "answers a subscription to the new records of {topic} with: {answer}"
+        ));
     }
     Ok(())
 }

@@ -120,6 +120,13 @@ impl Drop for Subscribed {
     }
 }
 
+/// Where a subscription to new records starts.
+struct FirstNew {
+    offset: u64,
+    /// Whether this node lacks committed entries, whose records would count as new.
+    is_behind: bool,
+}
+
 /// A page of output that a subscription sends to its connection.
 pub(super) struct Delivery {
     pub key: (String, Form),
@@ -296,7 +303,8 @@ impl Responder {
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        let next = self.first_new(&replica, &key.0).await?;
+        // The clients of `SUB` expect no refusal, so they may get older records from a node that is behind.
+        let next = self.first_new(&replica, &key.0).await?.offset;
         let reply = Reply::Subscribed {
             topic: &key.0,
             next_offset: None,
@@ -343,19 +351,21 @@ impl Responder {
     /// Returns the offset of the first record that is not committed yet. A subscription to new records starts there.
     ///
     /// If no majority answers in time, the subscription starts after the last record that this node has applied.
-    async fn first_new(&mut self, replica: &Replica, topic: &str) -> Result<u64, Disconnected> {
+    async fn first_new(&mut self, replica: &Replica, topic: &str) -> Result<FirstNew, Disconnected> {
         self.flush().await?;
         // Read the offset before the waits: records that are committed during the waits are new.
         let created_index = || Some(replica.state.read().topics.get(topic)?.created_index);
         let created_before = created_index();
         let known = replica.state.read().topics.next_offset(topic);
-        let Ok(Ok(old)) = timeout(replica.timings.subscription_start, replica.read_index()).await else {
+        let Some(old) = replica.start_index().await else {
             // The earlier messages of this connection are not new, so wait until this node has applied them.
             self.await_own_writes(replica, topic).await;
-            return Ok(replica.state.read().topics.next_offset(topic));
+            return Ok(FirstNew {
+                offset: replica.state.read().topics.next_offset(topic),
+                is_behind: false,
+            });
         };
-        // After a timeout, the subscription may also deliver some older records.
-        drop(timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index)).await);
+        let applied = timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index)).await;
         let known = if created_index() == created_before {
             known
         } else {
@@ -363,7 +373,10 @@ impl Responder {
         };
         let next = replica.first_above(topic, known, old.index).await;
         // Ignore a read error: the subscription will get the same error and report it.
-        Ok(next.unwrap_or(known))
+        Ok(FirstNew {
+            offset: next.unwrap_or(known),
+            is_behind: applied.is_err(),
+        })
     }
 
     fn can_subscribe(&mut self, key: &(String, Form)) -> bool {

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -147,18 +146,13 @@ async fn check(replica: &Replica) -> Finding {
     if replica.out_of_service().is_some() {
         return Finding::Undecided;
     }
-    let asked = match replica.leader() {
-        Leader::Own { .. } if replica.await_read_index().await.is_ok() => return Finding::Current,
-        Leader::Own { .. } => return Finding::Undecided,
-        Leader::Other { id, member, .. } => vec![(id, member)],
-        Leader::Unknown => replica.other_members(),
-    };
-    let mut answers: FuturesUnordered<_> = asked
-        .into_iter()
-        .map(|(id, member)| async move { (replica.leaders_read_index(id, &member).await, id, member) })
-        .collect();
-    while let Some((answer, id, leader)) = answers.next().await {
-        let Ok(read_index) = answer else { continue };
+    if let Leader::Own { .. } = replica.leader() {
+        return match replica.await_read_index().await {
+            Ok(()) => Finding::Current,
+            Err(_) => Finding::Undecided,
+        };
+    }
+    if let Some((read_index, id, leader)) = replica.find_read_index().await {
         // Such a follower catches up now and then, because it takes retention's entries with all records before them.
         if replica.disk_space.is_left_behind_by(id) {
             return Finding::Behind(leader, DISK_FULL);

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::timeout;
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
@@ -33,7 +35,7 @@ impl Replica {
             self.await_applied(read_index.index).await;
             Ok(())
         };
-        let answered = tokio::time::timeout(self.timings.read_index, answered).await;
+        let answered = timeout(self.timings.read_index, answered).await;
         answered.unwrap_or_else(|_| Err(ReadIndexError::Failed(missing.to_owned())))
     }
 
@@ -44,6 +46,31 @@ impl Replica {
             Leader::Other { id, member, .. } => self.leaders_read_index(id, &member).await,
             Leader::Unknown => Err(ReadIndexError::NoLeader),
         }
+    }
+
+    /// Returns the read index for the start of a subscription, unless no majority answers in time. It also finds a leader
+    /// that this node does not hear.
+    pub async fn start_index(&self) -> Option<LogId> {
+        let asked = async {
+            match self.leader() {
+                Leader::Own { .. } => self.own_read_index().await.ok(),
+                _ => Some(self.find_read_index().await?.0),
+            }
+        };
+        timeout(self.timings.subscription_start, asked).await.ok()?
+    }
+
+    /// Asks the leader for the read index, or all other members if the leader is unknown. Also returns who has answered.
+    pub(crate) async fn find_read_index(&self) -> Option<(LogId, RaftId, Member)> {
+        let asked = match self.leader() {
+            Leader::Other { id, member, .. } => vec![(id, member)],
+            Leader::Own { .. } | Leader::Unknown => self.other_members(),
+        };
+        let ask = |(id, member)| async move {
+            Some((self.leaders_read_index(id, &member).await.ok()?, id, member))
+        };
+        let answers: FuturesUnordered<_> = asked.into_iter().map(ask).collect();
+        answers.filter_map(std::future::ready).next().await
     }
 
     /// Asks a majority for the read index, as the leader. Fails if this node is not the leader.

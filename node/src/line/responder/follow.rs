@@ -8,7 +8,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{CATCH_UP_TIMEOUT, Disconnected, Responder};
+use super::{CATCH_UP_TIMEOUT, Disconnected, FirstNew, Responder};
 use crate::{
     line::subscription::{Cursor, Form, PatternCursor, TableRest, TopicCursor},
     read::fetch::{FetchError, LogPlace, may_have_expired},
@@ -56,8 +56,7 @@ impl Responder {
     async fn is_behind(&mut self, replica: &Replica) -> Result<bool, Disconnected> {
         self.flush().await?;
         replica.await_caught_up().await;
-        let Ok(Ok(committed)) = timeout(replica.timings.subscription_start, replica.read_index()).await
-        else {
+        let Some(committed) = replica.start_index().await else {
             return Ok(false);
         };
         Ok(timeout(CATCH_UP_TIMEOUT, replica.await_applied(committed.index))
@@ -101,7 +100,10 @@ impl Responder {
     ) -> Result<(), Disconnected> {
         // The table must contain the records that a subscription to new records would leave out, so wait for them, too.
         self.await_caught_up(&replica).await?;
-        self.first_new(&replica, &topic).await?;
+        if self.first_new(&replica, &topic).await?.is_behind {
+            self.refuse_start(&topic, FetchError::Incomplete.into());
+            return Ok(());
+        }
         let from = match start {
             SubscribeStart::From(offset) => Some(offset),
             _ => None,
@@ -163,15 +165,20 @@ impl Responder {
     async fn newest_place(&self, replica: &Replica, pattern: &Pattern) -> Result<LogPlace, FetchError> {
         // Read this before the waits below, so that entries that are committed during the waits are not skipped.
         let known = replica.state.read().next_index();
-        let Ok(Ok(old)) = timeout(replica.timings.subscription_start, replica.read_index()).await else {
+        let Some(old) = replica.start_index().await else {
             // Wait until this node has applied the client's own earlier messages, so that they do not count as new.
             self.await_all_own_writes(replica, |topic| pattern.matches(topic))
                 .await;
             let next = replica.state.read().next_index();
             return replica.place_before(next).await;
         };
-        // If this wait times out, the subscription also delivers some older records.
-        drop(timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index)).await);
+        // The records that this node still lacks would count as new.
+        if timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index))
+            .await
+            .is_err()
+        {
+            return Err(FetchError::Incomplete);
+        }
         let next = replica.state.read().next_index().min(old.index + 1);
         replica.place_before(next.max(known)).await
     }
@@ -184,7 +191,10 @@ impl Responder {
         start: SubscribeStart,
     ) -> Result<Result<u64, Refusal>, Disconnected> {
         let next = match start {
-            SubscribeStart::New => self.first_new(replica, topic).await?,
+            SubscribeStart::New => match self.first_new(replica, topic).await? {
+                FirstNew { is_behind: true, .. } => return Ok(Err(FetchError::Incomplete.into())),
+                FirstNew { offset, .. } => offset,
+            },
             SubscribeStart::Beginning => replica.state.read().topics.log_start_offset(topic),
             SubscribeStart::From(from) => from.max(1),
             SubscribeStart::Since(corrected_us) => match replica.first_since(topic, corrected_us).await {

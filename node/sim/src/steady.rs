@@ -1,0 +1,54 @@
+//! Waits for the healthy cluster that a scenario with a single fault begins with.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use wiber_node::leadership::Leader;
+
+use crate::{cluster::Cluster, run::PROGRESS};
+
+/// The time in which the effects of earlier faults end, such as suspicions and resets that are not noticed yet.
+const CALM: Duration = Duration::from_millis(500);
+
+/// Waits until all nodes have followed one leader for a while, and have caught up. Returns the leader's index and term.
+pub(crate) async fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
+    let steady = async {
+        loop {
+            let (before, committed) = (followed_by_all(cluster), cluster.world.oracle().committed());
+            sleep(CALM).await;
+            let have_all = cluster.hosts.iter().all(|host| {
+                host.replica().is_some_and(|replica| {
+                    replica.applied_index() + 1 >= committed && replica.state.read().is_complete()
+                })
+            });
+            if let Some(leader) = before.filter(|_| have_all && before == followed_by_all(cluster)) {
+                return leader;
+            }
+        }
+    };
+    timeout(PROGRESS, steady).await.ok()
+}
+
+/// Returns the index and the term of the leader. Returns `None` unless all nodes follow the same leader.
+pub(crate) fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
+    if !cluster.is_whole() {
+        return None;
+    }
+    let groups: Option<Vec<_>> = cluster.hosts.iter().map(|host| host.replica()).collect();
+    let groups = groups?;
+    let leads = |replica: &wiber_node::replica::Replica| match replica.followed() {
+        Leader::Own { term } => Some(term),
+        _ => None,
+    };
+    let leader = groups.iter().position(|replica| leads(replica).is_some())?;
+    let (own, term) = (groups[leader].own, leads(&groups[leader])?);
+    let follows = |replica: &wiber_node::replica::Replica| match replica.followed() {
+        Leader::Own { .. } => replica.own == own,
+        Leader::Other { id, term: of, .. } => id == own && of == term,
+        Leader::Unknown => false,
+    };
+    groups
+        .iter()
+        .all(|replica| follows(replica))
+        .then_some((leader, term))
+}
