@@ -31,7 +31,8 @@ use wiber_node::replica::Replica;
 
 pub use self::topics::{NEVER_MS, TOPICS_WITH_GAPS};
 use crate::{
-    cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream, process::SimProcess,
+    cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream,
+    process::SimProcess, world::World,
 };
 
 pub const TOPICS: [&str; 3] = ["in.alpha", "in.beta", "out.gamma"];
@@ -174,6 +175,7 @@ pub struct Wire {
     replica: Option<Arc<Replica>>,
     /// The last log entry that the node had applied when the client connected.
     applied_at_start: u64,
+    world: World,
     read: BufReader<ReadHalf<ClientStream>>,
     write: WriteHalf<ClientStream>,
 }
@@ -189,6 +191,7 @@ impl Wire {
             node: cluster.hosts[host].name.clone(),
             host,
             process: cluster.hosts[host].process(),
+            world: cluster.world.clone(),
             read: BufReader::new(read),
             write,
         })
@@ -212,7 +215,7 @@ impl Wire {
     }
 
     /// Returns the next line from the node. Returns `None` if the connection has ended or no line arrived within
-    /// `patience`.
+    /// `patience`. A client also gives up a node that cannot read a flipped bit and has no copy yet.
     pub async fn line(&mut self, patience: Duration) -> Option<String> {
         let mut line = String::new();
         let read = timeout(patience, self.read.read_line(&mut line))
@@ -221,6 +224,10 @@ impl Wire {
             .ok()?;
         // An incomplete line at the end of the connection is not returned.
         (read > 0).then_some(())?;
+        let is_damage = line.contains("cannot_read") && line.contains("is damaged at byte");
+        if is_damage && self.world.counters().get(Count::Damaged) > 0 {
+            return None;
+        }
         line.strip_suffix('\n').map(str::to_owned)
     }
 }

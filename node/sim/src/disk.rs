@@ -101,14 +101,12 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for the Lamport
-/// clock's file, the versions of the peers and their folder, because the node can write these files again later.
+/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for the small files
+/// beside the log and their folder, because the node replaces them as a whole, and can do so again later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
-    is_folder
-        || path
-            .file_stem()
-            .is_some_and(|stem| stem == "lamport" || stem == "peers" || stem == "peers.json")
+    let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());
+    is_folder || matches!(name, Some("lamport" | "peers" | "identity"))
 }
 
 struct SimFile {

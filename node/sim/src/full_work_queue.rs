@@ -24,6 +24,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(cluster: &Cluster) {
     if let Err(reason) = check(cluster).await {
+        for host in cluster.hosts.iter() {
+            for (path, bytes) in host.disk().contents() {
+                say!(
+                    cluster.world,
+                    "DISK",
+                    "{} has {} bytes",
+                    path.display(),
+                    bytes.len()
+                );
+            }
+        }
         return cluster.world.fail(reason.to_owned());
     }
     cluster.world.count(Count::FullQueueConsumed);

@@ -67,7 +67,7 @@ pub(super) struct CommittedLog {
     pub(super) is_format_2: bool,
     /// The last entry that any node was seen to have applied.
     applied: u64,
-    /// The last entry whose records cleaning has copied.
+    /// The last entry that cleaning has copied or deleted.
     pub(super) copied: Option<u64>,
     lamport: u64,
     /// All records, by Lamport time.

@@ -88,7 +88,7 @@ impl KeyReader {
         let world = &self.clients.cluster.world;
         let mut wire = self.clients.connect_to(host)?;
         let (consistency, since) = if self.dice.permille(300) {
-            ("strong", world.oracle().committed() - 1)
+            ("strong", world.oracle().committed().saturating_sub(1))
         } else {
             ("local", wire.applied_at_start)
         };

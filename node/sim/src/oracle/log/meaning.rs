@@ -75,7 +75,10 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
-                Upkeep::Cut { .. } => world.count(Count::Cleaned),
+                Upkeep::Cut { last_index } => {
+                    world.count(Count::Cleaned);
+                    self.log.copied = self.log.copied.max(Some(last_index));
+                }
             },
             EntryKind::Cut | EntryKind::Blank | EntryKind::Membership => {}
         }
