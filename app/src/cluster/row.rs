@@ -182,12 +182,12 @@ fn no_log_words(node: &NodeView) -> String {
         NodeState::Waiting => "Empty log: no cluster has formed yet.".to_owned(),
         NodeState::Joining => "Empty log: the node is waiting to join the cluster.".to_owned(),
         NodeState::Starting => "The node is opening its log.".to_owned(),
-        NodeState::Repairing => [
-            "The node is repairing its log: ",
-            node.repair.as_deref().unwrap_or_default(),
-            ".",
-        ]
-        .concat(),
+        NodeState::Repairing => {
+            format!(
+                "Damaged log. The page of {} says what it waits for, and the way out.",
+                node.id
+            )
+        }
         _ => format!("No status from {} yet.", node.id),
     }
 }

@@ -56,6 +56,7 @@ fn role(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
     match row.standing {
         Standing::NotMember => Cell::new("not a member").look(BAD),
         Standing::OutOfService => Cell::new("out of service").look(BAD),
+        _ if status.is_opening() => Cell::new("starting").look(ODD),
         Standing::Unknown | Standing::Voter | Standing::Learner => {
             Cell::new(status.role.as_str()).look(match status.role {
                 Role::Leader => GOOD,
