@@ -19,7 +19,10 @@ mod writer;
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use parking_lot::Mutex;
@@ -65,6 +68,8 @@ pub struct Index {
     writing: Mutex<Written>,
     /// The disk space that the next snapshot may need, in bytes.
     expected_bytes: watch::Sender<u64>,
+    /// The size of the newest checkpoint that was encoded.
+    checkpoint_bytes: AtomicU64,
     /// The checkpoint of the snapshot on disk, if it is known.
     cut_checkpoint: Mutex<Option<Checkpoint>>,
     /// Whether the [`IndexWriter`] is paused because the disk is full.
@@ -92,7 +97,10 @@ impl Index {
             return Ok(());
         }
         // Reserve space for retention's next snapshot first, because this segment may fill the disk.
-        self.reserve_if_possible(&mut written, segment.snapshot_bytes())?;
+        let snapshot_bytes = segment.snapshot_bytes();
+        self.checkpoint_bytes
+            .store(snapshot_bytes - segment.bytes_after_checkpoint, Relaxed);
+        self.reserve_if_possible(&mut written, snapshot_bytes)?;
         self.write(segment)
     }
 
@@ -115,7 +123,7 @@ impl Index {
             self.write_cut(&mut written, &snapshot)?;
         }
         self.delete_segments(at.index)?;
-        self.reserve_if_possible(&mut written, 0)
+        self.renew_reservation(&mut written)
     }
 
     /// Replaces all index files with a snapshot from another node.
@@ -123,7 +131,7 @@ impl Index {
         let mut written = self.writing.lock();
         self.write_cut(&mut written, snapshot)?;
         self.delete_segments(u64::MAX)?;
-        self.reserve_if_possible(&mut written, 0)
+        self.renew_reservation(&mut written)
     }
 
     pub fn log(&self) -> &Log {

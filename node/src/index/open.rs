@@ -64,6 +64,7 @@ pub(crate) fn open(
         writing: Mutex::default(),
         cut_checkpoint: Mutex::default(),
         expected_bytes: tokio::sync::watch::Sender::new(0),
+        checkpoint_bytes: 0.into(),
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
         cached: Mutex::new(Vec::new()),
@@ -97,7 +98,12 @@ pub(crate) fn open(
         cut: cut.map(|cut| cut.index),
         reserved_bytes: 0,
     };
-    index.reserve_if_possible(&mut written, state.snapshot_bytes())?;
+    let snapshot_bytes = state.snapshot_bytes();
+    index.checkpoint_bytes.store(
+        snapshot_bytes - state.bytes_after_checkpoint(),
+        std::sync::atomic::Ordering::Relaxed,
+    );
+    index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.cut {
         // The last process may have stopped before it finished this cut, so the cut is done again. If its snapshot is

@@ -37,7 +37,7 @@ impl Index {
 
     /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it.
     pub(crate) fn expect(&self, state: &State) {
-        let needed_bytes = state.bytes_after_checkpoint();
+        let needed_bytes = self.checkpoint_bytes.load(Relaxed) + state.bytes_after_checkpoint();
         let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
         self.expected_bytes.send_if_modified(|expected_bytes| {
             let is_short = *expected_bytes < needed_bytes + ahead_bytes / 4 * 3;
@@ -48,10 +48,10 @@ impl Index {
         });
     }
 
-    /// Reserves the space that [`Self::expect`] has asked for, unless the disk is full.
+    /// Reserves the space that [`Self::expect`] has asked for. Fails on a full disk.
     pub(super) fn reserve_expected(&self) -> io::Result<()> {
         let expected_bytes = *self.expected_bytes.borrow();
-        self.reserve_if_possible(&mut self.writing.lock(), expected_bytes)
+        self.reserve_for_snapshot(&mut self.writing.lock(), expected_bytes)
     }
 
     /// Returns whether the disk had no space for the last snapshot that the leader sent. The log may still have space.
@@ -90,6 +90,12 @@ impl Index {
             Err(error) if !is_full(&error) => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
+    }
+
+    /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
+    pub(super) fn renew_reservation(&self, written: &mut Written) -> io::Result<()> {
+        self.expected_bytes.send_modify(|_| {});
+        self.reserve_if_possible(written, 0)
     }
 
     /// Restores the reservation after a snapshot or a larger reservation has failed: empties the temporary file and

@@ -120,8 +120,18 @@ async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
-        let index = index.clone();
-        runtime::blocking(move || index.reserve_expected()).await??;
+        let reserving = index.clone();
+        match runtime::blocking(move || reserving.reserve_expected()).await? {
+            Err(error) if is_full(&error) => {
+                tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
+                // A failed attempt gives up the earlier reservation for a moment, so none is made in vain.
+                while !index.log().has_disk_space() {
+                    tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
+                }
+                expected_bytes.mark_changed();
+            }
+            reserved => reserved?,
+        }
     }
     Ok(())
 }

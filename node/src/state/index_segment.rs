@@ -382,7 +382,7 @@ pub struct SealedSegment {
     /// needed to detect duplicates.
     pub ids: Vec<Remembered>,
     /// [`Self::snapshot_bytes`] without the checkpoint.
-    pub(super) bytes_after_checkpoint: u64,
+    pub bytes_after_checkpoint: u64,
     /// The state after the segment's last entry.
     pub after: Checkpoint,
 }
