@@ -24,6 +24,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(100);
 /// Connecting takes a moment, so the first rounds without an answer are not reported.
 const QUIET_ROUNDS: u32 = 5;
+/// The others count as working for this many rounds after their log has grown.
+const WORKING_ROUNDS: u32 = 100;
 
 /// What a repair at the start needs.
 pub(crate) struct AtStart<'a> {
@@ -66,7 +68,7 @@ impl AtStart<'_> {
                     }
                     if round >= QUIET_ROUNDS {
                         let silent = answers.silent.join(" or ");
-                        let way_out = if others.are_working {
+                        let way_out = if others.are_working() {
                             format!(
                                 "The cluster works without this node. Let it reach the leader, or {REBUILD}"
                             )
@@ -97,18 +99,23 @@ impl AtStart<'_> {
 struct Others {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
-    /// Whether that log has grown, so that there is a leader. Nobody must then be told to force a new cluster.
-    are_working: bool,
+    /// For how many more rounds the last growth of that log counts.
+    rounds_left: u32,
 }
 
 impl Others {
     fn observe(&mut self, answers: &Answers) {
         let longest = answers.longest.clone().zip(answers.last);
-        self.are_working = match (&self.longest, &longest) {
-            (Some(before), Some(now)) => self.are_working || (before.0 == now.0 && before.1 < now.1),
-            _ => false,
+        self.rounds_left = match (&self.longest, &longest) {
+            (Some(before), Some(now)) if before.0 == now.0 && before.1 < now.1 => WORKING_ROUNDS,
+            _ => self.rounds_left.saturating_sub(1),
         };
         self.longest = longest;
+    }
+
+    /// Returns whether there was a leader a moment ago. Nobody must then be told to force a new cluster.
+    fn are_working(&self) -> bool {
+        self.rounds_left > 0
     }
 }
 
@@ -140,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_others_count_as_working_once_the_log_of_one_of_them_has_grown() {
+    fn the_others_count_as_working_while_the_log_of_one_of_them_grows() {
         let mut others = Others::default();
         let mut observe = |longest: Option<(&str, u64)>| {
             others.observe(&Answers {
@@ -148,12 +155,12 @@ mod tests {
                 last: longest.map(|(_, index)| LogId { term: 1, index }),
                 ..Answers::default()
             });
-            others.are_working
+            others.are_working()
         };
         assert!(!observe(Some(("n2", 5))));
         assert!(!observe(Some(("n3", 9))), "another node has started");
         assert!(observe(Some(("n3", 10))));
-        assert!(observe(Some(("n3", 10))), "the cluster is idle");
-        assert!(!observe(None));
+        assert!((1..WORKING_ROUNDS).all(|_| observe(Some(("n3", 10)))));
+        assert!(!observe(Some(("n3", 10))), "the leader may be lost");
     }
 }
