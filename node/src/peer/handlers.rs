@@ -91,7 +91,9 @@ impl Handlers {
         }
         let Some(replica) = self.replica.get() else {
             // This node is still starting and does not know the members yet. A peer says its address once per connection.
-            self.links.addresses.note(hello.raft_id, hello.member);
+            if hello.cluster.is_none() || hello.cluster == own_cluster {
+                self.links.addresses.note(hello.raft_id, hello.member);
+            }
             return Response::Hello(self.local.hello());
         };
         let is_member = replica.raft.state(|state| state.member(hello.raft_id).is_some());
