@@ -144,6 +144,7 @@ async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) ->
         .members
         .iter()
         .filter(|(id, _)| **id != replica.own && **id != leader.id && is_voter(&membership, **id));
+    let began = Instant::now();
     let asked = others.map(|(id, member)| ask(replica, *id, member, request.clone()));
     let mut agreed = BTreeSet::from([replica.own]);
     let mut has_longest_log = true;
@@ -159,16 +160,15 @@ async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) ->
     if !is_majority(&membership, &agreed) {
         return false;
     }
-    if !has_longest_log {
-        let began = Instant::now();
-        if another_leads(replica, newest_term).await {
-            return true;
-        }
-        // The other voter may have held back because the leader is heard again.
-        let silence = replica.leader_silence();
-        if silence.is_some_and(|silence| silence.ran + silence.starved < began.elapsed()) {
-            return false;
-        }
+    if !has_longest_log && another_leads(replica, newest_term).await {
+        return true;
+    }
+    // A silent leader may have been heard again during these waits.
+    let silence = replica
+        .leader_silence()
+        .filter(|_| matches!(cause, ElectionCause::Silent { .. }));
+    if silence.is_some_and(|silence| silence.ran + silence.starved < began.elapsed()) {
+        return false;
     }
     for _ in 0..MAX_ELECTIONS {
         replica.candidacy.note_cause(vote.term + 1, cause);
