@@ -8,9 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::{sync::mpsc, time::Instant};
+use wiber_state::Delivery;
 
 use self::recent::Recent;
-use crate::{platform::runtime, state::Delivery};
+use crate::platform::runtime;
 
 /// Maximum number of results that wait for one task. A further one is dropped, and its messages are delivered again
 /// after their acknowledgement timeout.

@@ -25,14 +25,13 @@ use wiber_protocol::{
     membership::Member,
     rpc::{FORMAT_2_FRAMES, Request, Response},
 };
+use wiber_state::{
+    State, Topic,
+    mutant::{self, Mutant},
+};
 use wiber_storage::Log;
 
-use crate::{
-    platform::mutant::{self, Mutant},
-    replica::Replica,
-    state::{State, Topic},
-    timings::Timings,
-};
+use crate::{replica::Replica, timings::Timings};
 
 /// How often the leader checks whether commits stall, and asks the followers while they do or disks are full.
 const PERIOD: Duration = Duration::from_millis(250);

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
-
-use crate::{
-    clock::Clock,
-    platform::mutant::{self, Mutant},
-    state::State,
+use wiber_state::{
+    State,
+    mutant::{self, Mutant},
 };
+
+use crate::clock::Clock;
 
 /// The leader's side of the replicated clock. The leader writes the clock's time into each batch of records, so that
 /// retention can compute the age of the records.

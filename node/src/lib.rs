@@ -41,7 +41,6 @@ mod retention;
 mod rpc;
 pub mod security;
 mod shared_identity;
-pub mod state;
 pub mod telemetry;
 mod time;
 mod timers;

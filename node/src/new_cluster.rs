@@ -25,6 +25,7 @@ use wiber_protocol::{
     membership::Membership,
     status::NodeStatus,
 };
+use wiber_state::StateLimits;
 use wiber_storage::{Log, LogOptions, NoObserver, OpenError, RealDisk, Stamp};
 
 use crate::{
@@ -33,7 +34,6 @@ use crate::{
     node::member,
     platform::{atomic_file::OsFiles, data_dir::DataDir},
     raft::term_of_vote,
-    state::StateLimits,
 };
 
 /// Timeout for the answer of another node.

@@ -23,6 +23,7 @@ use wiber_protocol::{
     status::Formation,
     upkeep::ClusterLimits,
 };
+use wiber_state::StateLimits;
 use wiber_storage::LogOptions;
 
 use crate::{
@@ -60,7 +61,6 @@ use crate::{
     },
     security::{Gate, Security, SignedProbes},
     shared_identity::SharedIdentity,
-    state::StateLimits,
     telemetry::{admin, raft_events, slowness, status::StatusBoard},
     time::{self, Clocks, UdpProbes},
     timings::Timings,

@@ -7,6 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use wiber_net::{login, open_files};
 use wiber_protocol::lock::StartedBy;
+use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
@@ -27,7 +28,6 @@ use crate::{
     },
     rebuild,
     security::{Security, TlsTransport, open_warning},
-    state::StateLimits,
     telemetry::logging::{self, ConsoleGuard},
     timings::Timings,
 };

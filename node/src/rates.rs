@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use wiber_state::Rate;
 
 use crate::clock::Clock;
 
@@ -26,13 +27,6 @@ const MAX_TOPICS: usize = 50_000;
 pub struct Amount {
     pub records: u64,
     pub bytes: u64,
-}
-
-/// The records and the bytes of their bodies per second.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Rate {
-    pub records_per_s: f64,
-    pub bytes_per_s: f64,
 }
 
 /// The current publish rates of all topics.

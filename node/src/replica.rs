@@ -9,6 +9,7 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use tokio::{sync::watch, time::Instant};
 use wiber_protocol::{ids::RaftId, line::GroupLine, membership::Member};
+use wiber_state::State;
 
 use crate::{
     clock::{Clock, ClusterClock, Mark, RunningTime},
@@ -22,7 +23,6 @@ use crate::{
     raft::{Candidacy, LogStore, Raft},
     rates::Rates,
     rpc::{inbound::Inbound, links::Links},
-    state::State,
     timings::Timings,
     watermark::Watermarks,
 };

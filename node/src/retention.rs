@@ -12,13 +12,13 @@ use wiber_protocol::{
     ids::LogId,
     upkeep::Upkeep,
 };
+use wiber_state::Age;
 
 use crate::{
     history::Histories,
     leadership::Leader,
     raft::{Proposal, Raft},
     replica::Replica,
-    state::Age,
 };
 
 /// How often the leader checks whether records must be deleted.

@@ -15,6 +15,7 @@ use wiber_protocol::{
     entry::EntryKind,
     record::{Batch, Extras, Origin, Record},
 };
+use wiber_state::{Due, State};
 use wiber_storage::is_damage;
 
 use crate::{
@@ -25,7 +26,6 @@ use crate::{
     raft::{Decision, Proposal},
     read::live::LiveReader,
     replica::Replica,
-    state::{Due, State},
 };
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.

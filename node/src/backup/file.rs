@@ -10,7 +10,7 @@
 //! 48  last_index u64   of the last one
 //! 56  snapshot_len u32 its upper half
 //! 60  crc32c u32       of bytes 0..60
-//! 64  the snapshot, see [`crate::state::Snapshot`]
+//! 64  the snapshot, see [`wiber_state::Snapshot`]
 //!     the log entries: each with its length as u32, then its bytes, see [`wiber_protocol::entry`]
 //!     end: magic u32 "WEND", crc32c u32 of everything before the end, length u64 of the whole file
 //! ```
@@ -29,9 +29,8 @@ use wiber_protocol::{
     entry::Entry,
     ids::{ClusterId, LogId},
 };
+use wiber_state::Snapshot;
 use wiber_storage::MAX_ENTRY_BYTES;
-
-use crate::state::Snapshot;
 
 const MAGIC: &[u8; 8] = b"WIBERBAK";
 const VERSION: u32 = 2;
@@ -273,9 +272,9 @@ fn damaged(sum: Sum, what: impl Into<String>) -> BackupError {
 #[cfg(test)]
 mod tests {
     use wiber_protocol::{entry::EntryKind, ids::GroupId};
+    use wiber_state::Checkpoint;
 
     use super::*;
-    use crate::state::Checkpoint;
 
     fn entry(term: u64, index: u64) -> Bytes {
         let log_id = LogId { term, index };

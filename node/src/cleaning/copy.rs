@@ -3,11 +3,9 @@
 use std::io;
 
 use wiber_protocol::upkeep::{Chunk, Copied};
+use wiber_state::mutant::{self, Mutant};
 
-use crate::{
-    platform::mutant::{self, Mutant},
-    read::live::LiveReader,
-};
+use crate::read::live::LiveReader;
 
 /// A chunk is full at this size. Publishes wait behind a chunk, so it is small. The live records of one entry always
 /// stay together.

@@ -16,13 +16,14 @@ pub(crate) use self::{
     copy::Round,
     plan::{Plan, decide},
 };
+use wiber_state::{State, Survey};
+
 use crate::{
     disk_space::Purpose,
     leadership::Leader,
     platform::runtime,
     raft::{Decision, Proposal},
     replica::Replica,
-    state::{State, Survey},
 };
 
 /// How often the leader checks whether cleaning may be worthwhile.
@@ -131,7 +132,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
 
 /// Waits while the snapshot of a cut is written or a backup keeps the log, so that copies do not pile up on the disk.
 async fn await_deletion(replica: &Replica) {
-    let is_writing = || matches!(replica.state.read().jobs().1, Some(crate::state::Job::Cut { .. }));
+    let is_writing = || matches!(replica.state.read().jobs().1, Some(wiber_state::Job::Cut { .. }));
     let is_purged = || {
         replica.log.log().purged().map(|(_, index)| index) >= replica.state.read().cut.map(|cut| cut.index)
     };

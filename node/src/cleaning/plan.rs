@@ -1,7 +1,7 @@
 //! Decides how much of the log to clean. The log can only be deleted from its start, so the choice is among prefixes.
 //! The benefit of a prefix is its dead bytes. The cost is its live bytes, which are copied, and one snapshot.
 
-use crate::state::Usage;
+use wiber_state::Usage;
 
 /// Cleaning copies at most this many live bytes for each dead byte that it frees. So it begins when a third is dead.
 const COPIES_PER_DEAD_BYTE: u64 = 2;

@@ -10,16 +10,14 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use wiber_protocol::status::{ClockFault, ClockStatus, InjectedFault};
+use wiber_state::mutant::{self, Mutant};
 use wiber_time::{
     ClockSync, US,
     clock_model::Reading,
     clock_sync::{Own, SYNCHRONISED_NS},
 };
 
-use crate::{
-    clock::{Clock, FalseClock},
-    platform::mutant::{self, Mutant},
-};
+use crate::clock::{Clock, FalseClock};
 
 /// One moment, given both by this machine's wall clock and in cluster time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,12 +19,12 @@ use std::{
 };
 
 use wiber_protocol::{group_op::MAX_OP_RANGES, group_report::GroupEventKind};
+use wiber_state::{
+    GroupState, Offsets,
+    mutant::{self, Mutant},
+};
 
 use super::history::History;
-use crate::{
-    platform::mutant::{self, Mutant},
-    state::{GroupState, Offsets},
-};
 
 /// Maximum number of dead letters in a plan. The limit is low because each dead letter contains a message body.
 const MAX_DEAD_LETTERS: usize = 16;

@@ -4,9 +4,9 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::{Extras, MAX_TOPIC_BYTES, Record},
 };
+use wiber_state::Committed;
 
 use super::coordinator::{DeliveredRecord, DeliveryFailure};
-use crate::read::fetch::Committed;
 
 /// The `dead-reason` if the coordinator does not know why the last delivery failed, for example because an earlier
 /// leader delivered the record.

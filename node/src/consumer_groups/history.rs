@@ -5,12 +5,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, OffsetRange};
+use wiber_state::GROUP_WINDOW;
 
 use super::{
     coordinator::{DeliveryFailure, MemberId},
     unsent::Unsent,
 };
-use crate::state::GROUP_WINDOW;
 
 /// Maximum number of events about members, and of other events. The oldest event of the same sort is dropped, so a flood
 /// of timeouts does not displace a lost member.

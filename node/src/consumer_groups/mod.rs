@@ -4,7 +4,7 @@
 //! which record. The task writes the decision to the log before it delivers the records, so the log counts every
 //! delivery attempt.
 //!
-//! The progress of a group is replicated ([`crate::state::GroupState`]). Which member holds a record is not replicated,
+//! The progress of a group is replicated ([`wiber_state::GroupState`]). Which member holds a record is not replicated,
 //! so a new leader does not know it.
 //!
 //! This module does not depend on the client protocol.

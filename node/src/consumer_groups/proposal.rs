@@ -6,6 +6,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
 };
+use wiber_state::{State, Topic};
 
 use super::{
     Key,
@@ -15,7 +16,6 @@ use super::{
 use crate::{
     publish::{PublishResult, Stamper, Submission},
     replica::Replica,
-    state::{State, Topic},
 };
 
 /// Once the dead letters of a submission have this total size in bytes, the remaining ones wait for a later plan.

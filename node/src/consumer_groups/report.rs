@@ -4,13 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 use wiber_protocol::group_report::GroupReport;
+use wiber_state::{MAX_GROUPS, State};
 
 use super::{Coordinators, Key, Request, coordinator::Coordinator, dead_letter_topic, history::History};
-use crate::{
-    leadership::Leader,
-    replica::Replica,
-    state::{MAX_GROUPS, State},
-};
+use crate::{leadership::Leader, replica::Replica};
 
 /// The histories of the groups without a coordinator. Beyond [`MAX_GROUPS`], the oldest history is dropped.
 #[derive(Default)]

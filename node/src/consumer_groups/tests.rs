@@ -15,9 +15,9 @@ use wiber_protocol::{
     record::{Batch, Record},
     rpc::PublishOutcome,
 };
+use wiber_state::{Change, GroupState, State};
 
 use super::coordinator::{Coordinator, DeliveredRecord, DeliveryFailure, MemberId, Plan, View};
-use crate::state::{Change, GroupState, State};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_DELIVERIES: u32 = 3;

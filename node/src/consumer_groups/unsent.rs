@@ -6,9 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use wiber_state::GroupState;
 
 use super::DeliveredRecord;
-use crate::state::GroupState;
 
 /// The delivery number by offset. The coordinator and the connections of its members share it.
 #[derive(Clone, Debug, Default)]

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use wiber_state::{Delivery, Grant};
+
 use super::mailbox_of;
-use crate::state::{Delivery, Grant};
 
 /// The maximum total weight of the remembered results, which is about 6 MB. Beyond it, the oldest are forgotten, and
 /// their nodes must apply them to learn the grants.

@@ -7,10 +7,10 @@ use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
     rpc::{AppendReply, AppendRequest, Response, SnapshotChunk},
 };
+use wiber_state::mutant::{self, Mutant};
 
 use super::{can_compare, monitor};
 use crate::{
-    platform::mutant::{self, Mutant},
     raft::{APPEND_BYTES, LogStore, PeerCheck as _},
     replica::Replica,
 };

@@ -25,13 +25,11 @@ use std::{collections::BTreeMap, io, sync::Arc};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::ids::{LogId, RaftId};
+use wiber_state::mutant::{self, Mutant};
 
 use self::{deleted::DeletedEntries, standing::Standing};
 use crate::{
-    platform::{
-        mutant::{self, Mutant},
-        runtime,
-    },
+    platform::runtime,
     raft::{LogStore, PeerCheck},
     rpc::{
         link::{Connected, Link, LinkError, Presence},

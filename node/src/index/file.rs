@@ -27,10 +27,10 @@ use wiber_protocol::{
     codec::{DecodeError, Reader},
     ids::LogId,
 };
+use wiber_state::{Checkpoint, Delta, Remembered, SealedSegment, SegmentMeta, Tables};
 use wiber_storage::{DiskFile, Stamp};
 
 use super::Damage;
-use crate::state::{Checkpoint, Delta, Remembered, SealedSegment, SegmentMeta, Tables};
 
 const MAGIC: &[u8; 8] = b"WIBERPRT";
 /// The version of the format. Segments of another version are rebuilt from the log.

@@ -33,10 +33,11 @@ use wiber_storage::{Disk, DiskFile, Log, Stamp};
 pub(crate) use open::{Opened, open};
 pub(crate) use writer::IndexWriter;
 
-use crate::{
-    platform::atomic_file::{Temporary, at, replace, sync_dir},
-    state::{Checkpoint, Remembered, SealedSegment, Snapshot, StateLimits, Tables, WindowLimits},
+use wiber_state::{
+    Checkpoint, Remembered, SealedSegment, SegmentTables, Snapshot, StateLimits, Tables, WindowLimits,
 };
+
+use crate::platform::atomic_file::{Temporary, at, replace, sync_dir};
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
 const CACHED_SEGMENTS: usize = 8;
@@ -136,6 +137,11 @@ impl Index {
 
     pub fn log(&self) -> &Log {
         &self.log
+    }
+
+    /// Returns the tables of a sealed segment. Blocks if they must be read from the segment's file.
+    pub fn tables_of(&self, sealed: SegmentTables) -> io::Result<Tables> {
+        sealed.unsaved.map_or_else(|| self.tables(sealed.segment), Ok)
     }
 
     /// Returns the tables of the saved segment that starts at the log index `segment`. Rebuilds a missing or damaged

@@ -3,10 +3,10 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
+use wiber_state::{Change, Job, SealedSegment, State};
 use wiber_storage::Log;
 
 use super::{Index, invalid, not_found};
-use crate::state::{Change, Job, SealedSegment, State};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;

@@ -18,13 +18,10 @@ use wiber_protocol::{
     record::{Batch, Record},
     rpc::PublishOutcome,
 };
+use wiber_state::{Change, Committed, Found, Job, State, StateLimits, WindowLimits, expand};
 use wiber_storage::{LogOptions, MemoryDisk, NoObserver, StoredEntry, Writer};
 
 use super::*;
-use crate::{
-    read::fetch::{Committed, expand},
-    state::{Change, Found, Job, State, StateLimits, WindowLimits},
-};
 
 const STAMP: Stamp = Stamp { cluster: 7, group: 0 };
 const LIMITS: StateLimits = StateLimits {
@@ -73,6 +70,7 @@ struct Node {
 
 impl Node {
     fn open(disk: MemoryDisk) -> Self {
+        wiber_state::mutant::use_tiny_steps();
         let options = LogOptions {
             segment_bytes: 4_096,
             hot_tail_bytes: 2_000,

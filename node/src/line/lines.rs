@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
+use wiber_state::Committed;
 
 use super::subscription::Form;
-use crate::read::fetch::Committed;
 
 /// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
 /// first. A thousand subscribers are several hundred entries apart on a busy node.

@@ -10,6 +10,10 @@ use wiber_protocol::{
     ids::LogId,
     line::{Ended, HandedOut, Reply},
 };
+use wiber_state::{
+    Committed, Query, Start,
+    mutant::{self, Mutant},
+};
 
 use super::{
     Clients,
@@ -19,10 +23,8 @@ use super::{
 use crate::{
     consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
     metrics::count_many,
-    platform::mutant::{self, Mutant},
-    read::fetch::{Committed, FetchError},
+    read::fetch::FetchError,
     replica::Replica,
-    state::{Query, Start},
 };
 
 /// Maximum size of a page, in bytes of record bodies.

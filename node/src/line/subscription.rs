@@ -28,16 +28,14 @@ use wiber_protocol::{
 pub use self::lag::LAG_RECORDS;
 use self::lag::Lag;
 pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCursor};
+use wiber_state::Committed;
+
 use super::{
     Clients,
     lines::Lines,
     responder::{Delivery, Pages},
 };
-use crate::{
-    metrics::count_many,
-    read::fetch::{Committed, FetchError},
-    replica::Replica,
-};
+use crate::{metrics::count_many, read::fetch::FetchError, replica::Replica};
 
 /// Limits of a page: the number of records, and the total size of their bodies or lines in bytes.
 const PAGE_RECORDS: usize = 1_024;

@@ -18,13 +18,14 @@ use wiber_protocol::{
 use wiber_storage::Log;
 
 pub(crate) use self::demand::{Demand, NewTopics};
+use wiber_state::State;
+
 use crate::{
     leadership::Leader,
     publish::COMMIT_TIMEOUT,
     raft::{Decision, Raft},
     replica::Replica,
     rpc::link::Local,
-    state::State,
 };
 
 /// How often the limits are checked.

@@ -12,12 +12,9 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::membership::Member;
+use wiber_state::mutant::{self, Mutant};
 
-use crate::{
-    leadership::Leader,
-    platform::mutant::{self, Mutant},
-    replica::Replica,
-};
+use crate::{leadership::Leader, replica::Replica};
 
 /// A successful check is valid for this multiple of [`crate::timings::Timings::read_index`]. A node that fails every
 /// check for as long sends its clients away.

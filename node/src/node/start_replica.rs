@@ -6,6 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::status::Formation;
+use wiber_state::State;
 use wiber_storage::LostTail;
 
 use super::{Node, flushes::FlushObserver, spawn_until};
@@ -25,7 +26,6 @@ use crate::{
     repair::lost_tail,
     replica::Replica,
     retention,
-    state::State,
     watermark::Watermarks,
 };
 

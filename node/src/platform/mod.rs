@@ -5,7 +5,6 @@ pub mod connection_limits;
 pub mod data_dir;
 pub mod faults;
 pub mod machine;
-pub mod mutant;
 pub mod pauses;
 pub mod ports;
 pub mod probe_socket;

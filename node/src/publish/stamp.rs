@@ -11,11 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use wiber_protocol::{group_op::GroupOp, record::Record};
+use wiber_state::mutant::{self, Mutant};
 
-use crate::{
-    clock::{ClusterClock, Lamport, Moment},
-    platform::mutant::{self, Mutant},
-};
+use crate::clock::{ClusterClock, Lamport, Moment};
 
 /// Creates the records that clients publish, with this node's stamps.
 pub struct Stamper {

@@ -6,6 +6,7 @@ use futures_util::{Stream, StreamExt, stream::FuturesOrdered};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::rpc::{AppendReply, Response};
+use wiber_state::mutant::{self, Mutant};
 
 use super::{
     commit_notices::CommitNotices,
@@ -13,13 +14,7 @@ use super::{
     network::{Peer, PeerCheck, Rpc, failed},
     types::TypeConfig,
 };
-use crate::{
-    platform::{
-        mutant::{self, Mutant},
-        runtime,
-    },
-    rpc::APPEND_WINDOW,
-};
+use crate::{platform::runtime, rpc::APPEND_WINDOW};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 

@@ -19,6 +19,7 @@ use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
     membership::{Member, Membership},
 };
+use wiber_state::mutant::{self, Mutant};
 
 use super::{
     LogStore, Network, PeerCheck, StateMachine, config,
@@ -27,10 +28,7 @@ use super::{
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
     types::{Engine, Metrics, Proposal, TypeConfig},
 };
-use crate::{
-    platform::mutant::{self, Mutant},
-    timings::Timings,
-};
+use crate::timings::Timings;
 
 /// Timeout for the snapshot in [`Raft::purge`]. After the timeout, the old log entries are kept until retention deletes
 /// records again.

@@ -28,6 +28,7 @@ use wiber_protocol::{
     ids,
     status::{EntryMark, TAIL_ENTRIES},
 };
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{Done, Log, Recovered, StoredEntry};
 
 use self::damage::LostBound;
@@ -37,14 +38,7 @@ use super::{
     log_trace,
     types::{LogId, TypeConfig, Vote},
 };
-use crate::{
-    platform::{
-        mutant::{self, Mutant},
-        runtime,
-    },
-    rpc::names::Names,
-    trace::Trace,
-};
+use crate::{platform::runtime, rpc::names::Names, trace::Trace};
 
 /// Maximum size of the entries in one `AppendEntries` request, in bytes. A single entry may be larger, because a
 /// request has at least one entry.

@@ -1,4 +1,4 @@
-//! The Raft engine's state machine, on top of [`crate::state::State`]. It decodes committed entries, applies them,
+//! The Raft engine's state machine, on top of [`wiber_state::State`]. It decodes committed entries, applies them,
 //! and passes the results to publishers and subscribers.
 
 use std::{collections::BTreeMap, io, sync::Arc};
@@ -13,6 +13,10 @@ use tokio::sync::Notify;
 use wiber_protocol::{
     entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
 };
+use wiber_state::{
+    Applied, Change, State,
+    mutant::{self, Mutant},
+};
 
 use super::{
     convert,
@@ -24,13 +28,8 @@ use crate::{
     clock::Lamport,
     deliveries::Deliveries,
     index::Index,
-    platform::{
-        mutant::{self, Mutant},
-        pauses::share_thread,
-        runtime,
-    },
+    platform::{pauses::share_thread, runtime},
     rates::{Amount, Rates},
-    state::{self, Applied, Change, State},
     trace::{Trace, record_lamports},
     watermark::Watermarks,
 };
@@ -162,12 +161,12 @@ impl StateMachine {
     }
 }
 
-pub(super) fn to_engine(snapshot: &state::Snapshot) -> io::Result<Snapshot> {
+pub(super) fn to_engine(snapshot: &wiber_state::Snapshot) -> io::Result<Snapshot> {
     let bytes = snapshot.encode().map_err(invalid)?;
     with_meta(&snapshot.checkpoint, SnapshotData::InMemory(bytes))
 }
 
-fn with_meta(checkpoint: &state::Checkpoint, data: SnapshotData) -> io::Result<Snapshot> {
+fn with_meta(checkpoint: &wiber_state::Checkpoint, data: SnapshotData) -> io::Result<Snapshot> {
     Ok(Snapshot {
         meta: SnapshotMeta {
             last_log_id: checkpoint.applied.map(convert::log_id),
@@ -224,7 +223,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
         let last = convert::from_log_ids(meta.last_log_id.as_ref());
         let data = data.load(last).await?;
-        let snapshot = runtime::blocking(move || state::Snapshot::decode(&data).map_err(invalid)).await??;
+        let snapshot =
+            runtime::blocking(move || wiber_state::Snapshot::decode(&data).map_err(invalid)).await??;
         let applied = snapshot.checkpoint.applied;
         if applied != last {
             let text = format!(

@@ -21,6 +21,7 @@ use wiber_protocol::{
     ids::{GroupId, RaftId},
     membership::Membership,
 };
+use wiber_state::{Snapshot, StateLimits};
 use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use super::{
@@ -38,7 +39,6 @@ use crate::{
         link::{Link, LinkError},
         links::tests::{at, links},
     },
-    state::{Snapshot, StateLimits},
     timings::Timings,
     trace::Trace,
 };

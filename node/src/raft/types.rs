@@ -6,9 +6,9 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 use wiber_protocol::{entry::EntryKind, membership::Member, upkeep::Upkeep};
+use wiber_state::Applied;
 
 use super::{entry::LogEntry, snapshot_data::SnapshotData, state_machine::StateMachine};
-use crate::state::Applied;
 
 /// A log entry that the leader proposes. It has no index yet.
 #[derive(Clone, Debug, PartialEq, Eq)]

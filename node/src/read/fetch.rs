@@ -1,8 +1,5 @@
 //! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
 //!
-//! A log entry does not contain the offsets and the final Lamport times of its records. The reader computes them from
-//! the entry's [`EntryNote`] in the index, with the same rules as `State::apply`.
-//!
 //! Records that cleaning has copied are read from their chunks.
 //!
 //! Entries in memory are read at once. Files are read on the blocking pool.
@@ -14,19 +11,13 @@ mod places;
 mod retained;
 mod seek;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use tokio::time::timeout;
-use wiber_protocol::{
-    codec::DecodeError,
-    entry::{Entry, EntryKind},
-    ids::LogId,
-    line::RecordView,
-    record::{Batch, Record},
-    upkeep::Copied,
-};
+use wiber_protocol::{codec::DecodeError, entry::Entry};
+use wiber_state::{Committed, Position, Query, Selection, Start, State, expand, expand_each};
 use wiber_storage::Log;
 
 use self::page::Page;
@@ -34,7 +25,6 @@ use super::live::LiveReader;
 use crate::{
     platform::{pauses::share_thread, runtime},
     replica::Replica,
-    state::{EntryNote, Position, Query, Selection, Start, State, next_lamport},
 };
 
 pub use matching::{LogPlace, Matches};
@@ -48,15 +38,6 @@ pub const PAGE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 /// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A committed record with its offset, Lamport time and log position.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
-    pub record: Record,
-    pub offset: u64,
-    pub lamport: u64,
-    pub log_id: LogId,
-}
 
 /// The reason why records could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -72,40 +53,6 @@ pub enum FetchError {
     Incomplete,
     #[error(transparent)]
     Io(#[from] io::Error),
-}
-
-impl Committed {
-    /// Returns `None` for a delayed record.
-    pub(super) fn of_copy(copied: Copied) -> Option<Self> {
-        (copied.offset > 0).then_some(Self {
-            offset: copied.offset,
-            lamport: copied.record.lamport,
-            log_id: LogId {
-                term: copied.term,
-                index: copied.origin.log_index,
-            },
-            record: copied.record,
-        })
-    }
-
-    /// Returns the record's fields as the line protocol shows them.
-    pub fn view(&self) -> RecordView<'_> {
-        RecordView {
-            topic: &self.record.topic,
-            id: &self.record.id,
-            offset: self.offset,
-            ts_us: self.record.ts_us,
-            corrected_us: self.record.corrected_us,
-            bound_us: self.record.synchronised.then_some(self.record.error_bound_us),
-            logical_time: self.lamport,
-            node: &self.record.node,
-            log_index: self.log_id.index,
-            headers: &self.record.headers,
-            body: &self.record.body,
-            binary_safe: self.record.binary_safe,
-            extras: self.record.extras(),
-        }
-    }
 }
 
 impl Replica {
@@ -256,91 +203,4 @@ fn hot(log: &Log, index: u64) -> Option<Bytes> {
 
 fn damaged(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
-}
-
-/// Returns the accepted records of `topic` in one log entry, with their offsets and Lamport times.
-pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Committed>, DecodeError> {
-    let mut next = position.base_offset;
-    expand_each(entry, &position.note, |of| {
-        (**of == *topic).then(|| {
-            next += 1;
-            next - 1
-        })
-    })
-}
-
-/// Returns the accepted records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns
-/// the record's offset, or `None` to leave the record out.
-fn expand_each(
-    entry: &Entry,
-    note: &EntryNote,
-    mut offset: impl FnMut(&Arc<str>) -> Option<u64>,
-) -> Result<Vec<Committed>, DecodeError> {
-    if entry.kind != EntryKind::Records {
-        return Ok(Vec::new());
-    }
-    let batch = Batch::decode(entry.payload())?;
-    let mut lamport = note.lamport_before;
-    let mut committed = Vec::new();
-    for (ordinal, record) in (0_u32..).zip(batch.records) {
-        if note.rejected.binary_search(&ordinal).is_ok() {
-            continue;
-        }
-        lamport = next_lamport(lamport, record.lamport);
-        if let Some(offset) = offset(&record.topic) {
-            committed.push(Committed {
-                record,
-                offset,
-                lamport,
-                log_id: entry.log_id,
-            });
-        }
-    }
-    Ok(committed)
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use wiber_protocol::{ids::GroupId, rpc::PublishOutcome};
-
-    use super::*;
-    use crate::state::{Change, Found};
-
-    proptest! {
-        #[test]
-        fn readers_work_out_the_same_offsets_and_lamport_times_as_apply(
-            batches in proptest::collection::vec(
-                proptest::collection::vec(("[ab]", "[a-e]", "[xy]", 0_u64..40), 1..6), 1..12)
-        ) {
-            let mut state = State::default();
-            let mut entries = Vec::new();
-            let mut decided = Vec::new();
-            for (index, batch) in (1_u64..).zip(batches) {
-                let records: Vec<Record> = batch.into_iter().map(|(topic, id, body, lamport)| Record {
-                    topic: topic.into(), id, client_id: true, node: "n1".into(), ts_us: 0, corrected_us: 0, error_bound_us: 0,
-                    synchronised: false, lamport, headers: Vec::new(), body: body.into(), ..Record::default()
-                }).collect();
-                let log_id = LogId { term: 1, index };
-                let batch = Batch { clock_ms: index, records };
-                let applied = state.apply(log_id, 100, &Change::Records(batch.clone()));
-                for (record, outcome) in batch.records.iter().zip(applied.outcomes) {
-                    if let PublishOutcome::Published { offset, lamport } = outcome {
-                        decided.push(Committed { record: record.clone(), offset, lamport, log_id });
-                    }
-                }
-                entries.push(Entry::encode(GroupId(0), log_id, EntryKind::Records, (0, false), &batch.encode()));
-            }
-            for topic in ["a", "b"] {
-                let Found::Positions(positions) = state.find(topic, 1, 1000) else { unreachable!("no segment is saved") };
-                let read: Vec<Committed> = positions.iter().flat_map(|position| {
-                    let at = usize::try_from(position.note.log_index).expect("a small index") - 1;
-                    expand(&entries[at], position, topic).expect("the entry is whole")
-                }).collect();
-                let expected: Vec<Committed> =
-                    decided.iter().filter(|committed| *committed.record.topic == *topic).cloned().collect();
-                prop_assert_eq!(read, expected);
-            }
-        }
-    }
 }

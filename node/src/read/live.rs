@@ -9,14 +9,10 @@ use wiber_protocol::{
     record::Origin,
     upkeep::{Copied, Upkeep},
 };
+use wiber_state::{Change, ChunkPlace, Committed, NoteAt, State, next_lamport};
 use wiber_storage::Log;
 
-use super::fetch::Committed;
-use crate::{
-    index::Index,
-    replica::Replica,
-    state::{Change, ChunkPlace, NoteAt, State, next_lamport},
-};
+use crate::{index::Index, replica::Replica};
 
 /// The parts of a replica that a blocking read needs.
 #[derive(Clone)]
@@ -94,7 +90,7 @@ impl LiveReader {
             match (state.note(log_index), &tables) {
                 (NoteAt::IndexSegment(segment), None) => {
                     drop(state);
-                    tables = Some(segment.read(&self.index)?);
+                    tables = Some(self.index.tables_of(segment)?);
                 }
                 (NoteAt::IndexSegment(_), Some(tables)) => break (state, tables.note(log_index)),
                 (NoteAt::Here(note), _) => break (state, Some(note)),

@@ -17,17 +17,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::status::StorageStatus;
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::Gap;
 
-use crate::{
-    leadership::hand_over,
-    platform::{
-        mutant::{self, Mutant},
-        runtime,
-    },
-    replica::Replica,
-    rpc::names::Names,
-};
+use crate::{leadership::hand_over, platform::runtime, replica::Replica, rpc::names::Names};
 
 /// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -25,6 +25,7 @@ use wiber_protocol::{
         PeerStatus, Role, STATUS_GROUPS, StorageStatus,
     },
 };
+use wiber_state::State;
 
 use self::topics::{all_topics, groups_by_lag, recent_topics};
 use crate::{
@@ -35,7 +36,6 @@ use crate::{
     raft::RaftState,
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links, names::Names},
-    state::State,
     telemetry::{
         admin::{BackupParts, StatusSource},
         slowness,

@@ -4,11 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use wiber_node::{replica::Replica, state::Job};
+use wiber_node::replica::Replica;
 use wiber_protocol::{
     entry::{Entry, EntryKind},
     upkeep::Upkeep,
 };
+use wiber_state::Job;
 
 use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, run::until};
 

@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
-use wiber_node::{clock::Clock, state::WindowLimits, timings::Timings};
+use wiber_node::{clock::Clock, timings::Timings};
 use wiber_protocol::config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention};
+use wiber_state::WindowLimits;
 
 use crate::{
     host::Host,

@@ -22,10 +22,10 @@ use wiber_node::{
     metrics::Counters,
     platform::runtime::Process,
     replica::ReplicaCell,
-    state::WindowLimits,
     timings::Timings,
 };
 use wiber_protocol::config::ClusterConfig;
+use wiber_state::WindowLimits;
 use wiber_storage::{DiskOp, MemoryDisk};
 use wiber_time::clock_sync::Own;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use wiber_node::{
-    platform::mutant::{self, Mutant},
-    state::WindowLimits,
-};
 use wiber_protocol::config::Retention;
+use wiber_state::{
+    WindowLimits,
+    mutant::{self, Mutant},
+};
 
 use crate::{
     faults::Fault,

@@ -11,9 +11,8 @@ use tokio::{
     runtime::RngSeed,
     time::{Instant, sleep, timeout},
 };
-
-use wiber_node::state::WindowLimits;
 use wiber_protocol::config::{NetworkKind, Retention};
+use wiber_state::WindowLimits;
 
 use crate::{
     cleaning,

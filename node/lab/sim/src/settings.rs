@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use wiber_node::state::WindowLimits;
 use wiber_protocol::config::Retention;
+use wiber_state::WindowLimits;
 
 use crate::{
     dice::Dice,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use wiber_protocol::group_report::{GroupMember, OffsetRange, PendingRecords};
+use wiber_state::GroupState;
 
 use super::{Coordinator, History, MemberId};
-use crate::state::GroupState;
 
 impl Coordinator {
     /// Returns the history for the group's next coordinator.

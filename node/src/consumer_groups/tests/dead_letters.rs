@@ -1,12 +1,10 @@
 //! Tests records that no member acknowledges.
 
 use wiber_protocol::record::MAX_TOPIC_BYTES;
+use wiber_state::Committed;
 
 use super::*;
-use crate::{
-    consumer_groups::dead_letter::{dead_letter, dead_letter_topic},
-    read::fetch::Committed,
-};
+use crate::consumer_groups::dead_letter::{dead_letter, dead_letter_topic};
 
 #[test]
 fn a_record_becomes_a_dead_letter_after_its_last_failed_attempt() {

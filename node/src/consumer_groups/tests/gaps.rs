@@ -5,9 +5,9 @@ use wiber_protocol::{
     topic_op::{TopicOp, TopicSettings},
     upkeep::{ClusterLimits, Upkeep},
 };
+use wiber_state::GROUP_WINDOW;
 
 use super::*;
-use crate::state::GROUP_WINDOW;
 
 fn record(extras: Extras) -> Record {
     Record {

@@ -1,7 +1,9 @@
 //! Tests how records are distributed to members and redelivered.
 
+use wiber_state::GROUP_WINDOW;
+
 use super::*;
-use crate::{consumer_groups::MemberLimits, state::GROUP_WINDOW};
+use crate::consumer_groups::MemberLimits;
 
 #[test]
 fn members_take_turns_and_hold_at_most_their_limit() {

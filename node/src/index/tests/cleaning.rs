@@ -8,12 +8,12 @@ use wiber_protocol::{
     topic_op::{Discard, Setting, TopicOp},
     upkeep::{ClusterLimits, Copied, Upkeep},
 };
+use wiber_state::{DELETED_TOPIC_MS, Survey};
 
 use super::*;
 use crate::{
     cleaning::{Plan, Round, decide},
     read::live::LiveReader,
-    state::{DELETED_TOPIC_MS, Survey},
     timers,
 };
 

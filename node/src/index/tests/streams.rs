@@ -10,8 +10,7 @@ use wiber_protocol::{
     },
     topic_op::TopicSettings,
 };
-
-use crate::state::State;
+use wiber_state::State;
 
 /// Returns the extras of a record for the stream `name`, which may not exist.
 pub(super) fn random_extras(rng: &mut StdRng, state: &State, name: &str) -> Extras {

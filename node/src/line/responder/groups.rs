@@ -5,6 +5,7 @@ use wiber_protocol::{
     line::{MAX_IN_FLIGHT, Reply, SubscribeStart},
     pattern::Pattern,
 };
+use wiber_state::MAX_GROUPS;
 
 use super::{Disconnected, MemberStep, Responder, SubscribeStep, Subscribed, follow::Refusal};
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
     leadership::Leader,
     line::{member::Member, subscription::Form},
     replica::Replica,
-    state::MAX_GROUPS,
 };
 
 /// The default for `--max-in-flight`, the maximum number of unacknowledged records that a member holds at once.

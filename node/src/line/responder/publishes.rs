@@ -10,6 +10,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
 };
+use wiber_state::MAX_GROUPS;
 
 use super::{
     super::named::{Named, Request},
@@ -18,7 +19,6 @@ use super::{
 use crate::{
     metrics::{count, count_many},
     publish::{COMMIT_TIMEOUT, PublishResult},
-    state::MAX_GROUPS,
     trace::record_lamports,
 };
 

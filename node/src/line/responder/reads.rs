@@ -4,14 +4,14 @@
 mod newest;
 
 use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
+use wiber_state::{Committed, Filter, Query, Selection, Start};
 
 use self::newest::{newest_pages, start_of_last};
 use super::{Disconnected, FLUSH_BYTES, ReadStep, Responder};
 use crate::{
     platform::pauses::share_thread,
-    read::fetch::{Committed, FetchError, PAGE_BYTES},
+    read::fetch::{FetchError, PAGE_BYTES},
     replica::Replica,
-    state::{Filter, Query, Selection, Start},
 };
 
 /// A function that formats a record.

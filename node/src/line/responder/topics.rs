@@ -9,9 +9,9 @@ use wiber_protocol::{
     line::{Reply, TopicDetails},
     pattern::Pattern,
 };
+use wiber_state::{Rate, State};
 
 use super::{Disconnected, FLUSH_BYTES, Responder};
-use crate::{rates::Rate, state::State};
 
 /// A listing releases the state's lock after this many names, so that a search among millions does not delay commits.
 const NAMES_PER_LOCK: usize = 2_048;

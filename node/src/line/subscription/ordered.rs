@@ -9,12 +9,10 @@ use wiber_protocol::{
     line::HandedOut,
     reorder::{Origin, Released, Reorder, ReorderLimits},
 };
+use wiber_state::Committed;
 
 use super::{Cursor, PAGE_BYTES, SubscriptionContext, lag::Lag};
-use crate::{
-    line::memory_budget::OrderPermit,
-    read::fetch::{Committed, FetchError},
-};
+use crate::{line::memory_budget::OrderPermit, read::fetch::FetchError};
 
 /// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
 const HELD_RECORDS: usize = 16_384;

@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 
 use tokio::sync::watch;
 use wiber_protocol::pattern::Pattern;
+use wiber_state::{Committed, Matched, State, Topic};
 
 use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext};
 use crate::{
     line::lines::Lines,
     platform::pauses::share_thread,
-    read::fetch::{Committed, FetchError, LogPlace},
+    read::fetch::{FetchError, LogPlace},
     replica::Replica,
-    state::{Matched, State, Topic},
 };
 
 /// Maximum number of log entries that one index lookup returns. A lookup is slow, so one lookup serves several pages.

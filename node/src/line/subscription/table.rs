@@ -1,13 +1,10 @@
 //! The first part of `SUBSCRIBE --table`: the newest record of each key, up to the topic's end at the time of the command.
 
 use wiber_protocol::line::Reply;
+use wiber_state::{Filter, Query, Selection, Start};
 
 use super::{PAGE_BYTES, Page, SubscriptionContext, TopicCursor};
-use crate::{
-    read::fetch::FetchError,
-    replica::Replica,
-    state::{Filter, Query, Selection, Start},
-};
+use crate::{read::fetch::FetchError, replica::Replica};
 
 /// A subscription selects this many records at once, which take 128 KiB. In a larger table, a key that is replaced before
 /// its turn arrives only after `LIVE`.

@@ -3,14 +3,10 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use wiber_state::{Committed, Found, Position, Query, Selection, Start};
 
 use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext, TableRest};
-use crate::{
-    line::lines::Lines,
-    read::fetch::{Committed, FetchError},
-    replica::Replica,
-    state::{Found, Position, Query, Selection, Start},
-};
+use crate::{line::lines::Lines, read::fetch::FetchError, replica::Replica};
 
 /// How many log entries are looked up in the index at once.
 const HOT_ENTRIES: usize = 32;

@@ -4,13 +4,10 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
+use wiber_state::{MAX_STREAM_SUBJECTS, MAX_STREAMS};
 
 use super::{JetStream, NO_LEADER};
-use crate::{
-    publish::PublishResult,
-    read::fetch::FetchError,
-    state::{MAX_STREAM_SUBJECTS, MAX_STREAMS},
-};
+use crate::{publish::PublishResult, read::fetch::FetchError};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct ApiError {

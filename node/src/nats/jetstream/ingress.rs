@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
+use wiber_state::Streams;
 
 use super::{
     JetStream,
@@ -19,7 +20,6 @@ use crate::{
     clock::Moment,
     nats::{op::Message, subjects::Patterns},
     security::Rights,
-    state::Streams,
 };
 
 /// A batch is submitted when it reaches this number of messages or bytes.

@@ -14,11 +14,9 @@ use wiber_protocol::{
     line::GroupLine,
     stream_op::AckPolicy,
 };
+use wiber_state::{Consumer, Selector, Topic};
 
-use crate::{
-    replica::Replica,
-    state::{Consumer, Selector, Topic},
-};
+use crate::replica::Replica;
 
 /// The shortest pause between two summaries.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);

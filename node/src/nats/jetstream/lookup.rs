@@ -5,12 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::task::yield_now;
 use wiber_protocol::{pattern::Pattern, record::Record};
+use wiber_state::{Filter, Query, Selector, Start, Topic, Versions};
 
-use crate::{
-    read::fetch::FetchError,
-    replica::Replica,
-    state::{Filter, Query, Selector, Start, Topic, Versions},
-};
+use crate::{read::fetch::FetchError, replica::Replica};
 
 /// One step visits at most this many subjects or records.
 const STEP: usize = 4_096;
@@ -59,7 +56,7 @@ impl Replica {
             if selector.wants_all_from(from) {
                 return (stored, true);
             }
-            let keys = topic.table().map_or(0, crate::state::Table::key_count);
+            let keys = topic.table().map_or(0, wiber_state::Table::key_count);
             if stored <= keys.clamp(64, STEP as u64) {
                 return (
                     selector

@@ -11,10 +11,10 @@ use std::{
 
 use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{LostTail, Patch, StoredEntry};
 
 use super::{LogEntry, LogStore, decode, done, flushed};
-use crate::platform::mutant::{self, Mutant};
 
 /// A read that has found damage waits this long for the repair, and looks this often.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);

@@ -3,13 +3,10 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
+use wiber_state::{Age, Matched, Matching, State};
 
 use super::{Committed, FetchError, damaged, expand_each, hot};
-use crate::{
-    read::live::LiveReader,
-    replica::Replica,
-    state::{Age, Matched, Matching, State},
-};
+use crate::{read::live::LiveReader, replica::Replica};
 
 /// Without the help of the index, one step reads this many bytes of log entries.
 const SCAN_BYTES: usize = 128 << 10;
@@ -117,7 +114,7 @@ impl Replica {
                 Matching::InSegment {
                     tables,
                     segment_ranges,
-                } => of_entries(tables.read(&reader.index)?.matching(
+                } => of_entries(reader.index.tables_of(tables)?.matching(
                     &segment_ranges,
                     from.max(uncleaned),
                     limit,

@@ -3,13 +3,11 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
+use wiber_state::{ChunkPlace, Found, Position, Selection, State};
 use wiber_storage::Log;
 
 use super::{Committed, POSITIONS, READ_BYTES, damaged, expand, hot};
-use crate::{
-    read::live::LiveReader,
-    state::{ChunkPlace, Found, Position, Selection, State},
-};
+use crate::read::live::LiveReader;
 
 /// Where the next records of a page are.
 pub(super) enum Source {

@@ -1,9 +1,10 @@
 //! Finds the position at which the reader of a pattern starts.
 
 use wiber_protocol::pattern::Pattern;
+use wiber_state::Topic;
 
 use super::{Committed, FetchError, LogPlace, damaged, expand_each};
-use crate::{read::live::LiveReader, replica::Replica, state::Topic};
+use crate::{read::live::LiveReader, replica::Replica};
 
 impl Replica {
     /// Returns the position before the oldest stored record that matches.

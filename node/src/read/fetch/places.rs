@@ -2,22 +2,9 @@
 
 use std::io;
 
-use crate::{
-    index::Index,
-    platform::runtime,
-    replica::Replica,
-    state::{EntryAt, EntryNote, NoteAt, SegmentTables, Tables},
-};
+use wiber_state::{EntryAt, EntryNote, NoteAt, SegmentTables};
 
-impl SegmentTables {
-    /// Returns the tables of the segment. Blocks if they must be read from the segment's file.
-    pub(crate) fn read(self, index: &Index) -> io::Result<Tables> {
-        match self.unsaved {
-            Some(tables) => Ok(tables),
-            None => index.tables(self.segment),
-        }
-    }
-}
+use crate::{index::Index, platform::runtime, replica::Replica};
 
 impl Replica {
     /// Waits until this node has applied a record with the Lamport time `lamport` or a later one.
@@ -57,7 +44,7 @@ impl Replica {
             };
             let index = self.index.clone();
             let note = runtime::blocking(move || {
-                let tables = tables.read(&index)?;
+                let tables = index.tables_of(tables)?;
                 tables.note(log_index.max(first)).ok_or_else(not_covered)
             });
             match note.await? {
@@ -95,7 +82,7 @@ impl Replica {
         if let NoteAt::IndexSegment(tables) = found {
             let index = self.index.clone();
             let within = move || {
-                let tables = tables.read(&index)?;
+                let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
                 // This may be the segment's last entry, which may contain no records. Then search again below, in all
                 // segments.
@@ -119,14 +106,14 @@ fn entry_in(mut segments: Vec<SegmentTables>, index: &Index, lamport: u64) -> io
     let (mut first, mut beyond) = (0, segments.len());
     while first + 1 < beyond {
         let middle = first.midpoint(beyond);
-        let tables = segments[middle].clone().read(index)?;
+        let tables = index.tables_of(segments[middle].clone())?;
         if tables.lamport_before(0) <= Some(lamport) {
             first = middle;
         } else {
             beyond = middle;
         }
     }
-    let tables = segments.swap_remove(first).read(index)?;
+    let tables = index.tables_of(segments.swap_remove(first))?;
     Ok(tables.entry_after(lamport))
 }
 

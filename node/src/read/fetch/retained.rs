@@ -4,12 +4,10 @@
 use std::ops::Bound;
 
 use wiber_protocol::pattern::Pattern;
+use wiber_state::{Age, MAX_CANDIDATES, Topic};
 
 use super::{FetchError, LogPlace};
-use crate::{
-    replica::Replica,
-    state::{Age, MAX_CANDIDATES, Topic},
-};
+use crate::replica::Replica;
 
 /// Returns whether the retention step `expired`, or an earlier one, may have deleted records of the topic.
 pub(crate) fn may_have_expired(topic: &Topic, expired: Age) -> bool {

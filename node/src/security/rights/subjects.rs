@@ -8,9 +8,9 @@ use wiber_protocol::{
     pattern::Pattern,
     topic_op::TopicOp,
 };
+use wiber_state::Streams;
 
 use super::{Rights, TopicRight};
-use crate::state::Streams;
 
 /// The subject of a request that concerns a whole stream.
 const ALL_SUBJECTS: &str = ">";

@@ -13,9 +13,10 @@ use wiber_protocol::{
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
 };
+use wiber_state::Topic;
 
 use super::Admin;
-use crate::{consumer_groups::dead_letter_topic, leadership::Leader, replica::Replica, state::Topic};
+use crate::{consumer_groups::dead_letter_topic, leadership::Leader, replica::Replica};
 
 /// A scan releases the state's lock and yields after this many names, so that it does not delay commits.
 const NAMES_PER_LOCK: usize = 1_024;

@@ -3,11 +3,9 @@
 use std::{cmp::Reverse, collections::BTreeMap, ops::Bound};
 
 use wiber_protocol::status::{GroupStatus, STATUS_TOPICS, TopicStatus};
+use wiber_state::{State, Topic};
 
-use crate::{
-    replica::Replica,
-    state::{State, Topic},
-};
+use crate::replica::Replica;
 
 /// Maximum number of topics in `/metrics?topics=all`.
 const ALL_TOPICS: usize = 10_000;

@@ -18,8 +18,8 @@ use wiber_node::{
         machine::Machine,
         runtime::{self, Process},
     },
-    state::{StateLimits, WindowLimits},
 };
+use wiber_state::{StateLimits, WindowLimits};
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 
 use super::{Host, Running};

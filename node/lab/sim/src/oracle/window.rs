@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use wiber_node::state::{DedupWindow, WindowLimits};
 use wiber_protocol::record::Record;
+use wiber_state::{DedupWindow, WindowLimits};
 
 use super::{Inner, Oracle};
 use crate::{count::Count, world::World};

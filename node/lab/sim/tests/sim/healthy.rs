@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use wiber_node::{platform::runtime, replica::Replica, state::WindowLimits};
+use wiber_node::{platform::runtime, replica::Replica};
 use wiber_protocol::pattern::Pattern;
 use wiber_sim::{clients::Wire, cluster::Cluster, host::Host, run::healthy};
+use wiber_state::WindowLimits;
 use wiber_storage::DiskCounts;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);

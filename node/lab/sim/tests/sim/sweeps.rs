@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use wiber_node::platform::mutant::{self, Mutant};
 use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
@@ -12,6 +11,7 @@ use wiber_sim::{
     host::{End, Host},
     run::healthy,
 };
+use wiber_state::mutant::{self, Mutant};
 
 const KEYS: u64 = 40_000;
 const FIRST_KEPT: u64 = 36_001;

@@ -2,12 +2,13 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use wiber_state::{Filter, Query, Start, selection_steps};
+
 use super::{ReadEnd, Write};
 use crate::{
     output_budget::{Account, Charge},
     read::fetch::{FetchError, PAGE_BYTES},
     replica::Replica,
-    state::{Filter, Query, SELECTION_STEPS, Start},
 };
 
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
@@ -16,14 +17,14 @@ const BACK_STEP: u64 = 1_024;
 /// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
-    while count > SELECTION_STEPS {
+    while count > selection_steps() {
         match replica.state.read().topics.get(topic) {
             Some(topic) if count < topic.records() => {
-                before = topic.offset_back(before, SELECTION_STEPS, Filter::All);
+                before = topic.offset_back(before, selection_steps(), Filter::All);
             }
             _ => return Start::AtLeast(1),
         }
-        count -= SELECTION_STEPS;
+        count -= selection_steps();
         tokio::task::yield_now().await;
     }
     Start::Back { before, count }

@@ -4,6 +4,7 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use serde::Deserialize;
 use serde_json::json;
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerOp, ConsumerStart, StreamOp};
+use wiber_state::{Consumer, Selector};
 
 use super::{Answered, Api, page, page_size};
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
     },
     platform::runtime,
     security::{SubjectUse, TopicRight},
-    state::{Consumer, Selector},
 };
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]

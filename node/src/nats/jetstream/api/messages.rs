@@ -4,6 +4,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use wiber_protocol::{pattern::Pattern, record::Record, stream_op::StreamOp};
+use wiber_state::Selector;
 
 use super::{Answered, Api};
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
         headers, time_text,
     },
     security::{SubjectUse, TopicRight},
-    state::Selector,
 };
 
 #[derive(Default, Deserialize)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use wiber_protocol::stream_op::StreamOp;
+use wiber_state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic};
 
 use super::{Answered, Api, page, page_size};
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
         time_text,
     },
     security::{SubjectUse, TopicRight},
-    state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic},
 };
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.

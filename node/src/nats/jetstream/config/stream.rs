@@ -9,15 +9,13 @@ use wiber_protocol::{
     stream_op::{StreamDefinition, StreamOp},
     topic_op::{Discard, MAX_DESCRIPTION_BYTES, TopicSettings},
 };
+use wiber_state::WindowLimits;
 
 use super::{
     MAX_CONFIG_BYTES, SECOND, SHORTEST_TIME, have_overlap, is_default, is_name, limit, millis, pattern,
     refuse_unknown,
 };
-use crate::{
-    nats::jetstream::error::{ApiError, require},
-    state::WindowLimits,
-};
+use crate::nats::jetstream::error::{ApiError, require};
 
 const INVALID: (u16, u16) = (500, 10052);
 const MAX_SUBJECTS: usize = 256;

@@ -1,8 +1,7 @@
 //! The subjects and the bodies of acknowledgements. Does no I/O.
 
 use wiber_protocol::stream_op::Ack;
-
-use crate::state::Grant;
+use wiber_state::Grant;
 
 /// The message that the reply subject of a delivery names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,10 @@ use wiber_protocol::{
     record::Record,
     stream_op::{ConsumerDefinition, DeliveryRequest},
 };
+use wiber_state::{
+    Delivery, Grant, Plan, Selector,
+    mutant::{self, Mutant},
+};
 
 use super::{
     Served,
@@ -22,12 +26,7 @@ use super::{
     outgoing::Outgoing,
     pulls::{Demand, Pull},
 };
-use crate::{
-    metrics::count,
-    nats::jetstream::error::ApiError,
-    platform::mutant::{self, Mutant},
-    state::{Delivery, Grant, Plan, Selector},
-};
+use crate::{metrics::count, nats::jetstream::error::ApiError};
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;

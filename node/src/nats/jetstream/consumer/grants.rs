@@ -12,15 +12,17 @@ use wiber_protocol::{
     rpc::{GRANTS_FRAMES, Request, Response},
     stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
 };
+use wiber_state::{
+    Delivery, Grant,
+    mutant::{self, Mutant},
+};
 
 use super::Served;
 use crate::{
     deliveries::Mailbox,
     leadership::Leader,
     nats::jetstream::{error::ApiError, time_text},
-    platform::mutant::{self, Mutant},
     replica::Replica,
-    state::{Delivery, Grant},
 };
 
 /// A request that is committed, or may be, and whose result this node does not have.

@@ -29,8 +29,10 @@ use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
 use self::pulls::{Pull, Pulls};
 pub(super) use self::request::PullRequest;
+use wiber_state::Consumer;
+
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
-use crate::{platform::runtime, replica::Replica, security::Rights, state::Consumer};
+use crate::{platform::runtime, replica::Replica, security::Rights};
 
 /// Maximum number of consumers with a task on this node. Further local consumers are refused.
 const MAX_TASKS: usize = 10_000;
@@ -306,7 +308,7 @@ impl Served {
         self.look(&self.inner.lock(), |consumer, _| look(consumer))
     }
 
-    fn look<T>(&self, inner: &Inner, look: impl FnOnce(&Consumer, &crate::state::State) -> T) -> Option<T> {
+    fn look<T>(&self, inner: &Inner, look: impl FnOnce(&Consumer, &wiber_state::State) -> T) -> Option<T> {
         let state = self.replica.state.read();
         let stream = state
             .streams

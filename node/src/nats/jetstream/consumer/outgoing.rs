@@ -3,12 +3,10 @@
 use std::borrow::Cow;
 
 use wiber_protocol::record::Record;
+use wiber_state::Grant;
 
 use super::{Served, acks};
-use crate::{
-    nats::{jetstream::headers, op::Message},
-    state::Grant,
-};
+use crate::nats::{jetstream::headers, op::Message};
 
 pub(super) struct Outgoing<'a> {
     subject: Cow<'a, str>,

@@ -3,20 +3,18 @@
 use std::time::Duration;
 
 use wiber_protocol::{pattern::Pattern, stream_op::Ack};
+use wiber_state::Grant;
 
 use super::{
     acks::{self, AckSubject},
     pulls::Demand,
     *,
 };
-use crate::{
-    nats::{
-        jetstream::config,
-        op::Message,
-        outbox::Outbox,
-        router::{Options, Router},
-    },
-    state::Grant,
+use crate::nats::{
+    jetstream::config,
+    op::Message,
+    outbox::Outbox,
+    router::{Options, Router},
 };
 
 /// A client that has subscribed to `a` with the id 1 and to `b` with the id 2.

@@ -4,16 +4,10 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
+use wiber_state::mutant::{self, Mutant};
 
 use super::{Inner, Served};
-use crate::{
-    leadership::Leader,
-    nats::jetstream::working_leader,
-    platform::{
-        mutant::{self, Mutant},
-        runtime,
-    },
-};
+use crate::{leadership::Leader, nats::jetstream::working_leader, platform::runtime};
 
 /// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
 const CHECKS: u32 = 4;

@@ -1,7 +1,8 @@
 //! Compares the nodes' topics with the model, and tells whether timers and cleaning have work left.
 
-use wiber_node::{replica::Replica, state::State};
+use wiber_node::replica::Replica;
 use wiber_protocol::record::Delay;
+use wiber_state::State;
 
 use super::Topic;
 use crate::{

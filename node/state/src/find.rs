@@ -1,0 +1,103 @@
+//! Finding a topic's records in the log by offset.
+
+use wiber_protocol::upkeep::Copied;
+
+use super::{ChunkPlace, SegmentRange, Selection, State, Tables};
+use crate::index_segment::{Position, Run};
+
+/// The result of [`State::find`], which finds the log entries that contain a topic's records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// The log entries that contain the records, in order. Empty if the topic has no record at or after the requested
+    /// offset.
+    Positions(Vec<Position>),
+    /// The index segment of these records is not in memory. The caller must read it from its file.
+    InFile(SegmentRange),
+}
+
+impl State {
+    /// Returns the chunk that contains the stored record at `offset`, or `None` if the record is in its original entry.
+    pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
+        self.chunks.covering(self.topics.get(topic)?.chunk_index(offset)?)
+    }
+
+    /// Returns whether a record from the log is still stored or delayed.
+    pub fn is_live(&self, copied: &Copied) -> bool {
+        let Copied {
+            origin,
+            offset,
+            record,
+            ..
+        } = copied;
+        if record.extras().delay.is_some() {
+            return self
+                .delayed
+                .get(&record.topic, &record.id)
+                .is_some_and(|waiting| waiting.origin == *origin);
+        }
+        self.topics
+            .get(&record.topic)
+            .is_some_and(|topic| topic.holds(*offset, origin.log_index))
+    }
+
+    /// Returns the offset of the first record of `topic` in a log entry, or `None` if the records belong to a topic that
+    /// is gone. `tables` are those of the entry's segment, if that is sealed.
+    pub fn base_offset(&self, topic: &str, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
+        let topic = self
+            .topics
+            .get(topic)
+            .filter(|topic| topic.created_index <= log_index)?;
+        let Some(tables) = tables else {
+            return Some(topic.first_offset_in_growing(log_index));
+        };
+        let segment = tables.first_index();
+        tables.base_offset(
+            topic
+                .segment_range_from(segment)
+                .filter(|range| range.segment == segment)?,
+            log_index,
+        )
+    }
+
+    /// Like [`Self::find`], but returns only entries with unread records of a selection.
+    pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> Found {
+        match self.find(topic, unread.next_offset(), unread.max_entries().min(limit)) {
+            Found::Positions(positions) => Found::Positions(unread.narrow(positions)),
+            in_file @ Found::InFile(_) => in_file,
+        }
+    }
+
+    /// Finds up to `limit` log entries that contain records of `topic` from `offset` on, all from one index segment.
+    /// Starts at the topic's oldest stored record if `offset` is before it.
+    pub fn find(&self, topic: &str, offset: u64, limit: usize) -> Found {
+        let nothing = Found::Positions(Vec::new());
+        let Some(topic) = self.topics.get(topic) else {
+            return nothing;
+        };
+        if offset > topic.high_watermark {
+            return nothing;
+        }
+        let Some(segment_range) = topic.segment_range(offset) else {
+            let runs = topic.runs_from(offset).iter().take(limit);
+            let position = |run: &Run| {
+                Some(Position {
+                    base_offset: run.base_offset,
+                    note: self.growing.note(run.log_index)?,
+                })
+            };
+            return Found::Positions(runs.filter_map(position).collect());
+        };
+        let at = self
+            .segments
+            .partition_point(|segment| segment.meta.first_index < segment_range.segment);
+        match self.segments.get(at).map(|segment| &segment.unsaved) {
+            Some(Some(segment)) => Found::Positions(segment.tables.positions(
+                segment_range.runs,
+                segment_range.base_offset,
+                offset,
+                limit,
+            )),
+            _ => Found::InFile(segment_range),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The queue of jobs that write and delete index files. An index segment stays in memory until its file is written.
+
+use std::sync::Arc;
+
+use wiber_protocol::ids::LogId;
+
+use super::{IndexSegment, SealedSegment, State};
+
+/// A change to the index files. The node's index writer does the jobs in order, while the node continues to
+/// apply log entries.
+#[derive(Clone, Debug)]
+pub enum Job {
+    /// Write the file of a sealed segment.
+    Save(Arc<SealedSegment>),
+    /// Write a snapshot of the state as it was after the log entry `at`. Then delete the log and the index up to this
+    /// entry.
+    ///
+    /// This job goes to the front of the queue, because it frees disk space. It replaces a waiting job of the same
+    /// kind.
+    Cut {
+        at: LogId,
+        /// See [`State::cut_entry`].
+        cut_entry: Option<u64>,
+        /// The segments that retention deleted before their files were written, oldest first. The snapshot needs their
+        /// contents.
+        unsaved: Vec<Arc<SealedSegment>>,
+    },
+}
+
+impl Job {
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Save(a), Self::Save(b)) => Arc::ptr_eq(a, b),
+            (Self::Cut { at: a, .. }, Self::Cut { at: b, .. }) => a == b,
+            _ => false,
+        }
+    }
+
+    /// Returns the log entry that must be on disk before the job begins. Otherwise, a power failure could leave entries
+    /// in the index that the log has lost, or lose the copies of deleted records.
+    pub fn needed_entry(&self) -> Option<u64> {
+        match self {
+            Self::Cut {
+                cut_entry: Some(entry),
+                ..
+            } => Some(*entry),
+            _ => self.segments().last().map(|segment| segment.meta.last.index),
+        }
+    }
+
+    /// Returns the segments that stay in memory until this job is done, oldest first.
+    pub fn segments(&self) -> &[Arc<SealedSegment>] {
+        match self {
+            Self::Save(segment) => std::slice::from_ref(segment),
+            Self::Cut { unsaved, .. } => unsaved,
+        }
+    }
+}
+
+impl State {
+    /// Returns the number of waiting jobs, and the first waiting job.
+    pub fn jobs(&self) -> (usize, Option<&Job>) {
+        (self.jobs.len(), self.jobs.front())
+    }
+
+    /// Returns the segments that stay in memory until their jobs are done.
+    pub fn unsaved(&self) -> impl Iterator<Item = &SealedSegment> {
+        self.jobs.iter().flat_map(Job::segments).map(|segment| &**segment)
+    }
+
+    /// Removes a finished job from the queue. If the job saved a segment, also removes the segment from memory.
+    pub fn job_done(&mut self, job: &Job) {
+        let Some(at) = self.jobs.iter().position(|waiting| waiting.is(job)) else {
+            return;
+        };
+        self.jobs.remove(at);
+        if let Job::Save(saved) = job {
+            let of_it = |segment: &&mut IndexSegment| segment.meta.first_index == saved.meta.first_index;
+            if let Some(segment) = self.segments.iter_mut().find(of_it) {
+                segment.unsaved = None;
+            }
+        }
+    }
+
+    /// Puts a job that a restart may have interrupted at the front of the queue.
+    pub fn resume(&mut self, job: Job) {
+        self.jobs.push_front(job);
+    }
+}

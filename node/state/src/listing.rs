@@ -1,0 +1,53 @@
+//! Describes topics and consumer groups for listings.
+
+use wiber_protocol::line::{GroupLine, TopicDetails, TopicLine};
+
+use super::{GroupState, State, Table, Topic};
+
+/// The records and the bytes of their bodies per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Rate {
+    pub records_per_s: f64,
+    pub bytes_per_s: f64,
+}
+
+impl State {
+    pub fn topic_details(&self, name: &str, topic: &Topic, rate: Rate) -> TopicDetails {
+        let mut details = TopicDetails::from(TopicLine {
+            topic: name.to_owned(),
+            high_watermark: topic.high_watermark,
+            log_start_offset: topic.log_start_offset,
+            bytes: topic.bytes(),
+            records_per_s: rate.records_per_s,
+            bytes_per_s: rate.bytes_per_s,
+        });
+        details.records = topic.records();
+        details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
+        details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
+        details.settings = topic.settings().cloned();
+        details
+    }
+
+    /// Returns the line of a group, without the number of its members.
+    pub fn group_line(&self, topic: &str, name: &str, group: &GroupState) -> GroupLine {
+        GroupLine {
+            topic: topic.to_owned(),
+            group: name.to_owned(),
+            next_offset: group.next_offset(),
+            outstanding: group.outstanding(),
+            lag: group.lag(self.offsets(topic)),
+            redelivered: group.redelivered(),
+            dead_letters: group.dead_letters(),
+            ack_timeout_ms: group.settings.ack_timeout_ms,
+            max_deliveries: group.settings.max_deliveries,
+            members: None,
+        }
+    }
+
+    /// Returns the lines of the groups whose topics are requested.
+    pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
+        let all = self.groups.iter().filter(|(topic, ..)| is_requested(topic));
+        all.map(|(topic, name, group)| self.group_line(topic, name, group))
+            .collect()
+    }
+}

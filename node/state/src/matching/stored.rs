@@ -1,0 +1,129 @@
+//! Tells a reader of a pattern which records are still stored, how many are left, and which chunks contain them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::pattern::Pattern;
+
+use super::{MAX_CANDIDATES, Matched};
+use crate::{ChunkPlace, State, Topic};
+
+/// With more matching topics than this, a reader visits every chunk instead of searching each topic for its next one.
+const MAX_SEARCHED_TOPICS: usize = 128;
+
+impl State {
+    /// Returns a test whether the record with a topic and an offset from the entry `log_index` is still stored.
+    pub fn stored_in<'a>(&'a self, log_index: u64) -> impl FnMut(&'a Arc<str>, u64) -> bool {
+        // The next record often has the same topic.
+        let mut last: Option<(&Arc<str>, Option<&Topic>)> = None;
+        move |name, offset| {
+            last.take_if(|(known, _)| *known != name);
+            let (_, topic) = last.get_or_insert_with(|| (name, self.topics.get(name)));
+            topic.is_some_and(|topic| topic.holds(offset, log_index))
+        }
+    }
+
+    /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
+    pub fn drop_dead(&self, entries: &mut Vec<Matched>) {
+        // For each topic, its first offset in a later entry. It limits the offsets in the earlier entries.
+        let mut ends = BTreeMap::new();
+        let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
+            let topic = self
+                .topics
+                .get(name)
+                .filter(|topic| topic.created_index <= log_index)?;
+            let stored = topic.next_stored(first)?;
+            Some(
+                stored == first
+                    || match topic.table().and_then(|table| table.get(stored)) {
+                        Some(row) => row.log_index == log_index,
+                        None => ends.insert(name.clone(), first).is_none_or(|end| stored < end),
+                    },
+            )
+        };
+        entries.reverse();
+        entries.retain(|Matched { note, topics }| {
+            topics
+                .iter()
+                .any(|(name, first)| may_be_stored(name, *first, note.log_index) == Some(true))
+        });
+        entries.reverse();
+    }
+
+    /// Counts the matching records from the address `from` on. The result is an estimate if `from` is in the middle of a
+    /// sealed segment or a chunk. Returns `None` if too many topics would have to be visited.
+    pub fn matching_records(&self, pattern: &Pattern, from: u64) -> Option<u64> {
+        let is_cleaned = from < self.chunks.uncleaned;
+        let topics = self.written_since(pattern, from)?;
+        let count = |topic: &&Topic| {
+            let first = if is_cleaned {
+                self.offset_in_chunks(topic, from)
+            } else {
+                self.offset_near(topic, from)
+            };
+            topic.count(first..u64::MAX)
+        };
+        (!is_cleaned || topics.len() <= MAX_SEARCHED_TOPICS).then(|| topics.iter().map(count).sum())
+    }
+
+    /// Returns the first chunk that may contain matching records from the address `from` on.
+    pub(super) fn next_matching_chunk(&self, pattern: &Pattern, from: u64) -> Option<ChunkPlace> {
+        let next = self.chunks.starting_at(from).next()?;
+        match self.written_since(pattern, from) {
+            Some(topics) if topics.len() <= MAX_SEARCHED_TOPICS => topics
+                .into_iter()
+                .filter_map(|topic| self.chunk_from(topic, self.offset_in_chunks(topic, from)))
+                .min_by_key(|chunk| chunk.first_index),
+            _ => Some(next),
+        }
+    }
+
+    pub(super) fn has_many_candidates(&self, pattern: &Pattern) -> bool {
+        self.topics.candidates(pattern).nth(MAX_CANDIDATES).is_some()
+    }
+
+    /// Returns the matching topics that may have records from the address `from` on, or `None` if there are too many
+    /// candidates.
+    fn written_since<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Option<Vec<&'a Topic>> {
+        let topics = self.topics.candidates(pattern).filter(|(name, topic)| {
+            topic.last_log_index >= from && topic.records() > 0 && pattern.matches(name)
+        });
+        (!self.has_many_candidates(pattern)).then(|| topics.map(|(_, topic)| topic).collect())
+    }
+
+    /// Returns the chunk with the topic's first stored record from `offset` on.
+    fn chunk_from(&self, topic: &Topic, offset: u64) -> Option<ChunkPlace> {
+        self.chunks
+            .covering(topic.chunk_index(topic.next_stored(offset)?)?)
+    }
+
+    /// Returns the offset after the topic's records in the chunks that end below the address `from`.
+    fn offset_in_chunks(&self, topic: &Topic, from: u64) -> u64 {
+        let (mut first, mut beyond) = (topic.log_start_offset, topic.high_watermark + 1);
+        while first < beyond {
+            let middle = first.midpoint(beyond);
+            if self
+                .chunk_from(topic, middle)
+                .is_some_and(|chunk| chunk.last_index < from)
+            {
+                first = middle + 1;
+            } else {
+                beyond = middle;
+            }
+        }
+        first
+    }
+
+    /// Returns the topic's first offset from the log entry `from` on. Interpolates within a sealed segment.
+    fn offset_near(&self, topic: &Topic, from: u64) -> u64 {
+        let segment = self.segment_at(from).map(|at| &self.segments[at].meta);
+        match segment.and_then(|segment| Some((segment, topic.segment_range_from(segment.first_index)?))) {
+            Some((segment, range)) if from > range.segment => {
+                let records = topic.offset_after(range.segment) - range.base_offset;
+                let entries = segment.last.index + 1 - segment.first_index;
+                range.base_offset + records * (from - segment.first_index) / entries
+            }
+            Some((_, range)) => range.base_offset,
+            None => topic.first_offset_in_growing(from),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Deliberate bugs. A simulation turns on one at a time, to test whether its checks find the bug
+//! (`docs/simulation.md`).
+//!
+//! Without the feature `mutants`, no bug can be turned on, and calls of `is_broken` cost nothing.
+
+/// A deliberate bug that breaks one guarantee. The simulated disk has more such bugs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// The leader counts an entry as stored on a follower as soon as the entry is sent.
+    AckBeforeQuorum,
+    /// Messages are not checked for duplicates, even if the publisher has chosen their ids.
+    DedupOff,
+    /// Truncating the log keeps one entry too many.
+    TruncateOffByOne,
+    /// A snapshot replaces even records that retention has not deleted. A node that installs the snapshot never gets
+    /// these records.
+    SnapshotAtLastApplied,
+    /// The leader computes the age of records from its wall clock, which can jump.
+    AgeByWallClock,
+    /// The error bound of cluster time is reported ten times too small.
+    BoundTooSmall,
+    /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
+    HandOutUnchecked,
+    /// A node that cannot apply its requests for the messages of a NATS consumer goes on making them.
+    BehindNodePulls,
+    /// A node that is behind keeps its NATS clients, and sends them heartbeats.
+    HeartbeatsWhileBehind,
+    /// A message goes to a pull that began after the message was requested.
+    GrantToLaterPull,
+    /// No disk space is reserved for consuming the messages of work queues.
+    NoRoomToConsume,
+    /// A checkpoint omits the records that a group acknowledged out of order.
+    AcksNotInCheckpoint,
+    /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
+    ForgottenNotInCheckpoint,
+    /// A strong read counts answers to requests that left before the read arrived.
+    ReadConfirmedEarly,
+    /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
+    LostTailForgotten,
+    /// A running node does not repair damaged log entries.
+    DamageNotRepaired,
+    /// Nodes work together without comparing their committed logs.
+    HistoriesNotCompared,
+    /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
+    GapsNotInCheckpoint,
+    /// A checkpoint omits the unfinished sweeps, so a purge stops half way after a restart.
+    SweepsNotInCheckpoint,
+    /// Cleaning does not copy the last live record of each chunk.
+    CleaningSkipsRecord,
+    /// The records of an atomic batch are stored or refused one by one.
+    BatchNotAtomic,
+}
+
+#[cfg(feature = "mutants")]
+mod switch {
+    use std::cell::Cell;
+
+    use super::Mutant;
+
+    thread_local! {
+        static BROKEN: Cell<Option<Mutant>> = const { Cell::new(None) };
+        static TINY_STEPS: Cell<bool> = const { Cell::new(false) };
+    }
+
+    /// Turns on one bug in all nodes that run on this thread. `None` turns it off.
+    pub fn break_promise(mutant: Option<Mutant>) {
+        BROKEN.set(mutant);
+    }
+
+    pub fn is_broken(mutant: Mutant) -> bool {
+        BROKEN.get() == Some(mutant)
+    }
+
+    /// Makes every step of long work on this thread tiny, so that a short test needs several. The tests of this crate
+    /// always have such steps.
+    pub fn use_tiny_steps() {
+        TINY_STEPS.set(true);
+    }
+
+    pub(crate) fn has_tiny_steps() -> bool {
+        cfg!(test) || TINY_STEPS.get()
+    }
+}
+
+#[cfg(not(feature = "mutants"))]
+mod switch {
+    use super::Mutant;
+
+    pub const fn is_broken(_: Mutant) -> bool {
+        false
+    }
+
+    pub(crate) const fn has_tiny_steps() -> bool {
+        cfg!(test)
+    }
+}
+
+pub use switch::*;

@@ -1,0 +1,249 @@
+//! Applies a batch of records. Refused records, delayed records and changes to topics and consumer groups get no offset,
+//! and readers skip them. Dead letters are the exception: they are stored like messages.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    record::{Batch, Delay, Origin, Record},
+    rpc::PublishOutcome,
+    topic_op::{CONVERSATION_PREFIX, TopicSettings},
+};
+
+use super::{
+    Applied, Delivery, Due, Offsets, State, Topic, Waiting,
+    admission::Claims,
+    dedup::content,
+    next_lamport,
+    survey::{share, weight},
+    sweeps::work_per_entry,
+    topic::{Keys, Now, Purge, Work},
+};
+use crate::mutant::{self, Mutant};
+
+/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
+/// leader appends further entries until nothing is overdue.
+const EXPIRIES_PER_ENTRY: usize = 2_048;
+/// The same before log format 3.
+const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
+
+impl State {
+    pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
+        let mut applied = Applied {
+            outcomes: Vec::with_capacity(batch.records.len()),
+            ..Applied::default()
+        };
+        self.advance_clock(batch.clock_ms);
+        self.expire_records(&mut applied.trimmed);
+        self.forget_deleted_topics(&mut applied.trimmed);
+        self.sweep(&mut applied.trimmed);
+        self.work = work_per_entry();
+        let mut origin = Origin {
+            log_index,
+            ordinal: 0,
+        };
+        for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
+            let is_single = atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic);
+            let refusals = if is_single {
+                None
+            } else {
+                self.batch_refusal(atomic)
+            };
+            for (at, record) in atomic.iter().enumerate() {
+                let outcome = match &refusals {
+                    Some(refusals) => refusals[at],
+                    None if is_single => self.apply_record(origin, record, &mut applied.deliveries),
+                    None => self.store(log_index, record),
+                };
+                if matches!(
+                    outcome,
+                    PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
+                ) {
+                    applied.trimmed.push(record.topic.clone());
+                }
+                if !matches!(outcome, PublishOutcome::Published { .. }) {
+                    self.growing.reject(log_index, origin.ordinal);
+                }
+                applied.outcomes.push(outcome);
+                origin.ordinal += 1;
+            }
+        }
+        // The records may have made a topic overdue, for example by setting its `max_age`.
+        self.expire_records(&mut applied.trimmed);
+        applied.trimmed.dedup();
+        self.streams.expire(log_index, self.clock_ms);
+        self.weigh(entry_bytes, batch);
+        applied
+    }
+
+    pub(super) fn advance_clock(&mut self, clock_ms: u64) {
+        self.clock_ms = self.clock_ms.max(clock_ms);
+        self.dedup.expire(self.clock_ms);
+    }
+
+    fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
+        let (steps, in_steps) = (0..self.expiries_per_entry(), self.is_format_3);
+        trimmed.extend(steps.map_while(|_| self.topics.expire_next(self.clock_ms, in_steps)));
+    }
+
+    fn expiries_per_entry(&self) -> usize {
+        if self.is_format_3 {
+            EXPIRIES_PER_ENTRY
+        } else {
+            EARLIER_EXPIRIES_PER_ENTRY
+        }
+    }
+
+    fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
+        let limit = self.cluster_limits().topics;
+        for name in
+            (0..self.expiries_per_entry()).map_while(|_| self.topics.forget_next(self.clock_ms, limit))
+        {
+            self.groups.restart_topic(&name);
+            trimmed.push(name);
+        }
+    }
+
+    /// Adds the batch to the weight of the growing segment, and to the bytes that count for the cluster's `retention`.
+    fn weigh(&mut self, entry_bytes: u64, batch: &Batch) {
+        let (mut all, mut retained) = (0, 0);
+        for run in batch.records.chunk_by(|a, b| a.topic == b.topic) {
+            let of_run = weight(
+                run.len() as u64,
+                run.iter().map(|record| record.stored_bytes() as u64).sum(),
+            );
+            all += of_run;
+            if self.is_format_2() && self.topics.get(&run[0].topic).and_then(Topic::settings).is_none() {
+                retained += of_run;
+            }
+        }
+        self.growing.weight += all;
+        self.growing.retained_bytes += share(entry_bytes, retained, all);
+    }
+
+    fn apply_record(
+        &mut self,
+        origin: Origin,
+        record: &Record,
+        deliveries: &mut Vec<Delivery>,
+    ) -> PublishOutcome {
+        if let Some(op) = &record.extras().stream_op {
+            return self.change_stream(origin.log_index, record, op, deliveries);
+        }
+        if let Some(op) = &record.extras().topic_op {
+            return self.change_topic(origin.log_index, record, op);
+        }
+        if let Some(op) = &record.group_op
+            && !record.is_message()
+        {
+            let stored = Offsets::of(self.topics.get(&record.topic));
+            return self.groups.change(&record.topic, op, stored);
+        }
+        if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
+            return outcome;
+        }
+        match record.extras().delay {
+            Some(delay) => self.delay(origin, record, delay),
+            None => self.store(origin.log_index, record),
+        }
+    }
+
+    fn store(&mut self, log_index: u64, record: &Record) -> PublishOutcome {
+        if let Some((topic, group, offset)) = dead_letter(record) {
+            self.groups
+                .dead_lettered(topic, group, offset, Offsets::of(self.topics.get(topic)));
+        }
+        if record.extras().releases.is_some() {
+            self.delayed
+                .remove(&(record.topic.clone(), record.id.as_str().into()));
+        }
+        let swept_key = record.extras().key.as_ref().filter(|key| {
+            record.extras().ends_key
+                && self.is_format_3
+                && !self.sweeps.is_full()
+                && self
+                    .topics
+                    .get(&record.topic)
+                    .is_some_and(|topic| topic.ends_many(key))
+        });
+        let now = Now {
+            log_index,
+            segment: self.growing.first_index,
+            clock_ms: self.clock_ms,
+            is_hurried: self.is_format_3 && self.work.0 == 0,
+            sweeps_key: swept_key.is_some(),
+        };
+        let tracked = self.topics.totals().tracked_records;
+        let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
+            (topic.add(record, now), topic.high_watermark, topic.id_scope())
+        });
+        let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
+        self.work.spend(displaced * Work::REMOVAL);
+        if let Some(key) = swept_key {
+            self.purge(
+                &record.topic,
+                Purge::new(Keys::One(key.clone()), offset, 0),
+                false,
+            );
+        }
+        if is_first {
+            self.growing.add_run(log_index, offset, record.topic.clone());
+        }
+        self.lamport = next_lamport(self.lamport, record.lamport);
+        self.record_count += 1;
+        self.growing.rows += usize::from(record.extras().is_tracked());
+        self.remember(record, scope, offset);
+        self.stored_in_stream(record, offset);
+        PublishOutcome::Published {
+            offset,
+            lamport: self.lamport,
+        }
+    }
+
+    fn delay(&mut self, origin: Origin, record: &Record, delay: Delay) -> PublishOutcome {
+        let scope = self.open_topic(&record.topic, origin.log_index, |topic| topic.id_scope());
+        let waiting = Waiting {
+            due: match delay {
+                Delay::ForMs(ms) => Due::ClockMs(self.clock_ms.saturating_add(ms)),
+                Delay::UntilUs(us) => Due::ClusterUs(us),
+            },
+            origin,
+            bytes: record.body.len() as u64,
+            content: content(record),
+        };
+        self.delayed
+            .insert((record.topic.clone(), record.id.as_str().into()), waiting);
+        self.remember(record, scope, 0);
+        PublishOutcome::Delayed
+    }
+
+    /// Changes the topic of a message, and creates it first if necessary.
+    fn open_topic<T>(&mut self, name: &Arc<str>, log_index: u64, change: impl FnOnce(&mut Topic) -> T) -> T {
+        let is_conversation = self.is_format_2() && name.starts_with(CONVERSATION_PREFIX);
+        let created_index = if self.is_format_2() { log_index } else { 0 };
+        self.topics.edit(name, created_index, |topic| {
+            topic.revive();
+            if is_conversation && topic.settings().is_none() {
+                topic.configure(TopicSettings::default());
+            }
+            change(topic)
+        })
+    }
+
+    pub(super) fn remember(&mut self, record: &Record, scope: u64, offset: u64) {
+        if record.client_id {
+            self.dedup.remember(record, scope, offset, self.clock_ms);
+            self.growing.ids += 1;
+        }
+    }
+}
+
+/// If `record` is a dead letter, returns the topic of the original record, the consumer group, and the offset of the
+/// original record.
+pub(super) fn dead_letter(record: &Record) -> Option<(&str, &str, u64)> {
+    let GroupOp { group, action } = record.group_op.as_ref()?;
+    match action {
+        GroupAction::DeadLetter { topic, offset } => Some((topic, group, *offset)),
+        _ => None,
+    }
+}

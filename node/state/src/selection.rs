@@ -1,0 +1,271 @@
+//! Chooses the records of a read. The choice is made under one lock of the state, so it shows one moment of the topic,
+//! even if records are replaced while they are read from the log.
+
+use std::{collections::VecDeque, ops::Range};
+
+use super::{ChunkPlace, Position, Row, State, Topic};
+
+/// One selection visits at most this many rows or spans, so that it holds the lock only briefly. Then it ends early.
+pub fn selection_steps() -> u64 {
+    if crate::mutant::has_tiny_steps() {
+        8
+    } else {
+        16_384
+    }
+}
+
+/// Where a read begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Start {
+    /// At this offset. The read fails if the topic starts later.
+    At(u64),
+    /// At this offset, or at the topic's start if that is later.
+    AtLeast(u64),
+    /// `count` records before the offset `before`. `count` is at most [`selection_steps`].
+    Back { before: u64, count: u64 },
+}
+
+/// Which stored records a read returns.
+#[derive(Clone, Copy, Debug)]
+pub enum Filter<'a> {
+    All,
+    /// The records with these offsets, which are sorted.
+    Offsets(&'a [u64]),
+    /// All records of a key.
+    Key(&'a str),
+    /// The newest record of a key, unless that is a tombstone.
+    Value(&'a str),
+    /// Of each key, the newest record below the end of the query.
+    Table {
+        tombstones: bool,
+    },
+}
+
+/// A request for records of one topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Query<'a> {
+    pub topic: &'a str,
+    pub start: Start,
+    /// Only offsets below this one are selected.
+    pub end: u64,
+    /// Maximum number of records.
+    pub limit: u64,
+    pub filter: Filter<'a>,
+    /// The topic's [`Topic::created_index`] at an earlier read. If it has changed, the read fails.
+    pub created_index: Option<u64>,
+}
+
+/// Stored records with consecutive offsets.
+#[derive(Clone, Debug)]
+pub(super) struct Stored {
+    pub offsets: Range<u64>,
+    /// The address of a tracked record. The topic forgets it when the record is replaced.
+    pub address: Option<u64>,
+}
+
+/// The selected records that are not read yet, and the topic's positions when they were selected.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    pub log_start_offset: u64,
+    pub high_watermark: u64,
+    /// `None` for an unknown topic.
+    pub created_index: Option<u64>,
+    unread: VecDeque<Stored>,
+    /// The offset at which the search ended.
+    end: u64,
+}
+
+impl<'a> Query<'a> {
+    /// Requests all records from `start` on.
+    pub fn new(topic: &'a str, start: Start) -> Self {
+        Self {
+            topic,
+            start,
+            end: u64::MAX,
+            limit: u64::MAX,
+            filter: Filter::All,
+            created_index: None,
+        }
+    }
+
+    /// Turns the query into one for the remaining records, after `records` were read.
+    pub fn continue_after(&mut self, records: usize, unread: &Selection) {
+        self.limit -= records as u64;
+        self.created_index = unread.created_index;
+        self.start = match self.start {
+            Start::At(_) => Start::At(unread.next_offset()),
+            _ => Start::AtLeast(unread.next_offset()),
+        };
+    }
+}
+
+impl From<&Row> for Stored {
+    fn from(row: &Row) -> Self {
+        Self {
+            offsets: row.offset..row.offset + 1,
+            address: Some(row.log_index),
+        }
+    }
+}
+
+impl Selection {
+    pub fn is_empty(&self) -> bool {
+        self.unread.is_empty()
+    }
+
+    /// Returns the first unread offsets that are known to be consecutive.
+    pub fn front(&self) -> Option<Range<u64>> {
+        self.unread.front().map(|stored| stored.offsets.clone())
+    }
+
+    /// Returns the offset at which the reader continues: the first unread record, or else the end of the search.
+    pub fn next_offset(&self) -> u64 {
+        self.front().map_or(self.end, |offsets| offsets.start)
+    }
+
+    /// Returns an upper bound for the number of log entries from the first to the last unread record.
+    pub fn max_entries(&self) -> usize {
+        let offsets = self
+            .unread
+            .back()
+            .map_or(0, |last| last.offsets.end - self.next_offset());
+        usize::try_from(offsets).unwrap_or(usize::MAX)
+    }
+
+    /// Marks the records of [`Self::front`] below `offset` as read.
+    pub fn advance(&mut self, offset: u64) {
+        match self.unread.front_mut() {
+            Some(first) if offset < first.offsets.end => first.offsets.start = offset,
+            _ => drop(self.unread.pop_front()),
+        }
+    }
+
+    /// Removes the log entries without selected records. The first entry must be that of the first unread record.
+    pub fn narrow(&self, positions: Vec<Position>) -> Vec<Position> {
+        let mut needed = Vec::with_capacity(positions.len());
+        let mut positions = positions.into_iter().peekable();
+        needed.extend(positions.next());
+        while let Some(position) = positions.next() {
+            let first = position.base_offset;
+            // The end of the last entry is unknown. If the entry is needed after all, the next lookup begins with it.
+            let end = positions.peek().map_or(first + 1, |next| next.base_offset);
+            let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
+            if self
+                .unread
+                .get(at)
+                .is_some_and(|stored| stored.offsets.start < end)
+            {
+                needed.push(position);
+            }
+        }
+        needed
+    }
+
+    /// Selects up to `limit` records below `self.end`. Each candidate comes with whether it is wanted.
+    fn fill(&mut self, candidates: impl Iterator<Item = (Stored, bool)>, mut limit: u64) {
+        for (step, (mut stored, is_wanted)) in (0..).zip(candidates) {
+            let Range { start, end } = stored.offsets;
+            if start >= self.end || step == selection_steps() || (is_wanted && limit == 0) {
+                self.end = self.end.min(start);
+                return;
+            }
+            if is_wanted {
+                let count = limit.min(end.min(self.end) - start);
+                limit -= count;
+                stored.offsets.end = start + count;
+                self.unread.push_back(stored);
+                if start + count < end {
+                    self.end = start + count;
+                }
+            }
+        }
+    }
+
+    fn fill_from(&mut self, topic: &Topic, first: u64, query: &Query<'_>) {
+        let (end, limit) = (self.end, query.limit);
+        match (query.filter, topic.table()) {
+            (Filter::All, _) => self.fill(topic.stored_from(first).map(|stored| (stored, true)), limit),
+            (Filter::Offsets(offsets), table) => {
+                let offsets = &offsets[offsets.partition_point(|offset| *offset < first)..];
+                let stored = offsets.iter().map(|&offset| {
+                    let address = table.and_then(|table| table.get(offset)).map(|row| row.log_index);
+                    let offsets = offset..offset + 1;
+                    (
+                        Stored { offsets, address },
+                        address.is_some() || topic.size_of(offset).is_some(),
+                    )
+                });
+                self.fill(stored, limit);
+            }
+            (_, None) => {}
+            (Filter::Value(key), Some(table)) => {
+                self.fill(
+                    table
+                        .value(key)
+                        .map(|row| (row.into(), row.offset >= first))
+                        .into_iter(),
+                    limit,
+                );
+            }
+            (Filter::Key(key), Some(table)) => {
+                let rows = table
+                    .versions_in(key, first..end)
+                    .filter_map(|offset| table.get(offset));
+                self.fill(rows.map(|row| (row.into(), true)), limit);
+            }
+            (Filter::Table { tombstones }, Some(table)) => {
+                let is_shown = |row: &Row| tombstones || !row.ends_key;
+                if table.key_count() <= selection_steps() && table.records() > table.key_count() {
+                    let rows = table.newest_in(first..end);
+                    self.fill(rows.map(|row| (row.into(), is_shown(row))), limit);
+                } else {
+                    let is_wanted = |row| is_shown(row) && table.is_newest_below(row, end);
+                    self.fill(
+                        table.starting_at(first).map(|row| (row.into(), is_wanted(row))),
+                        limit,
+                    );
+                }
+            }
+        }
+    }
+}
+
+impl State {
+    /// Selects the first records of a query. Returns `None` if the query begins below the topic's start, or if the
+    /// topic's offsets have begun at 1 again.
+    pub fn select(&self, query: &Query<'_>) -> Option<Selection> {
+        let (known, empty) = (self.topics.get(query.topic), Topic::new(0));
+        let created_index = known.map(|topic| topic.created_index);
+        let topic = known.unwrap_or(&empty);
+        let first = match query.start {
+            Start::At(offset) => offset.max(1),
+            Start::AtLeast(offset) => offset.max(topic.log_start_offset),
+            Start::Back { before, count } => topic.offset_back(before, count, query.filter),
+        };
+        let has_restarted = query.created_index.is_some() && query.created_index != created_index;
+        if has_restarted || first < topic.log_start_offset {
+            return None;
+        }
+        let mut selection = Selection {
+            log_start_offset: topic.log_start_offset,
+            high_watermark: topic.high_watermark,
+            created_index,
+            unread: VecDeque::new(),
+            end: query.end.min(topic.high_watermark + 1).max(first),
+        };
+        selection.fill_from(topic, first, query);
+        Some(selection)
+    }
+
+    /// Returns the chunk for the first unread record, or `None` if the record must be read from its original entry.
+    pub fn chunk_of_next(&self, topic: &str, selection: &Selection) -> Option<ChunkPlace> {
+        let next = selection.unread.front()?;
+        match next.address {
+            Some(address) => self.chunks.covering(address),
+            None => self.chunk_of(topic, next.offsets.start),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

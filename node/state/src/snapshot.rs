@@ -1,0 +1,152 @@
+//! A snapshot replaces the deleted start of the log. A node reads its own snapshot when it restarts. A follower that
+//! needs deleted entries gets the leader's snapshot, and then the remaining log entries.
+//!
+//! A snapshot contains the state after the last deleted entry, but no records. In log format 2, that state still lists
+//! the records that were live then, because later decisions depend on them. Their copies follow in the log.
+
+use std::ops::Bound;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use wiber_protocol::codec::{DecodeError, Reader, put_varint};
+
+use super::{
+    Checkpoint, Delta, Remembered, State,
+    delta::{Sum, put_topic},
+    format_1::TopicEnd,
+    topic::Since,
+};
+
+/// The state after one log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    pub checkpoint: Checkpoint,
+    /// The message ids in the dedup window, oldest first.
+    pub ids: Vec<Remembered>,
+    /// The deltas whose sum is the rest of the state, oldest first.
+    pub deltas: Vec<Delta>,
+}
+
+/// Bytes reserved for the small parts of a snapshot, such as the checksum.
+const SLACK_BYTES: usize = 64;
+
+impl State {
+    /// Returns the disk space to reserve for a snapshot of this state.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.checkpoint().encode().len() as u64 + self.bytes_after_checkpoint()
+    }
+
+    /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
+    pub fn bytes_after_checkpoint(&self) -> u64 {
+        (self.dedup.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
+    }
+
+    /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.
+    pub fn snapshot(&self) -> Snapshot {
+        let mut topics = BytesMut::new();
+        for (name, topic) in self.topics.starting_at(Bound::Unbounded) {
+            put_topic(&mut topics, name, Some(topic), Since::START);
+        }
+        let whole = Delta {
+            expired: self.ages.expired_index(),
+            ages: self.ages.all(),
+            chunks: self.chunks.by_last_index.whole(),
+            delayed: self.delayed.by_name.whole(),
+            topics: topics.freeze(),
+        };
+        Snapshot {
+            checkpoint: self.checkpoint(),
+            ids: self.dedup.newest(usize::MAX).collect(),
+            deltas: vec![whole],
+        }
+    }
+}
+
+impl Snapshot {
+    /// Marks the whole log up to this state as deleted, by the decision in `cut_entry` (see [`State::cut_entry`]).
+    #[must_use]
+    pub fn at_cut(mut self, cut_entry: Option<u64>) -> Self {
+        self.checkpoint.cut = self.checkpoint.applied;
+        self.checkpoint.cut_entry = cut_entry;
+        self
+    }
+
+    /// Returns whether the first release cannot read this snapshot.
+    pub fn is_format_2(&self) -> bool {
+        self.checkpoint.cut_entry.is_some() || self.checkpoint.format_2.is_some()
+    }
+
+    /// Returns the oldest log format that has this snapshot.
+    pub fn log_format(&self) -> u32 {
+        match (self.checkpoint.sweeps.is_some(), self.is_format_2()) {
+            (true, _) => 3,
+            (false, true) => 2,
+            (false, false) => 1,
+        }
+    }
+
+    /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
+    pub fn encode(&self) -> Result<Bytes, DecodeError> {
+        let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);
+        let sum = || Sum::of(&self.deltas, self.checkpoint.cut.map(|cut| cut.index));
+        if self.is_format_2() {
+            self.checkpoint.put(&mut out, None);
+            match &*self.deltas {
+                [only] => only.put(&mut out),
+                _ => sum()?.into_delta()?.put(&mut out),
+            }
+        } else {
+            let (mut sum, mut ends) = (sum()?, Vec::new());
+            while let Some((name, topic)) = sum.next_topic()? {
+                ends.push(TopicEnd {
+                    name,
+                    high_watermark: topic.high_watermark,
+                    last_log_index: topic.last_log_index,
+                });
+            }
+            self.checkpoint.put(&mut out, Some(&ends));
+        }
+        put_varint(&mut out, self.ids.len() as u64);
+        for id in &self.ids {
+            id.put(&mut out);
+        }
+        let crc = crc32c::crc32c(&out);
+        out.put_u32_le(crc);
+        Ok(out.freeze())
+    }
+
+    pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let Some(body_len) = bytes.len().checked_sub(4) else {
+            return Err(DecodeError::Short {
+                what: "snapshot",
+                need: 4,
+                have: bytes.len(),
+            });
+        };
+        let expected = Reader::new(bytes.slice(body_len..)).u32("snapshot checksum")?;
+        let found = crc32c::crc32c(&bytes[..body_len]);
+        if found != expected {
+            return Err(DecodeError::Checksum {
+                what: "snapshot",
+                expected,
+                found,
+            });
+        }
+        let mut reader = Reader::new(bytes.slice(..body_len));
+        let (checkpoint, ends) = Checkpoint::read(&mut reader)?;
+        let delta = match ends {
+            Some(ends) => Delta::of_old_snapshot(&checkpoint, &ends),
+            None => Delta::read(&mut reader)?,
+        };
+        let count = reader.count("snapshot ids")?;
+        let mut ids = Vec::with_capacity(count);
+        for _ in 0..count {
+            ids.push(Remembered::read(&mut reader)?);
+        }
+        reader.finish("snapshot")?;
+        Ok(Self {
+            checkpoint,
+            ids,
+            deltas: vec![delta],
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! Applies the rules that a stream has for the messages of NATS clients, beyond those of its topic.
+
+use wiber_protocol::{
+    pattern::Pattern,
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::{Rollup, StreamMessage, StreamRefusal},
+    topic_op::Discard,
+};
+
+use crate::{
+    State, Topic,
+    admission::Claims,
+    topic::{Keys, Purge},
+};
+
+/// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
+const WILDCARD_KEYS: usize = 1_024;
+/// The marker that purges a key is at most this large. A full bucket must take it.
+const MARKER_BYTES: u64 = 384;
+
+impl State {
+    /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
+    /// so that a retry of a stored message counts as a duplicate.
+    pub(crate) fn stream_refusal(&self, record: &Record, message: &StreamMessage) -> Option<PublishOutcome> {
+        let refused = |refusal| Some(PublishOutcome::Stream(refusal));
+        let Some((stream, topic)) = self.stream(&record.topic) else {
+            return Some(PublishOutcome::NoSuchTopic);
+        };
+        let rules = &stream.definition;
+        // Unlike Wiber's own clients, NATS clients may repeat an id with other content.
+        if record.client_id
+            && let Some(seen) = self.dedup.find(record, topic.id_scope())
+            && !seen.is_expired(rules.duplicate_window_ms, self.clock_ms)
+        {
+            return Some(PublishOutcome::Duplicate { offset: seen.offset });
+        }
+        if rules.is_sealed {
+            return refused(StreamRefusal::Sealed);
+        }
+        let end = topic.high_watermark;
+        if record.expect.is_some_and(|expected| expected != end) {
+            return Some(PublishOutcome::OffsetMismatch { end });
+        }
+        if message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id) {
+            return refused(StreamRefusal::WrongLastId);
+        }
+        let key = record.extras().key.as_deref();
+        let rolled_up = key
+            .filter(|_| message.rollup == Some(Rollup::Subject))
+            .and_then(|key| Pattern::new(key).ok());
+        let mut patterns = rolled_up
+            .iter()
+            .chain(message.expect_subject.as_ref().map(|(subjects, _)| subjects));
+        if patterns.any(|subjects| topic.keys_matching(subjects, None).nth(WILDCARD_KEYS).is_some()) {
+            return refused(StreamRefusal::WideWildcard);
+        }
+        if let Some((subjects, expected)) = &message.expect_subject {
+            let newest = topic
+                .keys_matching(subjects, None)
+                .filter_map(|(_, versions)| versions);
+            let offset = newest.map(|versions| versions.newest).max().unwrap_or(0);
+            if offset != *expected {
+                return Some(PublishOutcome::KeyMismatch { offset });
+            }
+        }
+        let bounds = topic.bounds();
+        if message.rollup.is_some() && bounds.deny_delete {
+            return Some(PublishOutcome::DeleteDenied);
+        }
+        if message.rollup.is_some() && self.sweeps.is_full() {
+            return Some(PublishOutcome::TopicBusy);
+        }
+        let stored = key
+            .zip(topic.table())
+            .map_or(0, |(key, table)| table.version_count(key));
+        // A full stream takes a rollup that replaces messages.
+        let replaces_messages = bounds.discard == Discard::New
+            && message
+                .rollup
+                .is_some_and(|rollup| rollup == Rollup::All || stored > 0);
+        if rules.refuses_full_subjects
+            && !replaces_messages
+            && bounds.keep_per_key.is_some_and(|keep| stored >= keep)
+        {
+            return refused(StreamRefusal::MaxMessagesOfSubject);
+        }
+        match self.exceeded_limit(record, Some(topic), &mut Claims::default())? {
+            PublishOutcome::TopicFull if replaces_messages && rollup_fits(record, message, topic) => None,
+            PublishOutcome::TopicFull if is_at_max_records(topic) => refused(StreamRefusal::MaxMessages),
+            PublishOutcome::TopicFull => refused(StreamRefusal::MaxBytes),
+            other => Some(other),
+        }
+    }
+
+    /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
+    pub(crate) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
+        let is_work_queue = self.streams.get(&record.topic)?.definition.is_work_queue;
+        // A refused dead letter would block its consumer group.
+        let is_refused = is_work_queue && record.extras().key.is_none() && record.group_op.is_none();
+        is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
+    }
+
+    /// Updates the stream of a record that was just stored at `offset`, if its topic is one.
+    pub(crate) fn stored_in_stream(&mut self, record: &Record, offset: u64) {
+        let Some(stream) = self.streams.by_name.get_mut(&record.topic) else {
+            return;
+        };
+        stream.last_us = Some(record.corrected_us);
+        stream.last_id.clear();
+        if record.client_id {
+            stream.last_id.push_str(&record.id);
+        }
+        let extras = record.extras();
+        let Some(rollup) = extras.stream_message.as_ref().and_then(|message| message.rollup) else {
+            return;
+        };
+        let subject = extras.key.as_deref().and_then(|key| Pattern::new(key).ok());
+        let keys = match rollup {
+            Rollup::All => Some(Keys::All),
+            Rollup::Subject => subject.map(Keys::Matching),
+        };
+        if let Some(keys) = keys {
+            self.purge(&record.topic, Purge::new(keys, offset, 0), false);
+        }
+    }
+}
+
+/// Returns whether a rollup keeps its topic within `max_bytes`, or at least does not make it much larger.
+fn rollup_fits(record: &Record, message: &StreamMessage, topic: &Topic) -> bool {
+    let (bytes, key) = (record.stored_bytes() as u64, record.extras().key.as_deref());
+    let newest = key
+        .zip(topic.table())
+        .and_then(|(key, table)| table.versions_in(key, 0..u64::MAX).next_back());
+    let replaced = newest.and_then(|offset| topic.size_of(offset)).unwrap_or(0);
+    message.rollup == Some(Rollup::All)
+        || bytes <= replaced.max(MARKER_BYTES)
+        || topic
+            .bounds()
+            .max_bytes
+            .is_none_or(|max| topic.bytes() - replaced + bytes <= max)
+}
+
+fn is_at_max_records(topic: &Topic) -> bool {
+    let bounds = topic.bounds();
+    bounds.discard == Discard::New && bounds.max_records.is_some_and(|max| topic.records() >= max)
+}

@@ -1,0 +1,158 @@
+//! Measures how much of the log is live.
+//!
+//! The state knows only the sizes of message bodies. So each record has a *weight*, and the live share of a segment is
+//! the weight of its live records divided by the weight of all that were written to it.
+
+use std::{ops::Bound, sync::Arc};
+
+use wiber_protocol::record::Origin;
+
+use super::{Due, SegmentMeta, State};
+
+/// The weight of a record without its body: about the size of an id and the times.
+const RECORD_WEIGHT: u64 = 64;
+/// One step of a survey visits about this many topics and records, and so holds the state's lock only briefly.
+fn step_size() -> usize {
+    if crate::mutant::has_tiny_steps() { 3 } else { 1_024 }
+}
+
+pub(super) fn weight(records: u64, bytes: u64) -> u64 {
+    records * RECORD_WEIGHT + bytes
+}
+
+/// Returns the share `part / whole` of `bytes`. The result is 0 only if `part` or `bytes` is 0.
+pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+    let share = (u128::from(bytes) * u128::from(part)).div_ceil(whole.max(1).into());
+    u64::try_from(share).map_or(bytes, |share| share.min(bytes))
+}
+
+/// Where live records are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Home {
+    /// At this address: in the chunk that covers it, or else in this log entry.
+    Origin(u64),
+    /// In the index segment that begins at this log entry.
+    Segment(u64),
+}
+
+/// The size of a part of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    pub live_bytes: u64,
+    pub dead_bytes: u64,
+}
+
+impl Usage {
+    fn of(bytes: u64, live_weight: u64, weight: u64) -> Self {
+        let live_bytes = share(bytes, live_weight, weight);
+        Self {
+            live_bytes,
+            dead_bytes: bytes - live_bytes,
+        }
+    }
+}
+
+/// The progress of a survey.
+enum Next {
+    Topic { name: Arc<str>, offset: u64 },
+    Delayed(Due, Origin),
+    Done,
+}
+
+/// Adds up the live records of each sealed segment. The state may change between two steps: records only die or move to
+/// the end of the log, so a segment in which the survey finds nothing is dead for good.
+pub struct Survey {
+    /// The segments, oldest first, each with the live weight found so far.
+    segments: Vec<(SegmentMeta, u64)>,
+    next: Next,
+}
+
+impl Survey {
+    pub fn new(state: &State) -> Self {
+        Self {
+            segments: state.segments().map(|meta| (meta.clone(), 0)).collect(),
+            next: Next::Topic {
+                name: "".into(),
+                offset: 0,
+            },
+        }
+    }
+
+    /// Does the next step. Returns false when the survey is complete.
+    pub fn step(&mut self, state: &State) -> bool {
+        self.next = match std::mem::replace(&mut self.next, Next::Done) {
+            Next::Topic { name, offset } => self.visit_topics(state, &name, offset),
+            Next::Delayed(due, origin) => {
+                let mut delayed = state.delayed.in_order((due, origin));
+                for (_, origin, bytes) in delayed.by_ref().take(step_size()) {
+                    self.add(state, Home::Origin(origin.log_index), weight(1, bytes));
+                }
+                delayed
+                    .next()
+                    .map_or(Next::Done, |(due, origin, _)| Next::Delayed(due, origin))
+            }
+            Next::Done => return false,
+        };
+        true
+    }
+
+    fn visit_topics(&mut self, state: &State, first: &str, offset: u64) -> Next {
+        let mut visited = 0;
+        for (name, topic) in state.topics.starting_at(Bound::Included(first)) {
+            let start = if **name == *first { offset } else { 0 };
+            let rest = if visited < step_size() {
+                visited += 1;
+                topic.survey(start, step_size(), |home, weight| {
+                    visited += 1;
+                    self.add(state, home, weight);
+                })
+            } else {
+                Some(start)
+            };
+            if let Some(offset) = rest {
+                return Next::Topic {
+                    name: name.clone(),
+                    offset,
+                };
+            }
+        }
+        Next::Delayed(Due::ClockMs(0), Origin::default())
+    }
+
+    fn add(&mut self, state: &State, home: Home, weight: u64) {
+        let entry = match home {
+            Home::Origin(log_index) => state
+                .chunks
+                .covering(log_index)
+                .map_or(log_index, |chunk| chunk.entry),
+            Home::Segment(log_index) => log_index,
+        };
+        let at = self.segments.partition_point(|(meta, _)| meta.last.index < entry);
+        if let Some((_, live)) = self.segments.get_mut(at) {
+            *live += weight;
+        }
+    }
+
+    /// Returns the last log index and the usage of each segment, oldest first.
+    pub fn finish(self) -> Vec<(u64, Usage)> {
+        let segments = self.segments.into_iter();
+        segments
+            .map(|(meta, live)| (meta.last.index, Usage::of(meta.bytes, live, meta.weight)))
+            .collect()
+    }
+}
+
+impl State {
+    /// Estimates the usage of the whole log, without a survey.
+    pub fn usage(&self) -> Usage {
+        let bytes = self.growing.bytes + self.segments().map(|meta| meta.bytes).sum::<u64>();
+        let weight = self.growing.weight + self.segments().map(|meta| meta.weight).sum::<u64>();
+        Usage::of(bytes, self.topics.totals().weight + self.delayed.weight, weight)
+    }
+
+    /// Returns a generous estimate of the size of the topics, chunks and delayed records in a snapshot.
+    pub fn delta_bytes(&self) -> u64 {
+        let rows = self.chunks.by_last_index.len() + self.ages.kept.len();
+        self.topics.totals().encoded_bytes + self.delayed.encoded_bytes + rows as u64 * 24
+    }
+}

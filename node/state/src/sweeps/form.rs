@@ -1,0 +1,105 @@
+//! The encoding of the sweeps in a checkpoint. All numbers are varints.
+//!
+//! ```text
+//! sweeps = count · { topic bytes · log_index · uncounted option · task }*
+//! task   = kind: u8 · by kind:
+//!          all, key, filter    [text bytes] · next · before · keep · has_consumers flag
+//!          pending             consumer bytes · offset
+//!          deletion
+//! ```
+
+use bytes::{BufMut, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
+    pattern::Pattern,
+};
+
+use super::{Sweep, Sweeps, Task};
+use crate::topic::{Keys, Purge};
+
+const ALL: u8 = 0;
+const KEY: u8 = 1;
+const FILTER: u8 = 2;
+const PENDING: u8 = 3;
+const DELETION: u8 = 4;
+
+impl Sweeps {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.queue.len() as u64);
+        for sweep in &self.queue {
+            put_bytes(out, sweep.topic.as_bytes());
+            put_varint(out, sweep.log_index);
+            put_option(out, sweep.uncounted);
+            sweep.task.put(out);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let sweeps = reader.list("sweeps", |reader| {
+            Ok(Sweep {
+                topic: reader.string("swept topic")?.into(),
+                log_index: reader.varint("sweep entry")?,
+                uncounted: reader.option("swept records")?,
+                task: Task::read(reader)?,
+            })
+        })?;
+        let mut read = Self::default();
+        for sweep in sweeps {
+            read.push(sweep);
+        }
+        Ok(read)
+    }
+}
+
+impl Task {
+    fn put(&self, out: &mut BytesMut) {
+        let mut head = |kind, text: Option<&str>| {
+            out.put_u8(kind);
+            if let Some(text) = text {
+                put_bytes(out, text.as_bytes());
+            }
+        };
+        match self {
+            Self::Records(purge, has_consumers) => {
+                match &purge.keys {
+                    Keys::All => head(ALL, None),
+                    Keys::One(key) => head(KEY, Some(key)),
+                    Keys::Matching(filter) => head(FILTER, Some(filter.as_str())),
+                }
+                for number in [purge.next, purge.before, purge.keep] {
+                    put_varint(out, number);
+                }
+                out.put_u8(u8::from(*has_consumers));
+            }
+            Self::Pending(consumer, offset) => {
+                head(PENDING, Some(consumer));
+                put_varint(out, *offset);
+            }
+            Self::Deletion => head(DELETION, None),
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let keys = match reader.u8("sweep kind")? {
+            ALL => Keys::All,
+            KEY => Keys::One(reader.string("swept key")?),
+            FILTER => {
+                let filter = Pattern::new(&reader.string("sweep filter")?);
+                Keys::Matching(filter.map_err(|_| DecodeError::unknown("sweep filter", FILTER))?)
+            }
+            PENDING => {
+                let consumer = reader.string("swept consumer")?;
+                return Ok(Self::Pending(consumer.into(), reader.varint("swept offset")?));
+            }
+            DELETION => return Ok(Self::Deletion),
+            other => return Err(DecodeError::unknown("sweep kind", other)),
+        };
+        let purge = Purge {
+            keys,
+            next: reader.varint("sweep start")?,
+            before: reader.varint("sweep end")?,
+            keep: reader.varint("kept records")?,
+        };
+        Ok(Self::Records(purge, reader.flag("sweep has consumers")?))
+    }
+}

@@ -1,0 +1,74 @@
+//! The encoding of the changes to a table. All numbers are varints.
+//!
+//! ```text
+//! table = sweep_offset option · count · { removed offset }* · count · { row }*
+//! row = offset · log_index · clock_ms      each as the difference to the previous row
+//!     · ttl_ms · bytes · ends_key flag · key option
+//! ```
+
+use bytes::{BufMut, BytesMut};
+use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint};
+
+use super::{Row, Table};
+use crate::mutant::{self, Mutant};
+
+impl Table {
+    /// Writes the changes since [`Self::mark_saved`], or all rows if `is_whole`.
+    pub(crate) fn put(&self, out: &mut BytesMut, is_whole: bool) {
+        put_option(out, self.sweep_offset);
+        let first = if is_whole { 0 } else { self.saved_offset + 1 };
+        let omits_removed = is_whole || mutant::is_broken(Mutant::GapsNotInCheckpoint);
+        let removed: &[u64] = if omits_removed { &[] } else { &self.removed };
+        put_varint(out, removed.len() as u64);
+        for offset in removed {
+            put_varint(out, *offset);
+        }
+        put_varint(out, self.count(first..u64::MAX));
+        let mut previous = [0; 3];
+        for row in self.starting_at(first) {
+            for (previous, number) in previous.iter_mut().zip([row.offset, row.log_index, row.clock_ms]) {
+                put_varint(out, number - std::mem::replace(previous, number));
+            }
+            put_varint(out, row.ttl_ms);
+            put_varint(out, row.bytes.into());
+            out.put_u8(u8::from(row.ends_key));
+            put_optional_text(out, row.key.as_deref());
+        }
+    }
+
+    pub(crate) fn mark_saved(&mut self, high_watermark: u64) {
+        self.saved_offset = high_watermark;
+        self.removed = Vec::new();
+    }
+
+    /// Applies the changes that [`Self::put`] wrote. Keys and expiries are found only after [`Self::build_lookup`].
+    pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.sweep_offset = reader.option("sweep offset")?;
+        for _ in 0..reader.count("removed rows")? {
+            self.take(reader.varint("removed row")?);
+        }
+        let mut rising = [0_u64; 3];
+        for _ in 0..reader.count("rows")? {
+            for number in &mut rising {
+                *number = number.saturating_add(reader.varint("row position")?);
+            }
+            let [offset, log_index, clock_ms] = rising;
+            self.push_row(Row {
+                offset,
+                log_index,
+                clock_ms,
+                ttl_ms: reader.varint("row time to live")?,
+                bytes: reader.varint_u32("row bytes")?,
+                ends_key: reader.flag("row tombstone")?,
+                key: reader.optional_text("row key")?.map(Into::into),
+            });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn build_lookup(&mut self) {
+        for row in self.rows.iter_mut() {
+            self.lookup.add(row);
+        }
+    }
+}

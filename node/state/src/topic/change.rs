@@ -1,0 +1,357 @@
+//! Adds records to a topic, and deletes them by its settings, by their time to live and on request.
+
+use wiber_protocol::{
+    record::Record,
+    topic_op::{Discard, TopicSettings},
+};
+
+use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
+use crate::{Row, Table, index_segment::Run};
+
+/// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
+/// spans however large the topic is.
+const SPANS_PER_BOUND: u64 = 1_024;
+/// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer misses
+/// the end of the key.
+const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
+/// ([`Topic::due_ms`]), so the rest is spread over the next log entries and does not stop the node.
+const STEPS_AT_ONCE: u64 = 256;
+const HURRIED_STEPS: u64 = 2;
+
+/// The log entry that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Now {
+    pub log_index: u64,
+    /// The first log index of the growing segment.
+    pub segment: u64,
+    pub clock_ms: u64,
+    /// Whether the entry has deleted so much that a record should displace only a few.
+    pub is_hurried: bool,
+    /// Whether the caller deletes the older records of a tombstone's key.
+    pub sweeps_key: bool,
+}
+
+impl Topic {
+    /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
+    /// log entry.
+    pub(crate) fn add(&mut self, record: &Record, now: Now) -> bool {
+        self.high_watermark += 1;
+        self.last_log_index = now.log_index;
+        let is_first = self.runs.last().is_none_or(|run| run.log_index != now.log_index);
+        if is_first {
+            let run = Run {
+                base_offset: self.high_watermark,
+                log_index: now.log_index,
+            };
+            push_tightly(&mut self.runs, run);
+        }
+        let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
+        if record.extras().is_tracked() {
+            self.add_row(record, bytes, now);
+        } else {
+            self.add_to_span(bytes, now);
+        }
+        let steps = match now {
+            // The sweep makes room.
+            Now { sweeps_key: true, .. } => 0,
+            Now { is_hurried: true, .. } => HURRIED_STEPS,
+            _ => STEPS_AT_ONCE,
+        };
+        self.repeat(steps, Self::discard_oldest);
+        is_first
+    }
+
+    /// Returns whether a tombstone for `key` would delete more records than a publish may.
+    pub(crate) fn ends_many(&self, key: &str) -> bool {
+        self.bounds().keep_per_key.is_some()
+            && self
+                .table()
+                .is_some_and(|table| table.version_count(key) > STEPS_AT_ONCE)
+    }
+
+    /// Repeats a step until it returns false, at most `steps` times.
+    fn repeat(&mut self, steps: u64, step: impl Fn(&mut Self) -> bool) {
+        for _ in 0..steps {
+            if !step(self) {
+                return;
+            }
+        }
+    }
+
+    fn add_row(&mut self, record: &Record, bytes: u32, now: Now) {
+        let (extras, offset, keep) = (record.extras(), self.high_watermark, self.bounds().keep_per_key);
+        let default_ttl = (extras.ends_key && keep.is_some()).then_some(TOMBSTONE_TTL_MS);
+        let table = self.rare_mut().table.get_or_insert_default();
+        table.push(Row {
+            offset,
+            log_index: now.log_index,
+            clock_ms: now.clock_ms,
+            ttl_ms: extras.ttl_ms.or(default_ttl).unwrap_or(0),
+            bytes,
+            key: extras.key.as_deref().map(Into::into),
+            ends_key: extras.ends_key,
+        });
+        if let (Some(key), Some(keep), false) = (&extras.key, keep, now.sweeps_key) {
+            let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
+            table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
+        }
+    }
+
+    fn add_to_span(&mut self, bytes: u32, now: Now) {
+        let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_BOUND).max(1));
+        let bounds = self.bounds();
+        let (step_bytes, step_records) = (
+            step(bounds.max_bytes).min(u32::MAX.into()),
+            step(bounds.max_records),
+        );
+        let step_ms = step(bounds.max_age_ms);
+        let offset = self.high_watermark;
+        let open = self.spans.back_mut().filter(|span| {
+            span.end() == offset
+                && span.segment == now.segment
+                && u64::from(span.count) < step_records
+                && u64::from(span.bytes) + u64::from(bytes) <= step_bytes
+                && span.clock_ms / step_ms == now.clock_ms / step_ms
+        });
+        let Some(span) = open else {
+            return self.push_span(Span {
+                first: offset,
+                count: 1,
+                bytes,
+                clock_ms: now.clock_ms,
+                segment: now.segment,
+            });
+        };
+        span.count += 1;
+        span.bytes += bytes;
+        span.clock_ms = now.clock_ms;
+        self.span_records += 1;
+        self.span_bytes += u64::from(bytes);
+    }
+
+    pub(super) fn push_span(&mut self, span: Span) {
+        if self.spans.is_empty() {
+            self.spans.reserve_exact(1);
+        }
+        self.spans.push_back(span);
+        self.span_records += u64::from(span.count);
+        self.span_bytes += u64::from(span.bytes);
+    }
+
+    /// Returns the oldest records: the first span, or the first row in the form of a span.
+    pub(super) fn oldest(&self) -> Option<Span> {
+        let row = self.table().and_then(Table::first).map(|row| Span {
+            first: row.offset,
+            count: 1,
+            bytes: row.bytes,
+            clock_ms: row.clock_ms,
+            segment: row.log_index,
+        });
+        row.into_iter()
+            .chain(self.spans.front().copied())
+            .min_by_key(|span| span.first)
+    }
+
+    /// Returns the records and bytes that must be deleted because of `max_records` and `max_bytes`.
+    fn excess(&self) -> Option<(u64, u64)> {
+        let bounds = self.settings().filter(|bounds| bounds.discard == Discard::Old)?;
+        let records = bounds
+            .max_records
+            .map_or(0, |max| self.records().saturating_sub(max));
+        let bytes = bounds.max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
+        (records > 0 || bytes > 0).then_some((records, bytes))
+    }
+
+    /// Deletes from the oldest row or span. Returns false if the topic is within its bounds, or if a sweep may still
+    /// bring it there.
+    fn discard_oldest(&mut self) -> bool {
+        let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
+            return false;
+        };
+        let Some(oldest) = self.oldest() else { return false };
+        let count = u64::from(oldest.count);
+        let for_bytes = bytes.saturating_mul(count).div_ceil(oldest.bytes.max(1).into());
+        self.trim(oldest.first + records.max(for_bytes).min(count));
+        true
+    }
+
+    fn is_sweeping(&self) -> bool {
+        self.table().is_some_and(|table| table.sweep_offset.is_some())
+    }
+
+    /// Does one step towards the topic's settings. Returns false if none is needed.
+    fn enforce_next(&mut self) -> bool {
+        let keep = self.bounds().keep_per_key.unwrap_or(u64::MAX);
+        self.table_mut().is_some_and(|table| table.sweep_next(keep)) || self.discard_oldest()
+    }
+
+    /// Deletes the records below `start`.
+    pub(super) fn trim(&mut self, start: u64) {
+        let start = start.min(self.high_watermark + 1).max(self.log_start_offset);
+        self.log_start_offset = start;
+        while let Some(span) = self.spans.front_mut().filter(|span| span.first < start) {
+            let records = start.min(span.end()) - span.first;
+            let bytes = span.bytes_of(records);
+            self.span_records -= records;
+            self.span_bytes -= bytes;
+            let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
+            span.first += records;
+            span.count -= narrow(records);
+            span.bytes -= narrow(bytes);
+            if span.count == 0 {
+                self.spans.pop_front();
+            }
+        }
+        if let Some(table) = self.table_mut() {
+            table.trim(start);
+        }
+    }
+
+    /// Applies the cluster's retention, which has deleted the records up to the end of a segment at `last_index`.
+    pub(crate) fn expire_up_to(&mut self, last_index: u64) {
+        self.expire_some(last_index, &mut Work(u64::MAX));
+    }
+
+    /// Does as much of [`Self::expire_up_to`] as `work` allows. Returns whether that was all.
+    pub(crate) fn expire_some(&mut self, last_index: u64, work: &mut Work) -> bool {
+        while !self.has_settings
+            && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
+        {
+            if !work.take(Work::REMOVAL) {
+                return false;
+            }
+            self.trim(oldest.end());
+        }
+        true
+    }
+
+    /// Returns the time of the replicated clock at which the next record expires.
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        if self.is_sweeping() || self.excess().is_some() {
+            return Some(0);
+        }
+        let by_ttl = self
+            .table()
+            .and_then(Table::next_expiry)
+            .map(|(due_ms, _)| due_ms);
+        by_ttl.into_iter().chain(self.too_old_ms()).min()
+    }
+
+    fn too_old_ms(&self) -> Option<u64> {
+        let max_age_ms = self.bounds().max_age_ms?;
+        Some(self.oldest()?.clock_ms.saturating_add(max_age_ms))
+    }
+
+    /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
+    /// stays due until they are deleted one by one.
+    pub(crate) fn expire_next(&mut self, in_steps: bool) {
+        if self.enforce_next() {
+            return;
+        }
+        if self.too_old_ms() == self.due_ms() {
+            return self.trim(self.oldest().map_or(0, Span::end));
+        }
+        let keeps_values = self.bounds().keep_per_key.is_some();
+        let Some(table) = self.table_mut() else { return };
+        let Some(row) = table.next_expiry().and_then(|(_, offset)| table.get(offset)) else {
+            return;
+        };
+        // An older value must not become current again.
+        let (offset, key) = (
+            row.offset,
+            row.key.clone().filter(|_| keeps_values || row.ends_key),
+        );
+        if let Some(key) = key {
+            let oldest = table.versions(&key).next();
+            if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
+                table.remove(oldest);
+                return;
+            }
+            table.trim_key(&key, offset, 0);
+        }
+        table.remove(offset);
+    }
+
+    /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
+    /// [`Self::due_ms`].
+    pub(crate) fn configure(&mut self, settings: TopicSettings) {
+        let keeps_fewer = settings
+            .keep_per_key
+            .is_some_and(|new| self.bounds().keep_per_key.is_none_or(|old| new < old));
+        self.set_settings(Some(settings));
+        if let Some(table) = self.table_mut().filter(|_| keeps_fewer) {
+            table.sweep_offset = Some(0);
+        }
+        self.repeat(STEPS_AT_ONCE, Self::enforce_next);
+    }
+
+    pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
+        self.has_settings = settings.is_some();
+        let own = settings
+            .filter(|settings| settings != DEFAULT_SETTINGS)
+            .map(Box::new);
+        if own.is_some() || self.rare.is_some() {
+            self.rare_mut().settings = own;
+        }
+    }
+
+    /// Deletes the records below `before`. If few rows are left, returns the table with the deleted ones, so that the caller
+    /// can free its memory on another thread.
+    pub(crate) fn purge(&mut self, before: u64) -> Option<Table> {
+        let table = if before > self.high_watermark {
+            self.rare
+                .as_mut()
+                .and_then(|rare| rare.table.take())
+                .map(|table| *table)
+        } else {
+            self.table_mut().and_then(|table| table.keep_few_from(before))
+        };
+        self.trim(before);
+        table
+    }
+
+    /// Deletes one record. Returns false if it is not stored, or if it is untracked and not the oldest record.
+    pub(crate) fn remove(&mut self, offset: u64) -> bool {
+        if let Some(table) = self.table_mut().filter(|table| table.get(offset).is_some()) {
+            return table.remove(offset).is_some();
+        }
+        let is_oldest = self.next_stored(0) == Some(offset);
+        if is_oldest {
+            self.trim(offset + 1);
+        }
+        is_oldest
+    }
+
+    /// Sets the offset of the first record of a new topic.
+    pub(crate) fn begin_at(&mut self, offset: u64) {
+        self.high_watermark = self.high_watermark.max(offset.saturating_sub(1));
+        self.trim(offset);
+    }
+
+    /// Turns a purged topic into a deleted one.
+    pub(crate) fn delete(&mut self, clock_ms: u64) {
+        self.set_settings(None);
+        let rare = self.rare_mut();
+        rare.generation += 1;
+        rare.deleted_ms = Some(clock_ms);
+    }
+
+    /// Makes a deleted topic exist again. Its offsets continue.
+    pub(crate) fn revive(&mut self) {
+        if let Some(rare) = &mut self.rare {
+            rare.deleted_ms = None;
+        }
+    }
+
+    /// Makes a deleted topic exist again, with offsets from 1.
+    pub(crate) fn restart(&mut self, log_index: u64) {
+        let generation = self.generation();
+        *self = Self {
+            is_changed: self.is_changed,
+            ..Self::new(log_index)
+        };
+        self.rare_mut().generation = generation;
+    }
+}

@@ -1,0 +1,235 @@
+//! The encoding of the changes to a topic. All numbers are varints.
+//!
+//! ```text
+//! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
+//!       · [settings] · [generation · deleted_ms option] · [table] · bytes of the first span
+//!       · count · { new span: first · count · bytes · clock_ms · segment }*
+//!       · count · { new range: segment · base_offset · first run · run count }*
+//!       · count · { new copied run: last_offset · log_index }*
+//! ```
+
+use bytes::{BufMut, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_option, put_varint},
+    topic_op::TopicSettings,
+};
+
+use super::{SegmentRange, Span, Topic, push_tightly};
+use crate::{
+    RunRange, SegmentMeta,
+    format_1::{SegmentTopic, TopicEnd},
+};
+
+const HAS_SETTINGS: u8 = 1;
+const WAS_DELETED: u8 = 2;
+const HAS_TABLE: u8 = 4;
+
+/// The moment from which changes are written: the start of an index segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Since {
+    pub segment: u64,
+    /// The first log entry that was not cleaned at that moment.
+    pub uncleaned: u64,
+}
+
+impl Since {
+    /// The changes since the start of the log are the whole topic.
+    pub(crate) const START: Self = Self {
+        segment: 0,
+        uncleaned: 0,
+    };
+}
+
+impl Topic {
+    /// Returns a generous estimate of the size of the whole encoded topic.
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        let table = self
+            .table()
+            .map_or(0, |table| table.records() * 16 + table.key_bytes());
+        let lists = self.spans.len() * 24 + self.copied_runs().len() * 10;
+        (48 + self.bounds().description.len() + lists) as u64 + table
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut, since: Since) {
+        for number in [
+            self.created_index,
+            self.high_watermark,
+            self.log_start_offset,
+            self.last_log_index,
+        ] {
+            put_varint(out, number);
+        }
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        out.put_u8(
+            flag(HAS_SETTINGS, self.has_settings)
+                | flag(WAS_DELETED, self.generation() > 0)
+                | flag(HAS_TABLE, self.table().is_some()),
+        );
+        if let Some(settings) = self.settings() {
+            settings.put(out);
+        }
+        if self.generation() > 0 {
+            put_varint(out, self.generation());
+            put_option(out, self.deleted_ms());
+        }
+        if let Some(table) = self.table() {
+            table.put(out, since == Since::START);
+        }
+        put_varint(out, self.spans.front().map_or(0, |span| span.bytes.into()));
+        let spans = self
+            .spans
+            .range(self.spans.partition_point(|span| span.segment < since.segment)..);
+        put_rows(
+            out,
+            spans.map(|span| {
+                [
+                    span.first,
+                    span.count.into(),
+                    span.bytes.into(),
+                    span.clock_ms,
+                    span.segment,
+                ]
+            }),
+        );
+        let ranges = &self.segment_ranges;
+        let ranges = ranges[ranges.partition_point(|range| range.segment < since.segment)..].iter();
+        put_rows(
+            out,
+            ranges.map(|of| {
+                [
+                    of.segment,
+                    of.base_offset,
+                    of.runs.first.into(),
+                    of.runs.count.into(),
+                ]
+            }),
+        );
+        let runs = self.copied_runs();
+        let runs = runs[runs.partition_point(|run| run.log_index < since.uncleaned)..].iter();
+        put_rows(out, runs.map(|run| [run.last_offset, run.log_index]));
+    }
+
+    pub(crate) fn mark_saved(&mut self) {
+        self.is_changed = false;
+        let high_watermark = self.high_watermark;
+        if let Some(table) = self.table_mut() {
+            table.mark_saved(high_watermark);
+        }
+    }
+
+    /// Prepares a topic for use after all its changes are read.
+    pub(crate) fn finish_reading(&mut self) {
+        self.mark_saved();
+        if let Some(table) = self.table_mut() {
+            table.build_lookup();
+        }
+    }
+
+    /// Applies the changes that [`Self::put`] wrote.
+    pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        let created_index = reader.varint("topic creation")?;
+        if created_index != self.created_index {
+            *self = Self::new(created_index);
+        }
+        self.high_watermark = reader.varint("topic high watermark")?;
+        let start = reader.varint("topic start")?;
+        self.last_log_index = reader.varint("topic last index")?;
+        let flags = reader.u8("topic flags")?;
+        self.set_settings(
+            (flags & HAS_SETTINGS != 0)
+                .then(|| TopicSettings::read(reader))
+                .transpose()?,
+        );
+        if flags & WAS_DELETED != 0 {
+            self.rare_mut().generation = reader.varint("topic generation")?;
+            self.rare_mut().deleted_ms = reader.option("topic deletion")?;
+        }
+        if flags & HAS_TABLE != 0 {
+            self.rare_mut()
+                .table
+                .get_or_insert_default()
+                .read_changes(reader)?;
+        } else if let Some(rare) = &mut self.rare {
+            rare.table = None;
+        }
+        let first_bytes = reader.varint_u32("first span")?;
+        self.read_lists(reader)?;
+        self.trim(start);
+        // A span that was shortened in several steps was rounded differently than in this single step.
+        if let Some(span) = self.spans.front_mut().filter(|span| span.first == start) {
+            self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
+            span.bytes = first_bytes;
+        }
+        Ok(())
+    }
+
+    fn read_lists(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for _ in 0..reader.count("spans")? {
+            self.push_span(Span {
+                first: reader.varint("span offset")?,
+                count: reader.varint_u32("span records")?.max(1),
+                bytes: reader.varint_u32("span bytes")?,
+                clock_ms: reader.varint("span clock")?,
+                segment: reader.varint("span segment")?,
+            });
+        }
+        for _ in 0..reader.count("ranges")? {
+            let range = SegmentRange {
+                segment: reader.varint("range segment")?,
+                base_offset: reader.varint("range offset")?,
+                runs: RunRange {
+                    first: reader.varint_u32("first run")?,
+                    count: reader.varint_u32("run count")?,
+                },
+            };
+            push_tightly(&mut self.segment_ranges, range);
+        }
+        for _ in 0..reader.count("copied runs")? {
+            self.note_copy(reader.varint("copied offset")?, reader.varint("copied index")?);
+        }
+        Ok(())
+    }
+
+    /// Converts a topic of format 1, with its records in one segment or without any records.
+    pub(crate) fn of_format_1(end: &TopicEnd, records: Option<(&SegmentMeta, &SegmentTopic)>) -> Self {
+        let mut topic = Self {
+            high_watermark: end.high_watermark,
+            last_log_index: end.last_log_index,
+            ..Self::default()
+        };
+        // A segment's file lacks `log_start_offset`. The value 0 makes `read_changes` keep the earlier one.
+        let Some((meta, records)) = records else {
+            topic.log_start_offset = end.high_watermark + 1;
+            return topic;
+        };
+        let (segment, base_offset) = (meta.first_index, records.base_offset);
+        topic.push_span(Span {
+            first: base_offset,
+            count: u32::try_from(end.high_watermark + 1 - base_offset).unwrap_or(u32::MAX),
+            bytes: records.bytes,
+            clock_ms: meta.clock_ms,
+            segment,
+        });
+        topic.segment_ranges.push(SegmentRange {
+            segment,
+            base_offset,
+            runs: records.runs,
+        });
+        topic
+    }
+
+    /// Gives the span of the growing segment the time of the segment's end. Files of format 1 have no other time, and a
+    /// node that read such files must have the same state as one that applied the log.
+    pub(crate) fn round_age(&mut self, clock_ms: u64) {
+        if let Some(span) = self.spans.back_mut() {
+            span.clock_ms = clock_ms;
+        }
+    }
+}
+
+fn put_rows<const N: usize>(out: &mut BytesMut, rows: impl ExactSizeIterator<Item = [u64; N]>) {
+    put_varint(out, rows.len() as u64);
+    for number in rows.flatten() {
+        put_varint(out, number);
+    }
+}

@@ -1,0 +1,176 @@
+//! Finds the log entry that contains a given record of a topic. The index does not list single records, so a reader
+//! decodes the whole log entry.
+//!
+//! For the growing index segment, a topic has a [`Run`] for each log entry. For each sealed segment, it has one
+//! [`SegmentRange`]. For records that cleaning has copied, it has one [`CopiedRun`] for each chunk.
+
+use super::{Topic, push_tightly};
+use crate::{
+    index_segment::{Run, RunRange},
+    survey::{Home, weight},
+};
+
+/// The records of a topic in a sealed segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentRange {
+    /// The first log index of the segment, which identifies the segment.
+    pub segment: u64,
+    /// The topic's first offset in the segment.
+    pub base_offset: u64,
+    pub runs: RunRange,
+}
+
+/// The records of a topic's spans in one chunk. They follow those of the previous run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CopiedRun {
+    pub last_offset: u64,
+    /// A log index that the chunk covers. It stays valid when the chunk is copied again.
+    pub log_index: u64,
+}
+
+impl Topic {
+    /// Returns the sealed segment that contains the record at `offset`, or `None` if the growing segment contains it.
+    /// If retention has deleted the record, returns the topic's oldest sealed segment.
+    pub(crate) fn segment_range(&self, offset: u64) -> Option<SegmentRange> {
+        if self.runs.first().is_some_and(|run| run.base_offset <= offset) {
+            return None;
+        }
+        let at = self
+            .segment_ranges
+            .partition_point(|segment_range| segment_range.base_offset <= offset);
+        self.segment_ranges.get(at.saturating_sub(1)).copied()
+    }
+
+    /// Finds the first sealed segment, from `segment` on, that contains records of the topic.
+    pub(crate) fn segment_range_from(&self, segment: u64) -> Option<SegmentRange> {
+        let at = self
+            .segment_ranges
+            .partition_point(|segment_range| segment_range.segment < segment);
+        self.segment_ranges.get(at).copied()
+    }
+
+    /// Returns the offset of the topic's first record after the sealed segment `segment`. If there is no such record
+    /// yet, returns the offset that the next record will get.
+    pub(crate) fn offset_after(&self, segment: u64) -> u64 {
+        let segment_range = self
+            .segment_range_from(segment + 1)
+            .map(|segment_range| segment_range.base_offset);
+        let run = || self.runs.first().map(|run| run.base_offset);
+        segment_range.or_else(run).unwrap_or(self.high_watermark + 1)
+    }
+
+    /// Searches the growing segment for the topic's first record in the log entry `log_index` or later, and returns its
+    /// offset. If there is no such record yet, returns the offset that the next record will get.
+    pub(crate) fn first_offset_in_growing(&self, log_index: u64) -> u64 {
+        let at = self.runs.partition_point(|run| run.log_index < log_index);
+        let run = self.runs.get(at).map(|run| run.base_offset);
+        run.unwrap_or(self.high_watermark + 1)
+    }
+
+    pub(crate) fn growing_runs(&self) -> &[Run] {
+        &self.runs
+    }
+
+    /// Returns the log entries of the growing segment that contain the topic's records from `offset` on.
+    pub(crate) fn runs_from(&self, offset: u64) -> &[Run] {
+        let first = self.runs.partition_point(|run| run.base_offset <= offset);
+        &self.runs[first.saturating_sub(1)..]
+    }
+
+    pub(super) fn copied_runs(&self) -> &[CopiedRun] {
+        self.rare.as_ref().map_or(&[], |rare| &rare.copied)
+    }
+
+    fn copied_run(&self, offset: u64) -> Option<&CopiedRun> {
+        let runs = self.copied_runs();
+        runs.get(runs.partition_point(|run| run.last_offset < offset))
+    }
+
+    /// Returns the log index by which to search for a chunk with the stored record at `offset`. Returns `None` if the
+    /// record is known not to be in a chunk.
+    pub(crate) fn chunk_index(&self, offset: u64) -> Option<u64> {
+        let row = self.table().and_then(|table| table.get(offset));
+        row.map(|row| row.log_index)
+            .or_else(|| Some(self.copied_run(offset)?.log_index))
+    }
+
+    /// Notes that the chunk that begins at `log_index` contains the record at `offset`.
+    pub(crate) fn note_copy(&mut self, offset: u64, log_index: u64) {
+        let runs = &mut self.rare_mut().copied;
+        match runs.last_mut().filter(|run| run.log_index == log_index) {
+            Some(run) => run.last_offset = offset,
+            None => push_tightly(
+                runs,
+                CopiedRun {
+                    last_offset: offset,
+                    log_index,
+                },
+            ),
+        }
+    }
+
+    /// Forgets the segments up to the log entry `cut`, and where deleted records were copied to.
+    pub(crate) fn forget_places(&mut self, cut: u64) {
+        self.segment_ranges.retain(|range| range.segment > cut);
+        self.segment_ranges.shrink_to_fit();
+        if let Some(rare) = &mut self.rare {
+            rare.copied.retain(|run| run.last_offset >= self.log_start_offset);
+        }
+    }
+
+    /// Replaces the runs of the growing segment with one range, and appends them to the segment's `rows`.
+    pub(crate) fn seal_runs(&mut self, segment: u64, rows: &mut Vec<(u32, u64)>) {
+        let runs = std::mem::take(&mut self.runs);
+        let Some(base_offset) = runs.first().map(|run| run.base_offset) else {
+            return;
+        };
+        let narrow = |of: u64| u32::try_from(of).expect("a segment has far fewer records than 2^32");
+        let range = RunRange {
+            first: narrow(rows.len() as u64),
+            count: narrow(runs.len() as u64),
+        };
+        rows.extend(
+            runs.into_iter()
+                .map(|run| (narrow(run.base_offset - base_offset), run.log_index)),
+        );
+        push_tightly(
+            &mut self.segment_ranges,
+            SegmentRange {
+                segment,
+                base_offset,
+                runs: range,
+            },
+        );
+    }
+
+    /// Reports the place and the weight of the stored records from the offset `start` on. Stops after `limit` rows or
+    /// spans, and then returns the offset at which to continue.
+    pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(Home, u64)) -> Option<u64> {
+        let rows = || {
+            self.table()
+                .into_iter()
+                .flat_map(|table| table.starting_at(start))
+        };
+        let next_span = self.spans_from(start).nth(limit).map(|span| span.first);
+        let next = next_span
+            .into_iter()
+            .chain(rows().nth(limit).map(|row| row.offset))
+            .min();
+        let end = next.unwrap_or(u64::MAX);
+        for row in rows().take_while(|row| row.offset < end) {
+            report(Home::Origin(row.log_index), weight(1, row.bytes.into()));
+        }
+        for span in self.spans_from(start).take_while(|span| span.first < end) {
+            let mut first = span.first;
+            while first < span.end() {
+                let (home, beyond) = match self.copied_run(first) {
+                    Some(run) => (Home::Origin(run.log_index), span.end().min(run.last_offset + 1)),
+                    None => (Home::Segment(span.segment), span.end()),
+                };
+                report(home, weight(beyond - first, span.bytes_of(beyond - first)));
+                first = beyond;
+            }
+        }
+        next
+    }
+}

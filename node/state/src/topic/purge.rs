@@ -1,0 +1,195 @@
+//! Deletes the records that a purge selects, in steps of a bounded size. The oldest go first, so that an older value of a
+//! key never becomes current again.
+
+use wiber_protocol::pattern::Pattern;
+
+use super::Topic;
+use crate::{Filter, Row, Table};
+
+/// A step finds its records by their keys if the selection has at most this many keys. Otherwise it visits every row.
+fn few_keys() -> usize {
+    if crate::mutant::has_tiny_steps() { 4 } else { 1_024 }
+}
+
+/// The work that is left for one log entry. Its unit is a visit to the next row, about 50 ns.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Work(pub u64);
+
+impl Work {
+    pub(crate) const VISIT: u64 = 1;
+    pub(crate) const SEARCH: u64 = 4;
+    pub(crate) const REMOVAL: u64 = 16;
+
+    /// Uses `units` if that many are left.
+    pub(crate) fn take(&mut self, units: u64) -> bool {
+        let left = self.0.checked_sub(units);
+        self.0 = left.unwrap_or(self.0);
+        left.is_some()
+    }
+
+    /// Counts work that is done already.
+    pub(crate) fn spend(&mut self, units: u64) {
+        self.0 = self.0.saturating_sub(units);
+    }
+}
+
+/// The records that a purge is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Keys {
+    /// All records, also those without a key.
+    All,
+    One(String),
+    Matching(Pattern),
+}
+
+/// The rest of a purge: the selected records from `next` to below `before`, but for the newest `keep` of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Purge {
+    pub keys: Keys,
+    pub next: u64,
+    pub before: u64,
+    pub keep: u64,
+}
+
+impl Purge {
+    pub(crate) fn new(keys: Keys, before: u64, keep: u64) -> Self {
+        Self {
+            keys,
+            next: 0,
+            before,
+            keep,
+        }
+    }
+
+    fn selects(&self, row: &Row) -> bool {
+        match (&self.keys, row.key.as_deref()) {
+            (Keys::All, _) => true,
+            (Keys::One(wanted), key) => key == Some(wanted),
+            (Keys::Matching(filter), key) => key.is_some_and(|key| filter.matches(key)),
+        }
+    }
+}
+
+impl Topic {
+    /// Returns how many records the purge will delete, if that is known without a visit to each key.
+    pub(crate) fn count_purged(&self, purge: &Purge) -> Option<u64> {
+        let selected = match &purge.keys {
+            Keys::All => self.count(0..purge.before),
+            Keys::One(key) => {
+                let versions = self.table().and_then(|table| table.of_key(key));
+                versions.map_or(0, |versions| versions.count_below(purge.before))
+            }
+            Keys::Matching(_) => return None,
+        };
+        Some(selected.saturating_sub(purge.keep))
+    }
+
+    /// Returns whether the purge deletes or visits more than `records` rows one by one.
+    pub(crate) fn purges_more_than(&self, purge: &Purge, records: u64) -> bool {
+        let Some(table) = self.table().filter(|table| table.records() > records) else {
+            return false;
+        };
+        let Keys::Matching(filter) = &purge.keys else {
+            let is_at_once = purge.keys == Keys::All && purge.keep == 0 && table.has_few_from(purge.before);
+            return !is_at_once && self.count_purged(purge) > Some(records);
+        };
+        let mut visited = 0;
+        self.keys_matching(filter, None).any(|(_, versions)| {
+            visited += versions.map_or(1, |versions| versions.count_below(purge.before).max(1));
+            visited > records
+        })
+    }
+
+    /// Goes on with a purge as far as `work` allows. Returns whether it is complete. A table that is replaced as a whole
+    /// is added to `garbage`.
+    pub(crate) fn purge_some(
+        &mut self,
+        purge: &mut Purge,
+        work: &mut Work,
+        garbage: &mut Vec<Table>,
+    ) -> bool {
+        if purge.keys == Keys::All {
+            return self.pass_kept(purge, work) && self.trim_some(purge.before, work, garbage);
+        }
+        let (offsets, is_complete) = match self.few_selected(purge, work) {
+            Some(offsets) => (offsets, true),
+            None if self.pass_kept(purge, work) => self.next_selected(purge, work),
+            None => return false,
+        };
+        for offset in offsets {
+            self.remove(offset);
+        }
+        is_complete
+    }
+
+    /// Lowers `before` past the records to keep. Returns whether all of them are passed.
+    fn pass_kept(&self, purge: &mut Purge, work: &mut Work) -> bool {
+        if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
+            purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);
+        }
+        while purge.keep > 0 && work.take(Work::SEARCH) {
+            let previous = if purge.keys == Keys::All {
+                self.previous_stored(purge.before).map(|offset| (offset, true))
+            } else {
+                let row = self.table().and_then(|table| table.before(purge.before));
+                row.map(|row| (row.offset, purge.selects(row)))
+            };
+            (purge.before, purge.keep) = match previous {
+                Some((offset, is_selected)) => (offset, purge.keep - u64::from(is_selected)),
+                None => (0, 0),
+            };
+        }
+        purge.keep == 0
+    }
+
+    fn trim_some(&mut self, before: u64, work: &mut Work, garbage: &mut Vec<Table>) -> bool {
+        if self.table().is_some_and(|table| !table.has_few_from(before)) {
+            while let Some(oldest) = self.oldest().filter(|oldest| oldest.first < before) {
+                if !work.take(Work::REMOVAL) {
+                    return false;
+                }
+                self.trim(oldest.end().min(before));
+            }
+        }
+        garbage.extend(self.purge(before));
+        true
+    }
+
+    /// Returns all offsets to delete, if the purge has few keys and `work` is enough for their records.
+    fn few_selected(&self, purge: &Purge, work: &mut Work) -> Option<Vec<u64>> {
+        let keys: Vec<_> = match &purge.keys {
+            Keys::One(key) => vec![self.table().and_then(|table| table.of_key(key))],
+            Keys::Matching(filter) => {
+                let keys = self.keys_matching(filter, None).take(few_keys() + 1);
+                keys.map(|(_, versions)| versions).collect()
+            }
+            Keys::All => return None,
+        };
+        work.spend(keys.len() as u64 * Work::VISIT);
+        let versions = || keys.iter().flatten();
+        let count: u64 = versions().map(|of| of.count_below(purge.before)).sum();
+        if keys.len() > few_keys() || count * Work::REMOVAL > work.0 {
+            return None;
+        }
+        work.spend(count * Work::REMOVAL);
+        let mut offsets: Vec<u64> = versions().flat_map(|of| of.within(0..purge.before)).collect();
+        offsets.sort_unstable();
+        offsets.truncate(usize::try_from(count.saturating_sub(purge.keep)).unwrap_or(usize::MAX));
+        Some(offsets)
+    }
+
+    /// Returns the next offsets to delete, and whether they are the last.
+    fn next_selected(&self, purge: &mut Purge, work: &mut Work) -> (Vec<u64>, bool) {
+        let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
+        let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
+        for row in rows.take_while(|row| row.offset < before) {
+            let is_selected = purge.selects(row);
+            if !work.take(if is_selected { Work::REMOVAL } else { Work::VISIT }) {
+                purge.next = row.offset;
+                return (offsets, false);
+            }
+            offsets.extend(is_selected.then_some(row.offset));
+        }
+        (offsets, true)
+    }
+}

@@ -1,0 +1,91 @@
+//! Visits the stored records of a topic. A gap costs one step, however long it is.
+
+use std::{
+    iter::{from_fn, successors},
+    sync::Arc,
+};
+
+use wiber_protocol::pattern::Pattern;
+
+use super::Topic;
+use crate::{
+    Row, Versions,
+    selection::{Filter, Stored},
+};
+
+impl Topic {
+    /// Returns the stored records from `offset` on.
+    pub(crate) fn stored_from(&self, offset: u64) -> impl Iterator<Item = Stored> {
+        let untracked = move |first: u64, end| Stored {
+            offsets: first.max(offset)..end,
+            address: None,
+        };
+        let whole = Some(untracked(self.log_start_offset, self.high_watermark + 1))
+            .filter(|whole| !self.has_gaps() && !whole.offsets.is_empty());
+        let parts = self.has_gaps().then(|| {
+            let mut spans = self.spans_from(offset).peekable();
+            let mut rows = self
+                .table()
+                .into_iter()
+                .flat_map(move |table| table.starting_at(offset))
+                .peekable();
+            from_fn(move || {
+                match spans.next_if(|span| rows.peek().is_none_or(|row| span.first < row.offset)) {
+                    Some(span) => Some(untracked(span.first, span.end())),
+                    None => rows.next().map(Stored::from),
+                }
+            })
+        });
+        whole.into_iter().chain(parts.into_iter().flatten())
+    }
+
+    /// Returns the offset of each stored record from `offset` on, with its row if it is tracked.
+    pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<&Row>)> {
+        let mut rows = self
+            .table()
+            .into_iter()
+            .flat_map(move |table| table.starting_at(offset))
+            .peekable();
+        let offsets = self.stored_from(offset).flat_map(|stored| stored.offsets);
+        offsets.map(move |offset| (offset, rows.next_if(|row| row.offset == offset)))
+    }
+
+    /// Visits the keys that may match `filter` in sorted order, beginning behind the key `after`. Returns each key, and
+    /// its records if it does match.
+    pub fn keys_matching<'a>(
+        &'a self,
+        filter: &'a Pattern,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Versions>)> {
+        let (prefix, most) = (filter.prefix(), if filter.is_literal() { 1 } else { usize::MAX });
+        let keys = self
+            .table()
+            .into_iter()
+            .flat_map(move |table| table.keys_from(prefix, after));
+        keys.take(most)
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
+    }
+
+    /// Returns the offset of the newest untracked record.
+    pub fn newest_untracked(&self) -> Option<u64> {
+        self.spans.back().map(|span| span.end() - 1)
+    }
+
+    /// Goes back from the offset `before` over `count` records, or over `count` records of the filter's key. Returns the
+    /// topic's start if there are fewer.
+    pub fn offset_back(&self, before: u64, count: u64, filter: Filter<'_>) -> u64 {
+        let before = before.min(self.high_watermark + 1);
+        let steps = usize::try_from(count).unwrap_or(usize::MAX);
+        let found = match filter {
+            Filter::Key(key) => self
+                .table()
+                .and_then(|table| table.versions_in(key, 0..before).chain([before]).nth_back(steps)),
+            _ if self.has_gaps() => {
+                successors(Some(before), |offset| self.previous_stored(*offset)).nth(steps)
+            }
+            _ => before.checked_sub(count),
+        };
+        found.unwrap_or(0).max(self.log_start_offset)
+    }
+}
