@@ -5,7 +5,7 @@
     reason = "a method of `RaftState` does not fit a closure that takes any lifetime"
 )]
 
-pub mod backup;
+mod backup;
 mod cleaning;
 mod cli;
 pub mod clock;
@@ -13,7 +13,6 @@ mod consumer_groups;
 mod deliveries;
 mod disk_space;
 mod history;
-pub mod identity;
 mod index;
 mod leader_clock;
 pub mod leadership;
@@ -24,7 +23,6 @@ pub mod metrics;
 pub mod nats;
 pub mod new_cluster;
 pub mod node;
-pub mod origin;
 pub mod output_budget;
 pub mod peer;
 pub mod platform;
@@ -36,7 +34,6 @@ pub mod read;
 pub mod rebuild;
 mod repair;
 pub mod replica;
-pub mod restore;
 mod retention;
 mod rpc;
 pub mod security;

@@ -9,15 +9,17 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     sync::Arc,
-    time::Duration,
 };
 
 use anyhow::{Context as _, bail};
-use futures_util::future::join_all;
 use rand::Rng;
-use wiber_net::admin;
+use wiber_folder::{
+    atomic_file::OsFiles,
+    data_dir::DataDir,
+    identity::{ContinuedLog, Identity, member, random_cluster_id},
+};
+use wiber_net::admin::statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     entry::{Entry, EntryKind},
@@ -28,16 +30,8 @@ use wiber_protocol::{
 use wiber_state::StateLimits;
 use wiber_storage::{Log, LogOptions, NoObserver, OpenError, RealDisk, Stamp};
 
-use crate::{
-    identity::{ContinuedLog, Identity, random_cluster_id},
-    index,
-    node::member,
-    platform::{atomic_file::OsFiles, data_dir::DataDir},
-    raft::term_of_vote,
-};
+use crate::{index, raft::term_of_vote};
 
-/// Timeout for the answer of another node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
 
@@ -233,26 +227,6 @@ fn answering_members(
         (status.raft_id == id).then_some((id, status))
     });
     Ok(answering.collect())
-}
-
-/// Asks all `nodes` for their status at the same time. The status of a node is `None` if it does not answer. Blocks the
-/// thread, which must not belong to an async runtime.
-pub(crate) fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let answers = runtime.block_on(join_all(nodes.iter().map(async |node| {
-        match admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT).await {
-            Ok((_, body)) => Ok(serde_json::from_slice(&body).ok()),
-            // This node runs, so it must not count as lost.
-            Err(error) if error.is_denied() => Err(io::Error::other(format!(
-                "{} runs, but its status is unknown: {error}",
-                node.id
-            ))),
-            Err(_) => Ok(None),
-        }
-    })));
-    answers.into_iter().collect()
 }
 
 /// Returns an error if this node and the members that answer are a majority, because then nothing is lost.

@@ -17,6 +17,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use wiber_folder::identity::{Identity, member};
+use wiber_net::ports::Ports;
 use wiber_protocol::{
     config::{ClusterConfig, Retention},
     membership::Member,
@@ -29,7 +31,6 @@ use wiber_storage::LogOptions;
 use crate::{
     clock::{ClusterClock, Lamport},
     history::monitor,
-    identity::Identity,
     leadership::{elections, failover, full_disk, hand_over, majority},
     line::{self, Clients, LineCache, MemoryBudget},
     membership::{
@@ -47,7 +48,7 @@ use crate::{
     output_budget::OutputBudget,
     peer::{self, handlers::Handlers, server::Server},
     platform::{
-        connection_limits::ConnectionLimits, faults::FaultyProbes, machine::Machine, ports::Ports,
+        connection_limits::ConnectionLimits, faults::FaultyProbes, machine::Machine,
         probe_socket::ProbeSocket, runtime,
     },
     publish::Stamper,
@@ -562,12 +563,4 @@ fn server(
             closed_log,
         },
     })
-}
-
-pub fn member(spec: &wiber_protocol::config::NodeSpec) -> Member {
-    Member {
-        name: spec.id.clone(),
-        host: spec.host.clone(),
-        port: spec.port,
-    }
 }

@@ -5,7 +5,16 @@ use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc, time::Dura
 use rand::Rng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use wiber_net::{login, open_files};
+use wiber_folder::{
+    atomic_file::OsFiles,
+    data_dir::{self, DataDir},
+    identity::{Identity, member},
+    origin,
+};
+use wiber_net::{
+    login, open_files,
+    ports::{Ports, unreachable_warning},
+};
 use wiber_protocol::lock::StartedBy;
 use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
@@ -14,17 +23,12 @@ use wiber_time::clock_sync::Own;
 use crate::{
     cli::{self, Args},
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
-    identity::Identity,
     line::LAG_RECORDS,
     nats, new_cluster,
     node::{self, Start},
-    origin,
     platform::{
-        atomic_file::OsFiles,
         connection_limits::ConnectionLimits,
-        data_dir::{self, DataDir},
         machine::{Machine, machine_id},
-        ports::{Ports, unreachable_warning},
     },
     rebuild,
     security::{Security, TlsTransport, open_warning},
@@ -160,7 +164,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         config,
         cluster_limits: file.limits.of_cluster(),
         timings: Timings::of(file.network),
-        own: node::member(&spec),
+        own: member(&spec),
         host_names: vec![spec.host, own_entry.host],
         nats: nats::Info::of(&file, &args.id, identity.raft_id),
         warnings,

@@ -11,16 +11,12 @@ use std::{
 };
 
 use anyhow::bail;
+use wiber_folder::{atomic_file::OsFiles, data_dir::IDENTITY_FILE, identity::Identity};
+use wiber_net::admin::statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     ids::RaftId,
     status::{MemberList, NodeStatus},
-};
-
-use crate::{
-    identity::Identity,
-    new_cluster::statuses,
-    platform::{atomic_file::OsFiles, data_dir::IDENTITY_FILE},
 };
 
 /// How long the other nodes may need to start.

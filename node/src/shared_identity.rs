@@ -7,15 +7,14 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use wiber_folder::{
+    atomic_file::AtomicFiles,
+    identity::{ContinuedLog, Identity, IdentityError},
+};
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
     membership::Member,
     rpc::FormedCluster,
-};
-
-use crate::{
-    identity::{ContinuedLog, Identity, IdentityError},
-    platform::atomic_file::AtomicFiles,
 };
 
 /// A shared handle to the node's identity. Every change is on disk before other parts of the process can see it.

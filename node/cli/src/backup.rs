@@ -14,8 +14,8 @@ use clap::Args;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 use wiber_bench::nodes::{NodesOptions, OwnCluster};
+use wiber_folder::backup;
 use wiber_net::admin::{self, AdminResponse, StatusCode};
-use wiber_node::backup;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{cli, end::End, output::print};

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use chrono::DateTime;
 use clap::Args;
 use wiber_bench::nodes;
-use wiber_node::restore;
+use wiber_folder::restore;
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
 use crate::{cli, output::print};

@@ -26,8 +26,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-
-use crate::platform::{atomic_file::AtomicFiles, data_dir::REBUILD};
+use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD};
 
 /// The number of values that the clock reserves with one write to disk.
 pub(super) const BLOCK: u64 = 1 << 24;

@@ -135,6 +135,7 @@ mod tests {
     use std::{path::Path, sync::Arc};
 
     use bytes::Bytes;
+    use wiber_folder::atomic_file::DiskFiles;
     use wiber_protocol::{
         entry::{Entry, EntryKind},
         ids::GroupId,
@@ -144,7 +145,6 @@ mod tests {
     use super::*;
     use crate::{
         clock::{ClusterClock, Lamport, SystemClock},
-        platform::atomic_file::DiskFiles,
         trace::Trace,
     };
 

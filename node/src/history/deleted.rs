@@ -12,11 +12,11 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
+use wiber_folder::atomic_file::{AtomicFiles, is_full};
 use wiber_protocol::codec::{DecodeError, Reader};
 use wiber_storage::{Log, Mark};
 
 use super::compare::NO_HASH;
-use crate::platform::atomic_file::{AtomicFiles, is_full};
 
 /// The number of entries at the start of each term whose marks are kept. One would not be enough: the first entries have
 /// no records and can be the same in two histories.
@@ -196,10 +196,10 @@ fn first_index(log: &Log) -> u64 {
 mod tests {
     use std::path::Path;
 
+    use wiber_folder::atomic_file::DiskFiles;
     use wiber_storage::{LogOptions, MemoryDisk, NoObserver, Stamp, StoredEntry};
 
     use super::*;
-    use crate::platform::atomic_file::DiskFiles;
 
     fn open(disk: &MemoryDisk) -> (Log, DeletedEntries) {
         let options = LogOptions::new(Stamp::default());

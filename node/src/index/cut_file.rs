@@ -3,10 +3,10 @@
 use std::io;
 
 use bytes::Bytes;
+use wiber_folder::{atomic_file::read, data_dir::REBUILD};
 use wiber_state::{Checkpoint, Snapshot};
 
 use super::Index;
-use crate::platform::{atomic_file::read, data_dir::REBUILD};
 
 impl Index {
     /// Reads the snapshot at the cut. Returns `None` if the log was never cut.

@@ -33,16 +33,16 @@ use wiber_storage::{Disk, DiskFile, Log, Stamp};
 pub(crate) use open::{Opened, open};
 pub(crate) use writer::IndexWriter;
 
+use wiber_folder::{
+    atomic_file::{Temporary, at, replace, sync_dir},
+    data_dir::CUT,
+};
 use wiber_state::{
     Checkpoint, Remembered, SealedSegment, SegmentTables, Snapshot, StateLimits, Tables, WindowLimits,
 };
 
-use crate::platform::atomic_file::{Temporary, at, replace, sync_dir};
-
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
 const CACHED_SEGMENTS: usize = 8;
-/// The name of the file that holds the snapshot at the retention cut.
-pub(crate) const CUT: &str = "cut";
 const SEGMENT_SUFFIX: &str = ".part";
 
 /// The reason why an index file cannot be used.

@@ -7,14 +7,14 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use wiber_folder::{
+    atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
+    data_dir::REBUILD,
+};
 use wiber_state::{Checkpoint, Delta, Job, SegmentMeta, Snapshot, State, StateLimits};
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{Damage, Index, Written, file, invalid, remembered_ids, segment_file_name};
-use crate::platform::{
-    atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
-    data_dir::REBUILD,
-};
 
 /// The opened index and the restored state.
 pub(crate) struct Opened {

@@ -10,10 +10,10 @@
 
 use std::{io, sync::atomic::Ordering::Relaxed};
 
+use wiber_folder::atomic_file::{at, is_full, temporary};
 use wiber_state::{SealedSegment, State};
 
 use super::{Index, Written};
-use crate::platform::atomic_file::{at, is_full, temporary};
 
 /// If more jobs than this wait for the [`super::IndexWriter`], the node stops applying log entries. On a full disk,
 /// [`MAX_UNSAVED_BYTES`] applies instead.

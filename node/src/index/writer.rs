@@ -9,11 +9,12 @@ use std::{
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use wiber_folder::atomic_file::is_full;
 use wiber_protocol::ids::LogId;
 use wiber_state::{Job, State};
 
 use super::Index;
-use crate::platform::{atomic_file::is_full, runtime};
+use crate::platform::runtime;
 
 /// The pause between two attempts to write an index file while the disk is full.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);

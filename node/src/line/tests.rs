@@ -7,14 +7,12 @@ use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex},
     time::timeout,
 };
+use wiber_folder::atomic_file::DiskFiles;
 use wiber_protocol::record::MAX_BODY_BYTES;
 use wiber_storage::MemoryDisk;
 
 use super::*;
-use crate::{
-    clock::{ClusterClock, Lamport, ManualClock},
-    platform::atomic_file::DiskFiles,
-};
+use crate::clock::{ClusterClock, Lamport, ManualClock};
 
 /// Timeout for each step of these tests, so that a test ends if its node hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,10 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    identity::IdentityError, platform::runtime, raft::RaftState, replica::Replica,
-    shared_identity::SharedIdentity,
-};
+use wiber_folder::identity::IdentityError;
+
+use crate::{platform::runtime, raft::RaftState, replica::Replica, shared_identity::SharedIdentity};
 
 /// The pause after an error, for example because the disk is full.
 const RETRY_PAUSE: Duration = Duration::from_mins(1);

@@ -16,6 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use wiber_folder::identity::{IdentityError, random_cluster_id};
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
     membership::{Member, Membership},
@@ -24,7 +25,6 @@ use wiber_protocol::{
 };
 
 use crate::{
-    identity::{IdentityError, random_cluster_id},
     platform::runtime,
     rpc::{links::Links, names::Names},
     shared_identity::SharedIdentity,

@@ -3,15 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::bail;
+use wiber_folder::data_dir::REBUILD;
 use wiber_protocol::ids::ClusterId;
 use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
 
 use super::Node;
-use crate::{
-    platform::{data_dir::REBUILD, runtime},
-    raft::term_of_vote,
-    repair::at_start::AtStart,
-};
+use crate::{platform::runtime, raft::term_of_vote, repair::at_start::AtStart};
 
 impl Node {
     pub(super) async fn open_log(

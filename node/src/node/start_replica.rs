@@ -5,6 +5,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use wiber_folder::atomic_file::DiskFiles;
 use wiber_protocol::status::Formation;
 use wiber_state::State;
 use wiber_storage::LostTail;
@@ -19,7 +20,7 @@ use crate::{
     leader_clock::LeaderClock,
     log_format::LogFormat,
     membership::moves,
-    platform::{atomic_file::DiskFiles, runtime},
+    platform::runtime,
     publish::{Batcher, Forwarder, Publisher},
     raft::{self, LogStore, Network, Raft, StateMachine},
     rates::Rates,

@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use wiber_folder::{atomic_file::is_full, data_dir::REBUILD};
 use wiber_protocol::{
     ids::{RaftId, Vote},
     membership::Member,
@@ -24,7 +25,7 @@ use crate::{
     history::conflict,
     leadership::{Leader, failover},
     membership::joining::Joining,
-    platform::{atomic_file::is_full, data_dir::REBUILD, runtime},
+    platform::runtime,
     publish::{PublishResult, Submission},
     raft::{DecodedAppend, PeerCheck as _},
     read::ReadIndexError,

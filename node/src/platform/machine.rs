@@ -2,10 +2,10 @@
 
 use std::{path::Path, sync::Arc};
 
+use wiber_folder::atomic_file::{AtomicFiles, DiskFiles};
 use wiber_storage::{Disk, Log, LogOptions, Observer, OpenError, RealDisk, Recovered, Writer};
 
 use crate::platform::{
-    atomic_file::{AtomicFiles, DiskFiles},
     faults::Faults,
     probe_socket::ProbeSocket,
     transport::{Tcp, Transport},

@@ -21,9 +21,10 @@ use openraft::{
 };
 use parking_lot::RwLock;
 use tokio::sync::oneshot;
+use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    entry::{Entry, EntryKind},
+    entry::Entry,
     event::EventKind,
     ids,
     status::{EntryMark, TAIL_ENTRIES},
@@ -412,15 +413,4 @@ fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
     };
     reader.finish("vote")?;
     Ok(convert::vote(vote))
-}
-
-/// Raises the version of the log's files if `entry` needs a newer format. If that fails, the append of the entry fails with
-/// the same error.
-pub(crate) fn raise_version_for(log: &Log, entry: &wiber_protocol::entry::Entry) {
-    if entry.kind == EntryKind::Upkeep {
-        let format = wiber_protocol::upkeep::Upkeep::log_format(&entry.payload());
-        if format > log.version() {
-            log.raise_version(format, Box::new(drop));
-        }
-    }
 }

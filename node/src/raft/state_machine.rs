@@ -10,6 +10,7 @@ use openraft::{
 };
 use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
+use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
     entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
 };
@@ -20,7 +21,7 @@ use wiber_state::{
 
 use super::{
     convert,
-    log_store::{done, flushed, raise_version_for},
+    log_store::{done, flushed},
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };

@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::{
     config::NetworkKind,
     entry::{Entry, EntryKind},
@@ -33,7 +34,6 @@ use super::{
 use crate::{
     clock::{ClusterClock, Lamport, SystemClock},
     index::{self, IndexWriter},
-    platform::atomic_file::OsFiles,
     rates::Rates,
     rpc::{
         link::{Link, LinkError},

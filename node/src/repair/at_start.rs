@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use tokio::time::sleep;
+use wiber_folder::data_dir::REBUILD;
 use wiber_protocol::{ids::LogId, membership::Member};
 use wiber_storage::{Damage, LogOptions};
 
@@ -14,11 +15,7 @@ use super::{
     Repairs,
     copies::{self, Answers, ClosedLog},
 };
-use crate::{
-    platform::{data_dir::REBUILD, runtime},
-    rpc::links::Links,
-    timings::Timings,
-};
+use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
 /// The pause between two questions to the other nodes.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -104,14 +104,14 @@ pub(crate) mod tests {
     use std::path::Path;
 
     use tokio::sync::watch;
+    use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
     use wiber_protocol::config::NetworkKind;
     use wiber_storage::MemoryDisk;
 
     use super::*;
     use crate::{
         clock::{ClusterClock, Lamport, SystemClock},
-        identity::Identity,
-        platform::{atomic_file::DiskFiles, transport::Connecting},
+        platform::transport::Connecting,
         rpc::peer_formats::PeerFormats,
         shared_identity::SharedIdentity,
         timings::Timings,

@@ -4,12 +4,13 @@
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
+use wiber_folder::atomic_file::AtomicFiles;
 use wiber_protocol::{
     ids::RaftId,
     rpc::{FORMAT_2_FRAMES, FORMAT_3_FRAMES},
 };
 
-use crate::platform::{atomic_file::AtomicFiles, runtime};
+use crate::platform::runtime;
 
 /// Maximum number of remembered nodes. At this limit, a new node replaces an arbitrary one. A running member is noted
 /// again within a second.

@@ -2,13 +2,11 @@
 
 use std::{path::Path, time::Duration};
 
+use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::event::{Leg, TraceBatch};
 
 use super::*;
-use crate::{
-    clock::{Clock, ManualClock},
-    platform::atomic_file::OsFiles,
-};
+use crate::clock::{Clock, ManualClock};
 
 fn trace() -> (tempfile::TempDir, Arc<ManualClock>, Trace) {
     let folder = tempfile::tempdir().unwrap();

@@ -8,7 +8,7 @@ pub(crate) mod format_2;
 use std::{fs, path::Path};
 
 use serde_json::Value;
-use wiber_node::restore;
+use wiber_folder::restore;
 use wiber_protocol::config::ClusterConfig;
 
 use crate::support::{backup::Backup, cluster::Cluster, conn::Conn, rows::record};

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use wiber_bench::nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config};
-use wiber_node::platform::ports::Ports;
+use wiber_net::ports::Ports;
 use wiber_protocol::{
     address::DEFAULT_PORT,
     config::{ConfigFile, NodeEntry},

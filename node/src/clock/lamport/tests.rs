@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use wiber_folder::atomic_file::OsFiles;
+
 use super::*;
-use crate::platform::atomic_file::OsFiles;
 
 /// Timeout for every wait in these tests, so that a broken clock fails the test instead of blocking it.
 const TIMEOUT: Duration = Duration::from_secs(20);

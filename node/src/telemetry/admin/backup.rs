@@ -1,4 +1,4 @@
-//! `/backup`: streams a backup of the cluster, see [`crate::backup`].
+//! `/backup`: streams a backup of the cluster, see [`wiber_folder::backup`].
 
 use axum::{
     body::Body,

@@ -9,6 +9,7 @@ use tokio::{
     task::JoinHandle,
     time::Instant,
 };
+use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::{
     config::NodeSpec,
     event::{EventKind, TraceBatch},
@@ -18,7 +19,6 @@ use super::*;
 use crate::{
     clock::{ClusterClock, FalseClock, Lamport, SystemClock},
     membership::operator::CurrentRequest,
-    platform::atomic_file::OsFiles,
     replica::ReplicaCell,
     trace::RING_EVENTS,
 };

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::platform::atomic_file::at;
+use wiber_folder::atomic_file::at;
 
 /// The size at which a log file counts as full, in bytes. The last write to a file may make it larger than this.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;

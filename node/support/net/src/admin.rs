@@ -3,6 +3,7 @@
 
 use std::{io, time::Duration};
 
+use futures_util::future::join_all;
 use http_body_util::{BodyExt as _, Full, Limited};
 pub use hyper::StatusCode;
 use hyper::{
@@ -15,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 pub use wiber_protocol::address::host_and_port;
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, status::NodeStatus};
 
 /// Maximum size of a response body that is read as a whole. Every `/status` document is smaller.
 const MAX_BODY_BYTES: usize = 4 << 20;
@@ -164,6 +165,26 @@ pub fn fetch_blocking(
         .enable_all()
         .build()?;
     runtime.block_on(fetch(node, request, timeout))
+}
+
+/// Asks all `nodes` for their status at the same time. The status of a node is `None` if it does not answer. Blocks the
+/// thread, which must not belong to an async runtime.
+pub fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let answers = runtime.block_on(join_all(nodes.iter().map(async |node| {
+        match fetch(node, get("/status"), Duration::from_secs(2)).await {
+            Ok((_, body)) => Ok(serde_json::from_slice(&body).ok()),
+            // This node runs, so it must not count as lost.
+            Err(error) if error.is_denied() => Err(io::Error::other(format!(
+                "{} runs, but its status is unknown: {error}",
+                node.id
+            ))),
+            Err(_) => Ok(None),
+        }
+    })));
+    answers.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! TCP and HTTP code that the node, the gateway and the commands share. It accepts connections, serves HTTP on them,
-//! sends requests to a node's admin port, and raises the limit of open files.
+//! TCP and HTTP code that the node, the gateway and the commands share. It opens a node's ports, accepts connections,
+//! serves HTTP on them, sends requests to a node's admin port, and raises the limit of open files.
 
 pub mod accept;
 pub mod admin;
@@ -8,6 +8,7 @@ pub mod http;
 pub mod login;
 pub mod open_files;
 pub mod pending;
+pub mod ports;
 mod refusal;
 
 pub use wiber_tls as tls;

@@ -4,16 +4,19 @@
 use std::{fs, path::Path, process::Command, thread, time::Duration};
 
 use serde_json::Value;
-use wiber_node::{
-    identity::Identity,
-    new_cluster,
-    platform::{atomic_file::OsFiles, data_dir::DataDir},
-};
+use wiber_folder::{atomic_file::OsFiles, data_dir::DataDir, identity::Identity};
+use wiber_node::new_cluster;
 use wiber_protocol::{config::ClusterConfig, lock::StartedBy};
 
 use crate::{
     cluster::{addresses, assert_complete},
-    support::{TIMEOUT, cluster::Cluster, publisher::Publishers, rows::id_of, rows::rows, wait_for},
+    support::{
+        TIMEOUT,
+        cluster::Cluster,
+        publisher::Publishers,
+        rows::{id_of, rows},
+        wait_for,
+    },
 };
 
 const FORCE: &[&str] = &["--force-new-cluster"];

@@ -1,8 +1,7 @@
 //! Tests retention: every node must delete the same records, and a node that was down must catch up.
 
 use serde_json::Value;
-
-use wiber_node::backup;
+use wiber_folder::backup;
 
 use crate::support::{TIMEOUT, backup::Backup, cluster::Cluster, conn::Conn, rows::rows, wait_for};
 

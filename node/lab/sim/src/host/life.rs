@@ -8,13 +8,15 @@ use std::{
 
 use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
+use wiber_folder::{
+    atomic_file::DiskFiles,
+    identity::{Identity, member},
+};
 use wiber_node::{
     clock::Lamport,
-    identity::Identity,
     nats::Pipes,
-    node::{self, Node, Start},
+    node::{Node, Start},
     platform::{
-        atomic_file::DiskFiles,
         machine::Machine,
         runtime::{self, Process},
     },
@@ -90,7 +92,7 @@ impl Host {
         let node = Node::new(Start {
             commit: "simulated",
             machine,
-            own: node::member(&config.nodes[self.index]),
+            own: member(&config.nodes[self.index]),
             host_names: Vec::new(),
             // The port is started below, without the connections for core messages between the nodes.
             nats: None,

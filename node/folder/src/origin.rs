@@ -12,15 +12,13 @@ use std::{
 
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
-use wiber_net::admin::host_and_port;
+use wiber_protocol::address::host_and_port;
 use wiber_protocol::config::ClusterConfig;
 
 use crate::{
+    atomic_file::{AtomicFiles as _, OsFiles},
+    data_dir::IDENTITY_FILE,
     identity::Identity,
-    platform::{
-        atomic_file::{AtomicFiles as _, OsFiles},
-        data_dir::IDENTITY_FILE,
-    },
 };
 
 const ORIGIN_FILE: &str = "origin.json";

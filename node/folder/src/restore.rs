@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow, bail};
 use rand::Rng;
+use wiber_net::admin::statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     ids::{ClusterId, LogId},
@@ -17,16 +18,11 @@ use wiber_protocol::{
 use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use crate::{
+    atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
     backup::{self, BackupError, Header},
-    identity::{ContinuedLog, Identity, random_cluster_id},
-    index,
-    new_cluster::statuses,
-    node::member,
-    platform::{
-        atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
-        data_dir::DataDir,
-    },
-    raft::raise_version_for,
+    data_dir::{CUT, DataDir},
+    identity::{ContinuedLog, Identity, member, random_cluster_id},
+    log_version::raise_version_for,
 };
 
 /// Maximum size of the log entries that are appended at once, in bytes.
@@ -180,7 +176,7 @@ fn write_data(backup: Backup, folder: &DataDir, cluster_id: ClusterId) -> anyhow
     if let Some(cut) = backup.last {
         let index_dir = folder.index_dir();
         fs::create_dir_all(&index_dir).with_context(|| format!("cannot create {}", index_dir.display()))?;
-        OsFiles.replace(&index_dir.join(index::CUT), &backup.snapshot)?;
+        OsFiles.replace(&index_dir.join(CUT), &backup.snapshot)?;
         log.raise_version(backup.log_format, Box::new(|_| ()));
         log.purge(cut.term, cut.index, Box::new(|_| ()));
     }

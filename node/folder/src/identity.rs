@@ -18,11 +18,12 @@ use std::{
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
+    config::NodeSpec,
     ids::{ClusterId, LogId, RaftId},
     membership::{Member, Membership},
 };
 
-use crate::platform::{atomic_file::AtomicFiles, data_dir::REBUILD};
+use crate::{atomic_file::AtomicFiles, data_dir::REBUILD};
 
 const VERSION: u32 = 1;
 
@@ -259,13 +260,22 @@ impl Identity {
     }
 }
 
+/// Returns a node of `cluster.yaml` as a member.
+pub fn member(spec: &NodeSpec) -> Member {
+    Member {
+        name: spec.id.clone(),
+        host: spec.host.clone(),
+        port: spec.port,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use rand::{SeedableRng, rngs::StdRng};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::platform::atomic_file::OsFiles;
+    use crate::atomic_file::OsFiles;
 
     fn folder() -> (TempDir, PathBuf) {
         let folder = tempfile::tempdir().unwrap();

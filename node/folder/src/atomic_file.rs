@@ -30,7 +30,7 @@ pub trait AtomicFiles: Send + Sync {
     }
 }
 
-pub(crate) const TEMPORARY_EXTENSION: &str = "tmp";
+pub const TEMPORARY_EXTENSION: &str = "tmp";
 
 /// The disk space that is reserved for one replacement, in bytes. This is a whole block, because btrfs stores smaller
 /// files in its metadata, where they cannot be overwritten on a full disk.
@@ -81,7 +81,7 @@ impl AtomicFiles for OsFiles {
 }
 
 /// Returns the whole file, or `None` if it does not exist.
-pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
+pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     let whole = || -> io::Result<Vec<u8>> {
         let file = disk.open(path)?;
         let size_bytes = usize::try_from(file.size_bytes()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -98,7 +98,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> 
 
 /// Whether a replacement creates its temporary file or uses the reserved one.
 #[derive(Clone, Copy)]
-pub(crate) enum Temporary {
+pub enum Temporary {
     /// Create a new temporary file. Delete an old one instead of overwriting it: after a power failure, it may be the
     /// same file as the current one.
     Anew,
@@ -109,12 +109,7 @@ pub(crate) enum Temporary {
 
 /// Replaces the whole file. The new contents are durable when this returns `Ok`. After an error, the file has either
 /// the old or the new contents.
-pub(crate) fn replace(
-    disk: &dyn Disk,
-    path: &Path,
-    bytes: &[u8],
-    temporary_file: Temporary,
-) -> io::Result<()> {
+pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8], temporary_file: Temporary) -> io::Result<()> {
     let temporary = temporary(path);
     let write = || {
         let file = match temporary_file {
@@ -141,12 +136,12 @@ pub(crate) fn replace(
 }
 
 /// Syncs a directory on `disk`. After that, a crash cannot undo the creation, renaming or removal of files in it.
-pub(crate) fn sync_dir(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
+pub fn sync_dir(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     disk.sync_dir(folder).map_err(|e| at(folder, "cannot sync", &e))
 }
 
 /// Returns the path of the temporary file for `path`.
-pub(crate) fn temporary(path: &Path) -> PathBuf {
+pub fn temporary(path: &Path) -> PathBuf {
     path.with_added_extension(TEMPORARY_EXTENSION)
 }
 
@@ -178,7 +173,7 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Returns whether the cause of an I/O error is a full disk or an exhausted quota. A later attempt may then succeed.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
@@ -186,7 +181,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Returns an I/O error that names the file.
-pub(crate) fn at(path: &Path, what: &str, e: &io::Error) -> io::Error {
+pub fn at(path: &Path, what: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{what} {}: {e}", path.display()))
 }
 

@@ -1,4 +1,7 @@
-//! The format of a backup file.
+//! Backups: `wiber backup` gets one file from a running node, and [`crate::restore`] makes a new cluster of it.
+//!
+//! A backup has the same parts as a node's data: the state as of the retention cut, and all later log entries. So it
+//! contains the topics with their offsets, the consumer groups and the remembered message ids.
 //!
 //! ```text
 //!  0  magic            8 bytes "WIBERBAK"
@@ -78,11 +81,11 @@ impl Sum {
 }
 
 /// Encodes a backup, part by part.
-pub(crate) struct Encoder(Sum);
+pub struct Encoder(Sum);
 
 impl Encoder {
     /// Begins a backup of the log entries `first_index` to `last_index`. Returns the file's header and snapshot.
-    pub(crate) fn begin(
+    pub fn begin(
         cluster_id: ClusterId,
         made_at_us: i64,
         (first_index, last_index): (u64, u64),
@@ -108,7 +111,7 @@ impl Encoder {
         Ok((Self(sum), out.freeze()))
     }
 
-    pub(crate) fn entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {
+    pub fn entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {
         let mut out = BytesMut::new();
         for entry in entries {
             // The log refuses entries above `MAX_ENTRY_BYTES`.
@@ -119,7 +122,7 @@ impl Encoder {
         out.freeze()
     }
 
-    pub(crate) fn end(self) -> Bytes {
+    pub fn end(self) -> Bytes {
         let mut out = BytesMut::with_capacity(END_BYTES);
         out.put_u32_le(END_MAGIC);
         out.put_u32_le(self.0.crc);

@@ -20,12 +20,14 @@ use std::{
 
 use wiber_protocol::lock::{LOCK_FILE, LockHolder, MAX_LOCK_BYTES, StartedBy};
 
-use crate::platform::atomic_file::{at, sync_folder};
+use crate::atomic_file::{at, sync_folder};
 
 /// The name of the file that holds the identity of a data folder.
-pub(crate) const IDENTITY_FILE: &str = "identity.json";
+pub const IDENTITY_FILE: &str = "identity.json";
+/// The file in the index folder that holds the snapshot at the retention cut.
+pub const CUT: &str = "cut";
 /// Tells an operator what to do when the node cannot repair a damaged file.
-pub(crate) const REBUILD: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";
+pub const REBUILD: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";
 
 /// Why the data folder cannot be used.
 #[derive(Debug, thiserror::Error)]

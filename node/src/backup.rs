@@ -5,9 +5,9 @@ use std::{io, sync::Arc, time::Duration};
 use async_stream::try_stream;
 use bytes::Bytes;
 use futures_util::Stream;
+use wiber_folder::backup::Encoder;
 use wiber_protocol::ids::ClusterId;
 
-use super::file::Encoder;
 use crate::{platform::runtime, replica::Replica};
 
 /// Maximum number of backups that a node makes at the same time.

@@ -1,0 +1,9 @@
+//! A node's data folder and its backups, without the Raft engine: the `wiber` command uses them, too.
+
+pub mod atomic_file;
+pub mod backup;
+pub mod data_dir;
+pub mod identity;
+pub mod log_version;
+pub mod origin;
+pub mod restore;
