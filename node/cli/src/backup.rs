@@ -13,12 +13,16 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
-use wiber_bench::nodes::{NodesOptions, OwnCluster};
 use wiber_folder::backup;
 use wiber_net::admin::{self, AdminResponse, StatusCode};
 use wiber_protocol::config::NodeSpec;
 
-use crate::{cli, end::End, output::print};
+use crate::{
+    cli,
+    end::End,
+    nodes::{NodesOptions, OwnCluster},
+    output::print,
+};
 
 /// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);

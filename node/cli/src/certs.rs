@@ -10,13 +10,13 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use wiber_bench::nodes::{NodesOptions, read_config};
 use wiber_net::tls::{Credentials, CredentialsError, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 
 use self::authority::Authority;
 use crate::{
     cli::{self, exit_codes},
+    nodes::{NodesOptions, read_config},
     output::print,
 };
 

@@ -7,8 +7,7 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
 
-use wiber_bench::{bench::BenchOptions, suite::SuiteOptions};
-pub(crate) use wiber_bench::{
+pub(crate) use crate::{
     exit::{fail, interrupted, one_line, refuse},
     exit_codes,
     nodes::DEFAULT_CONFIG,
@@ -16,6 +15,8 @@ pub(crate) use wiber_bench::{
 
 use crate::{
     backup::BackupOptions,
+    bench::BenchOptions,
+    bench_suite::SuiteOptions,
     certs::CertsOptions,
     clock::ClockOptions,
     completions::CompletionsOptions,
@@ -116,7 +117,7 @@ pub(crate) enum Command {
     /// Generate shell completions
     Completions(CompletionsOptions),
     /// Measure a private cluster and check that it lost no record (`./dev bench`)
-    #[command(hide = true)]
+    #[command(hide = true, disable_help_flag = true)]
     BenchSuite(SuiteOptions),
 }
 

@@ -22,10 +22,10 @@ use crate::{
     board::{self, NodeAnswer, StatusBoard, StatusDocument},
     cli,
     grid::Style,
+    nodes::NodesOptions,
     output::{self, print},
     watch,
 };
-use wiber_bench::nodes::NodesOptions;
 
 #[derive(Clone, Debug, Args)]
 #[command(

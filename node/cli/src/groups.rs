@@ -9,10 +9,10 @@ use crate::{
     cli,
     grid::{Cell, Column},
     listing::Listing,
+    nodes::NodesOptions,
     output::print,
     topic, units,
 };
-use wiber_bench::nodes::NodesOptions;
 
 /// Timeout for deleting a group, or for moving its position.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,10 +10,10 @@ use wiber_protocol::config::NodeSpec;
 use crate::{
     cli,
     format::{Format, FormatOptions},
+    nodes::NodesOptions,
     output::{print_bytes, warn},
     topic, when,
 };
-use wiber_bench::nodes::NodesOptions;
 
 /// The number of records to print if no option sets the number or the start.
 const DEFAULT_RECORDS: u64 = 10;

@@ -3,20 +3,28 @@
 //! Each command has a module of its own. A command prints its result on stdout and errors on stderr, one line each. The
 //! exit code is 0 for success, 1 for a failure, 2 for a wrong command line or configuration, and 130 if Ctrl-C
 //! interrupted the command. Commands that run until Ctrl-C, such as `sub`, then exit with 0.
+//!
+//! The public modules are for the measuring suite in `node/lab`.
 
+pub mod admin;
 mod backup;
+pub mod bench;
+mod bench_suite;
 mod board;
 mod certs;
 mod cli;
 mod clock;
 mod completions;
 mod end;
+pub mod exit;
 mod format;
 mod grid;
 mod groups;
 mod history;
+mod interrupt;
 mod listing;
 mod members;
+mod nodes;
 mod output;
 mod publish;
 mod reply;
@@ -34,8 +42,6 @@ mod watch;
 mod when;
 
 use std::process::ExitCode;
-
-use wiber_bench::{bench, suite};
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &str) -> ExitCode {
@@ -63,6 +69,6 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Bench(options) => bench::run(&options),
         cli::Command::Clock(options) => clock::run(&options),
         cli::Command::Completions(options) => completions::run(&options),
-        cli::Command::BenchSuite(options) => suite::run(&options),
+        cli::Command::BenchSuite(options) => bench_suite::run(&options),
     }
 }

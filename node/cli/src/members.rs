@@ -19,9 +19,9 @@ use crate::{
     cli,
     end::Interrupt,
     format::escaped,
+    nodes::NodesOptions,
     output::{self, print},
 };
-use wiber_bench::nodes::NodesOptions;
 
 /// Timeout for the nodes' answers to a request for the list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);

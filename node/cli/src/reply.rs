@@ -16,8 +16,7 @@ use tokio::{
 use wiber_client::{AckError, Client, GroupOptions, Member, MemberEvent, RecordLine, ReplyError};
 use wiber_protocol::{config::NodeSpec, record::MAX_BODY_BYTES};
 
-use crate::{cli, end::End, output::warn, sub::ConnectionReport, topic};
-use wiber_bench::nodes::NodesOptions;
+use crate::{cli, end::End, nodes::NodesOptions, output::warn, sub::ConnectionReport, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(

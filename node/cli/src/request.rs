@@ -6,8 +6,7 @@ use clap::Args;
 use wiber_client::RecordLine;
 use wiber_protocol::config::NodeSpec;
 
-use crate::{cli, format::FormatOptions, output::print_bytes, publish::timeout, topic};
-use wiber_bench::nodes::NodesOptions;
+use crate::{cli, format::FormatOptions, nodes::NodesOptions, output::print_bytes, publish::timeout, topic};
 
 /// The default output format of `wiber request`: only the reply's text.
 const TEXT: &str = "%s\\n";

@@ -10,11 +10,10 @@ use std::{
 use anyhow::Context as _;
 use chrono::DateTime;
 use clap::Args;
-use wiber_bench::nodes;
 use wiber_folder::restore;
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
-use crate::{cli, output::print};
+use crate::{cli, nodes, output::print};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(

@@ -20,10 +20,10 @@ use crate::{
     cli,
     format::escaped,
     grid::Style,
+    nodes::NodesOptions,
     output::{self, print},
     watch,
 };
-use wiber_bench::nodes::NodesOptions;
 
 #[derive(Clone, Debug, Args)]
 #[command(

@@ -20,10 +20,10 @@ use crate::{
     cli,
     end::End,
     format::{Format, FormatOptions},
+    nodes::NodesOptions,
     output::{print_bytes, warn},
     topic, when,
 };
-use wiber_bench::nodes::NodesOptions;
 
 /// The output buffer is written to stdout at this size in bytes, or as soon as no further record is waiting.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;

@@ -5,11 +5,10 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::{anyhow, bail};
 use clap::Args;
 use serde::Deserialize;
-use wiber_bench::nodes::NodesOptions;
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
 
-use crate::{cli, members, output::print};
+use crate::{cli, members, nodes::NodesOptions, output::print};
 
 /// Timeout for the leader's answer. It is longer than the leader waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);

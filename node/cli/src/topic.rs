@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tokio::{task::spawn_blocking, time::sleep};
-use wiber_bench::nodes::NodesOptions;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::{
     config::{ClusterConfig, Limits, NodeSpec, Retention},
@@ -12,7 +11,10 @@ use wiber_protocol::{
     status::{NodeStatus, Role},
 };
 
-use crate::board::{self, NodeAnswer, StatusBoard};
+use crate::{
+    board::{self, NodeAnswer, StatusBoard},
+    nodes::NodesOptions,
+};
 
 pub(crate) fn topic_name(text: &str) -> Result<String, String> {
     check_topic(text).map_err(in_words)?;

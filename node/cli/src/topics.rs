@@ -16,9 +16,9 @@ use crate::{
     cli,
     grid::{Cell, Column},
     listing::Listing,
+    nodes::NodesOptions,
     topic, units,
 };
-use wiber_bench::nodes::NodesOptions;
 
 #[derive(Clone, Debug, Args)]
 #[command(

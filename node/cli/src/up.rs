@@ -15,10 +15,13 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use wiber_bench::nodes::running::{self, RunningCluster};
 use wiber_protocol::config::MAX_PORT;
 
-use crate::{cli, output::warn};
+use crate::{
+    cli,
+    nodes::running::{self, RunningCluster},
+    output::warn,
+};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(

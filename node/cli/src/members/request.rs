@@ -8,7 +8,6 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
-use wiber_bench::nodes::OwnCluster;
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{
     config::NodeSpec,
@@ -18,7 +17,7 @@ use wiber_protocol::{
 };
 
 use super::text::StartHint;
-use crate::output::warn;
+use crate::{nodes::OwnCluster, output::warn};
 
 /// Timeout for the answer to a change. It is longer than the nodes need for any change.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);

@@ -2,7 +2,6 @@
 
 use std::{fmt::Write as _, path::Path};
 
-use wiber_bench::nodes::NodesOptions;
 use wiber_net::admin::host_and_port;
 use wiber_protocol::{
     config::NodeSpec,
@@ -13,6 +12,7 @@ use wiber_protocol::{
 use crate::{
     cli,
     grid::{BAD, Cell, Column, ODD, Style, grid},
+    nodes::NodesOptions,
 };
 
 const COLUMNS: [Column; 5] = [

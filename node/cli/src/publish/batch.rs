@@ -6,12 +6,11 @@ use std::{fs::File, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_bench::nodes::NodesOptions;
 use wiber_client::PublishError;
 use wiber_protocol::config::NodeSpec;
 
 use super::{LineResult, Report, timeout};
-use crate::{cli, end::Interrupt, topic};
+use crate::{cli, end::Interrupt, nodes::NodesOptions, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(

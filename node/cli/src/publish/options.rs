@@ -16,8 +16,7 @@ use wiber_protocol::{
 };
 
 use super::record_options::RecordOptions;
-use crate::{cli, topic, when};
-use wiber_bench::nodes::NodesOptions;
+use crate::{cli, nodes::NodesOptions, topic, when};
 
 #[derive(Clone, Debug, Args)]
 #[command(

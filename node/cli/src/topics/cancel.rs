@@ -3,11 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use wiber_bench::nodes::NodesOptions;
 use wiber_client::TopicOp;
 
 use super::change::Target;
-use crate::{cli, topic};
+use crate::{cli, nodes::NodesOptions, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = cli::exit_codes!("if the message was cancelled", "if it no longer waits or the result is unknown"))]

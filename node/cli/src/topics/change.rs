@@ -5,11 +5,12 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
-use wiber_bench::nodes::NodesOptions;
 use wiber_client::{Client, TopicChange, TopicError, TopicOp};
 use wiber_protocol::line::{Command, TopicCommand};
 
-use crate::{cli, end::Interrupt, format::escaped, output::print, publish::timeout, topic};
+use crate::{
+    cli, end::Interrupt, format::escaped, nodes::NodesOptions, output::print, publish::timeout, topic,
+};
 
 // The arguments of every change. clap would print a doc comment as the help of the command.
 #[derive(Clone, Debug, Args)]

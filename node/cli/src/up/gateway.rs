@@ -15,12 +15,12 @@ use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{ChildStdout, Command},
 };
-use wiber_bench::nodes::running::RunningCluster;
 
 use super::{UpOptions, browser, setup};
 use crate::{
     cli,
     end::{End, Interrupt},
+    nodes::running::RunningCluster,
 };
 
 const NAME: &str = "wiber-gateway";

@@ -8,7 +8,6 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use wiber_bench::nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config};
 use wiber_net::ports::Ports;
 use wiber_protocol::{
     address::DEFAULT_PORT,
@@ -17,6 +16,7 @@ use wiber_protocol::{
 };
 
 use super::UpOptions;
+use crate::nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config};
 
 /// Returns the path of a valid configuration whose ports are free. Creates the file if there is none.
 pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {

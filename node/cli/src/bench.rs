@@ -1,0 +1,223 @@
+//! `wiber bench`: publishes as fast as the cluster stores the messages, and prints throughput and latencies.
+//!
+//! A single thread serves all connections, to leave more processor time to a cluster on the same machine.
+
+mod answers;
+mod connection;
+mod latencies;
+mod lines;
+mod load;
+mod report;
+mod socket;
+
+use std::{
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use clap::Args;
+use wiber_protocol::{line::check_topic, quantity, record::MAX_BODY_BYTES};
+
+pub use self::{
+    answers::{Ack, Observer, number},
+    latencies::Latencies,
+    lines::{NATS_INBOX, number_of},
+    load::{Load, Outcome, publish, publish_to_nats},
+};
+use crate::{
+    exit, interrupt,
+    nodes::{self, NodesOptions},
+};
+
+/// Maximum value of `--inflight`. It is limited because every message in flight takes memory.
+const MAX_INFLIGHT: u64 = 1 << 20;
+const MAX_CONNS: u64 = 1024;
+/// The number of messages if neither `--count` nor `--seconds` is given.
+const DEFAULT_COUNT: u64 = 1_000_000;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = crate::exit_codes!("if every message was stored", "if a message failed"))]
+pub struct BenchOptions {
+    /// The size of each message, such as `256` or `16KiB`
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = size)]
+    pub(crate) size: u64,
+    /// The most messages in flight (sent and not yet acknowledged), over all connections
+    #[arg(long, value_name = "N", default_value_t = 256,
+        value_parser = clap::value_parser!(u64).range(1..=MAX_INFLIGHT))]
+    pub(crate) inflight: u64,
+    /// The number of messages [default: 1000000; with --seconds, no limit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) count: Option<u64>,
+    /// Stop after this many seconds, or a time such as `2m`, even if the count is not reached
+    #[arg(long, value_name = "S", value_parser = seconds)]
+    pub(crate) seconds: Option<u64>,
+    /// The number of connections, which share the messages and the --inflight limit
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNS))]
+    pub(crate) conns: u64,
+    /// The topic to publish to
+    #[arg(long, value_name = "TOPIC", default_value = "bench")]
+    pub(crate) topic: String,
+    /// Send an id with every message, which the cluster checks for duplicates
+    #[arg(long)]
+    pub(crate) ids: bool,
+    /// Distribute the connections over all nodes instead of connecting to the leader only
+    #[arg(long)]
+    pub(crate) spread: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) nodes: NodesOptions,
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    let bytes = text.trim().parse().ok().or_else(|| quantity::size(text));
+    bytes
+        .filter(|bytes| (1..=MAX_BODY_BYTES as u64).contains(bytes))
+        .ok_or("expected 1 to 1048576 bytes, such as 256, 16KB or 16KiB")
+}
+
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let whole = quantity::time_span_or_seconds(text).filter(|time| time.subsec_nanos() == 0);
+    whole
+        .map(|time| time.as_secs())
+        .filter(|seconds| (1..=86_400).contains(seconds))
+        .ok_or("expected 1 to 86400 whole seconds, such as 10 or 2m")
+}
+
+impl BenchOptions {
+    fn load(&self) -> Result<Load, String> {
+        check_topic(&self.topic).map_err(|error| error.to_string())?;
+        if self.conns > self.inflight {
+            return Err(format!(
+                "--conns {} needs at least that many messages in flight, but --inflight is {}",
+                self.conns, self.inflight
+            ));
+        }
+        let small = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        Ok(Load {
+            topic: self.topic.clone(),
+            size_bytes: small(self.size),
+            inflight: small(self.inflight),
+            conns: small(self.conns),
+            count: self.count.unwrap_or(if self.seconds.is_some() {
+                u64::MAX
+            } else {
+                DEFAULT_COUNT
+            }),
+            time_limit: self.seconds.map(Duration::from_secs),
+            own_ids: self.ids.then(|| format!("{:016x}", rand::random::<u64>())),
+        })
+    }
+}
+
+/// An observer that ignores the acknowledgements, and stops the load at Ctrl-C.
+struct UntilInterrupted(Arc<AtomicBool>);
+
+impl Observer for UntilInterrupted {
+    fn acknowledged(&mut self, _: u64, _: &Ack<'_>) {}
+
+    fn goes_on(&self) -> bool {
+        !self.0.load(Ordering::Relaxed)
+    }
+}
+
+pub fn run(options: &BenchOptions) -> ExitCode {
+    let (load, nodes) = match (options.load(), options.nodes.resolve()) {
+        (Ok(load), Ok(nodes)) => (load, nodes),
+        (Err(error), _) => return exit::refuse(error),
+        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
+    };
+    let chosen = if options.spread {
+        nodes::all_of_one_cluster(nodes)
+    } else {
+        nodes::leader_or_any(&nodes).map(|node| vec![node])
+    };
+    let published = chosen.and_then(|nodes| {
+        let mut observer = UntilInterrupted(interrupt::interrupted().context("cannot wait for signals")?);
+        let outcome = publish(&load, &nodes, &mut observer)?;
+        Ok((outcome, nodes, !observer.goes_on()))
+    });
+    let (outcome, nodes, is_interrupted) = match published {
+        Ok(published) => published,
+        Err(error) => return exit::fail(format!("{error:#}")),
+    };
+    let report = report::Report::new(&load, &nodes, &outcome);
+    if options.json {
+        println!("{}", report.json());
+    } else {
+        println!("{}", report.line());
+    }
+    match &outcome.first_error {
+        None if is_interrupted => exit::interrupted("this is the result until then"),
+        None => ExitCode::SUCCESS,
+        Some(error) => exit::fail(format!(
+            "{} messages failed; the first error: {error}",
+            outcome.errors
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(Debug, clap::Parser)]
+    struct Only {
+        #[command(flatten)]
+        bench: BenchOptions,
+    }
+
+    fn options(words: &[&str]) -> BenchOptions {
+        let words = [&["bench"], words].concat();
+        Only::try_parse_from(words).unwrap().bench
+    }
+
+    fn load(words: &[&str]) -> Result<Load, String> {
+        options(words).load()
+    }
+
+    #[test]
+    fn the_defaults_are_256_bytes_and_256_messages_in_flight_on_one_connection() {
+        let options = options(&[]);
+        assert_eq!(
+            (options.size, options.inflight, options.conns, options.count),
+            (256, 256, 1, None)
+        );
+        assert!(!options.ids && options.nodes.addr.is_empty());
+    }
+
+    #[test]
+    fn addresses_may_be_given_as_a_list_or_as_repeated_options() {
+        let options = options(&["--addr", "a:1,b:2", "--addr", "c:3"]);
+        assert_eq!(options.nodes.addr, ["a:1", "b:2", "c:3"]);
+    }
+
+    #[test]
+    fn a_time_limit_alone_removes_the_default_count() {
+        assert_eq!(load(&[]).unwrap().count, DEFAULT_COUNT);
+        assert_eq!(load(&["--seconds", "3"]).unwrap().count, u64::MAX);
+        assert_eq!(load(&["--seconds", "3", "--count", "7"]).unwrap().count, 7);
+    }
+
+    #[test]
+    fn wrong_options_are_rejected_before_anything_is_sent() {
+        assert!(
+            load(&["--topic", "two words"])
+                .unwrap_err()
+                .contains("a topic has")
+        );
+        let error = load(&["--conns", "8", "--inflight", "4"]).unwrap_err();
+        assert_eq!(
+            error,
+            "--conns 8 needs at least that many messages in flight, but --inflight is 4"
+        );
+    }
+}

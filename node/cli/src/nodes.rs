@@ -1,0 +1,181 @@
+//! The nodes that a command connects to: from `--addr`, from `--config`, or from the cluster that the command finds.
+
+mod find;
+mod own_cluster;
+pub(crate) mod running;
+
+use std::{
+    net::{TcpStream, ToSocketAddrs as _},
+    path::{Path, PathBuf},
+    sync::OnceLock,
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow};
+use clap::Args;
+use wiber_net::login::{self, Login};
+use wiber_protocol::{
+    address::{self, host_and_port},
+    config::{ConfigFile, NodeSpec},
+    status::Role,
+};
+
+use self::running::RunningCluster;
+pub(crate) use self::{
+    find::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder},
+    own_cluster::OwnCluster,
+};
+use crate::admin;
+
+/// Timeout for the check whether a node accepts connections.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The command-line options that select the nodes.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct NodesOptions {
+    /// Client addresses of nodes, instead of a configuration file
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        global = true,
+        conflicts_with = "config"
+    )]
+    pub addr: Vec<String>,
+    /// The cluster's configuration file [default: the first of `WIBER_ADDR`, `WIBER_CONFIG`, config/cluster.yaml, the running
+    /// `wiber up`, /etc/wiber/cluster.yaml]
+    #[arg(long, value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// Connect with TLS, and trust this CA [default: `WIBER_TLS_CA`, else ca.pem in the configuration's `tls.dir`]
+    #[arg(long, value_name = "FILE", global = true)]
+    tls_ca: Option<PathBuf>,
+    /// Log in as this user [default: `WIBER_USER`]
+    #[arg(long, value_name = "NAME", global = true)]
+    user: Option<String>,
+    /// The file with the user's password [default: `WIBER_PASSWORD_FILE`, the text in `WIBER_PASSWORD`, or the user's file
+    /// in `tls.dir`]
+    #[arg(long, value_name = "FILE", global = true)]
+    password_file: Option<PathBuf>,
+    /// The source is chosen once, so that a running command never changes to another cluster.
+    #[arg(skip)]
+    source: OnceLock<Source>,
+}
+
+/// Where the addresses of the nodes come from.
+#[derive(Clone, Debug)]
+enum Source {
+    Addresses(Vec<NodeSpec>),
+    File(PathBuf),
+    Up(RunningCluster),
+}
+
+impl Source {
+    fn file(&self) -> Option<&Path> {
+        match self {
+            Self::Addresses(_) => None,
+            Self::File(config) | Self::Up(RunningCluster { config, .. }) => Some(config),
+        }
+    }
+}
+
+impl NodesOptions {
+    /// Returns the selected nodes, at least one. Each call reads the configuration file again.
+    ///
+    /// The first call also [installs](login::install) the TLS settings and the credentials of this process.
+    pub(crate) fn resolve(&self) -> anyhow::Result<Vec<NodeSpec>> {
+        if !login::is_installed() {
+            self.install_login()?;
+        }
+        match self.source()? {
+            Source::Addresses(nodes) => Ok(nodes.clone()),
+            Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
+                Ok(read_config(config)?.cluster().nodes)
+            }
+        }
+    }
+
+    /// Returns the cluster's configuration file. `None` if the nodes are given by address, or if no cluster was found.
+    pub(crate) fn config_file(&self) -> Option<&Path> {
+        self.source().ok()?.file()
+    }
+
+    /// Returns the folder with the nodes' data, if the cluster was found as a running `wiber up`.
+    pub(crate) fn data_root(&self) -> Option<&Path> {
+        match self.source() {
+            Ok(Source::Up(cluster)) => Some(&cluster.data_root),
+            _ => None,
+        }
+    }
+
+    fn install_login(&self) -> anyhow::Result<()> {
+        let path = self.source()?.file();
+        let tls = path.map(read_config).transpose()?.and_then(|config| config.tls);
+        let given = Login {
+            ca: self.tls_ca.clone(),
+            user: self.user.clone(),
+            password_file: self.password_file.clone(),
+        };
+        login::install(given.read(path.zip(tls.as_ref()))?);
+        Ok(())
+    }
+
+    fn source(&self) -> anyhow::Result<&Source> {
+        if let Some(source) = self.source.get() {
+            return Ok(source);
+        }
+        let source = match &self.config {
+            _ if !self.addr.is_empty() => Source::Addresses(address::parse_list(&self.addr.join(","))?),
+            Some(path) => Source::File(path.clone()),
+            None => find::find()?,
+        };
+        Ok(self.source.get_or_init(|| source))
+    }
+}
+
+/// Reads and checks a configuration file.
+pub(crate) fn read_config(path: &Path) -> anyhow::Result<ConfigFile> {
+    let name = path.display().to_string();
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read the configuration {name}"))?;
+    Ok(ConfigFile::parse_bytes(&bytes, &name)?)
+}
+
+/// Returns `nodes`, or an error if one of them is in another cluster.
+pub(crate) fn all_of_one_cluster(nodes: Vec<NodeSpec>) -> anyhow::Result<Vec<NodeSpec>> {
+    let own = OwnCluster::new(&nodes);
+    for node in &nodes {
+        own.check_blocking(node)
+            .map_err(|reason| anyhow!("{}: {reason}", node.id))?;
+    }
+    Ok(nodes)
+}
+
+/// Returns the node that reports itself as leader, or else the first node that accepts a connection. Leaves out the nodes
+/// of another cluster.
+pub(crate) fn leader_or_any(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
+    let leads = |node: &&NodeSpec| admin::status(node).is_some_and(|status| status.role == Role::Leader);
+    let (own, mut refusal) = (OwnCluster::new(nodes), None);
+    let mut is_own = |node: &&NodeSpec| {
+        let checked = own.check_blocking(node);
+        checked
+            .map_err(|reason| refusal = Some(anyhow!("{}: {reason}", node.id)))
+            .is_ok()
+    };
+    if let Some(leader) = nodes.iter().filter(leads).find(&mut is_own) {
+        return Ok(leader.clone());
+    }
+    let reachable = |node: &&NodeSpec| {
+        let addresses = (node.host.as_str(), node.port).to_socket_addrs();
+        addresses
+            .is_ok_and(|mut each| each.any(|one| TcpStream::connect_timeout(&one, CONNECT_TIMEOUT).is_ok()))
+    };
+    if let Some(node) = nodes.iter().filter(reachable).find(is_own) {
+        return Ok(node.clone());
+    }
+    Err(refusal.unwrap_or_else(|| {
+        let tried: Vec<String> = nodes
+            .iter()
+            .map(|node| host_and_port(&node.host, node.port))
+            .collect();
+        anyhow!("no node answers: tried {}", tried.join(", "))
+    }))
+}

@@ -1,0 +1,126 @@
+//! Keeps the commands that do not use the client library away from nodes of another cluster. The rule is that of
+//! [`Census`].
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    sync::OnceCell,
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
+use wiber_net::{admin, login};
+use wiber_protocol::{
+    census::{Census, GRACE, Progress},
+    config::NodeSpec,
+    line::NodesLine,
+    status::NodeStatus,
+};
+
+/// A node that has not named its cluster within this time is not used.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for the answers of the other nodes, as long as they can change the result.
+const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// No more of an answer to `NODES` is read.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+
+/// The cluster to which most of a command's addresses lead. Clones share the result.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnCluster {
+    nodes: Arc<[NodeSpec]>,
+    /// The first census that has chosen a cluster. A command never changes to another one.
+    census: Arc<OnceCell<Census>>,
+}
+
+impl OwnCluster {
+    pub(crate) fn new(nodes: &[NodeSpec]) -> Self {
+        Self {
+            nodes: nodes.into(),
+            census: Arc::default(),
+        }
+    }
+
+    /// Returns why the command must not use `node`. A node that is down or in no cluster passes, so that the request
+    /// itself reports that.
+    pub(crate) async fn check(&self, node: &NodeSpec) -> Result<(), String> {
+        if self.nodes.len() == 1 {
+            return Ok(());
+        }
+        let answer = timeout(ANSWER_TIMEOUT, ask(node)).await;
+        let Some(line) = answer.map_err(|_| format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))?
+        else {
+            return Ok(());
+        };
+        let count = async || {
+            let census = self.count(node, line.clone()).await;
+            census.choice().map(|_| census)
+        };
+        let census = self.census.get_or_try_init(count).await;
+        let checked = census.and_then(|census| census.check(&line.cluster_id));
+        checked.map_err(|doubt| doubt.to_string())
+    }
+
+    /// Like [`Self::check`], for a thread without an async runtime.
+    pub(crate) fn check_blocking(&self, node: &NodeSpec) -> Result<(), String> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        let checked = runtime.block_on(self.check(node));
+        // A DNS lookup may still be blocked.
+        runtime.shutdown_background();
+        checked
+    }
+
+    /// Asks the other nodes, after `node` has answered with `line`.
+    async fn count(&self, node: &NodeSpec, line: NodesLine) -> Census {
+        let mut census = Census::new(self.nodes.iter());
+        census.note(node, line);
+        let others = census.silent().cloned();
+        let mut answers: JoinSet<_> = others.map(|node| async { (ask(&node).await, node) }).collect();
+        let mut until = Instant::now() + CENSUS_TIMEOUT;
+        loop {
+            match census.progress() {
+                Progress::Decided => return census,
+                Progress::Likely => until = until.min(Instant::now() + GRACE),
+                Progress::Open => {}
+            }
+            let Ok(Some(answer)) = timeout_at(until, answers.join_next()).await else {
+                return census;
+            };
+            if let (Some(line), node) = answer.expect("asking neither panics nor is cancelled") {
+                census.note(&node, line);
+            }
+        }
+    }
+}
+
+/// Asks a node for its cluster on both ports. The first release names it only on the admin port, which some users must
+/// not read.
+async fn ask(node: &NodeSpec) -> Option<NodesLine> {
+    tokio::select! {
+        biased;
+        Some(line) = ask_client_port(node) => Some(line),
+        Some(line) = ask_admin_port(node) => Some(line),
+        else => None,
+    }
+}
+
+async fn ask_client_port(node: &NodeSpec) -> Option<NodesLine> {
+    let connector = login::connector();
+    let stream = connector.open_and_log_in(&node.host, node.port).await.ok()?;
+    let (incoming, mut outgoing) = stream.into_split();
+    outgoing.write_all(b"NODES\n").await.ok()?;
+    outgoing.flush().await.ok()?;
+    let mut line = String::new();
+    let mut lines = BufReader::new(incoming.take(MAX_LINE_BYTES));
+    lines.read_line(&mut line).await.ok()?;
+    NodesLine::parse(&line)
+}
+
+async fn ask_admin_port(node: &NodeSpec) -> Option<NodesLine> {
+    // The callers have shorter timeouts, and must be able to tell a silent node from one that is down.
+    let (_, body) = admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT * 2)
+        .await
+        .ok()?;
+    let status: NodeStatus = serde_json::from_slice(&body).ok()?;
+    NodesLine::of_status(status.cluster_id, &status.members)
+}

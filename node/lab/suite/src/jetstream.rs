@@ -1,0 +1,262 @@
+//! Measures NATS `JetStream` with the loads of the speed rows: three servers, and one stream with three replicas.
+//! Then the same client runs the same loads against the NATS port of Wiber.
+
+use std::{
+    fs::{self, File},
+    io::{BufRead as _, BufReader, Write as _},
+    net::{TcpListener, TcpStream},
+    os::unix::process::CommandExt as _,
+    path::Path,
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use wiber_cli::bench::{Ack, Load, NATS_INBOX, Observer, Outcome, publish_to_nats};
+use wiber_protocol::config::NodeSpec;
+
+use super::{
+    Figure, Row,
+    cluster::Cluster,
+    figures::Results,
+    guard::Guard,
+    home::{self, Home},
+    plan::Plan,
+    say, speed, wait_for,
+};
+
+const SERVER: &str = "nats-server";
+const START_TIMEOUT: Duration = Duration::from_mins(1);
+/// Servers without a leader do not answer. After this time, the request is repeated.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The rows to compare. Each has the target for Wiber's figure divided by that of `JetStream` without fsync.
+const COMPARED: [(Row, Option<f64>); 4] = [
+    (Row::Latency, Some(1.0)),
+    (Row::Pipelined, Some(5.0)),
+    (Row::Kilobyte, Some(3.0)),
+    (Row::Large, None),
+];
+
+pub(super) fn measure(
+    plan: &Plan,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let Ok(version) = Command::new(SERVER).arg("--version").output() else {
+        say(format_args!("  skipped: {SERVER} is not on PATH"));
+        return Ok(());
+    };
+    let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
+    let mut with_fsync = Vec::new();
+    for (mode, flushes) in [("no fsync", false), ("fsync always", true)] {
+        let folder = home.folder().join("jetstream");
+        let servers = Servers::start(&folder, guard, flushes)?;
+        for (row, target) in COMPARED {
+            let load = speed::load_of(row, plan);
+            let outcome =
+                publish(&servers.nodes, &load).with_context(|| format!("{mode}, {}", row.about()))?;
+            let (name, value, unit) = speed::headline(row, &load, &outcome);
+            let figure = Figure::new(Row::Jetstream, format!("{mode}: {name}"), value, unit);
+            results.note(figure.noting(format!("{}; {version}", speed::times(&outcome))));
+            with_fsync.extend(flushes.then_some((row, value)));
+            let own = results.figures.iter().find(|figure| figure.row() == row.name());
+            if let Some(own) = own.filter(|_| !flushes) {
+                let name = format!("Wiber ÷ {mode}: {name}");
+                let ratio = Figure::new(Row::Jetstream, name, own.value / value, "×");
+                results.note(match target {
+                    Some(target) if row == Row::Latency => ratio.at_most(target),
+                    Some(target) => ratio.at_least(target),
+                    None => ratio,
+                });
+            }
+        }
+        drop(servers);
+        fs::remove_dir_all(folder)?;
+    }
+    measure_nats_port(plan, home, guard, &with_fsync, results)
+}
+
+/// Measures Wiber's NATS port, and compares it with the figures of `JetStream` with fsync.
+fn measure_nats_port(
+    plan: &Plan,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    theirs: &[(Row, f64)],
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let free = (0..home::NODES)
+        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let ports = free
+        .into_iter()
+        .map(|listener| Ok(listener.local_addr()?.port()))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports)?;
+    cluster.await_settled()?;
+    let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
+    let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();
+    for &(row, theirs) in theirs {
+        let load = speed::load_of(row, plan);
+        let outcome =
+            publish(&nodes, &load).with_context(|| format!("Wiber's NATS port, {}", row.about()))?;
+        let (name, value, unit) = speed::headline(row, &load, &outcome);
+        let figure = Figure::new(Row::Jetstream, format!("NATS port: {name}"), value, unit);
+        results.note(figure.noting(speed::times(&outcome)));
+        let ratio = Figure::new(
+            Row::Jetstream,
+            format!("NATS port ÷ fsync always: {name}"),
+            value / theirs,
+            "×",
+        );
+        results.note(if row == Row::Latency {
+            ratio
+        } else {
+            ratio.at_least(3.0)
+        });
+    }
+    cluster.end()
+}
+
+/// Three running servers. Dropping this value kills them.
+struct Servers<'a> {
+    guard: &'a Guard,
+    nodes: Vec<NodeSpec>,
+    running: Vec<Child>,
+}
+
+impl<'a> Servers<'a> {
+    fn start(folder: &Path, guard: &'a Guard, flushes: bool) -> anyhow::Result<Self> {
+        fs::create_dir_all(folder)?;
+        let mut servers = Self {
+            guard,
+            nodes: home::free_nodes()?,
+            running: Vec::new(),
+        };
+        let route = |node: &NodeSpec| format!("nats://{}:{}", node.host, node.rpc_port());
+        let routes: Vec<String> = servers.nodes.iter().map(route).collect();
+        for node in &servers.nodes {
+            let mut config = json!({
+                "server_name": node.id,
+                "listen": format!("{}:{}", node.host, node.port),
+                "jetstream": { "store_dir": folder.join(&node.id) },
+                "cluster": {
+                    "name": "bench",
+                    "listen": format!("{}:{}", node.host, node.rpc_port()),
+                    "routes": routes,
+                },
+            });
+            if flushes {
+                config["jetstream"]["sync_interval"] = json!("always");
+            }
+            let path = folder.join(format!("{}.conf", node.id));
+            fs::write(&path, format!("{config:#}"))?;
+            let child = Command::new(SERVER)
+                .arg("--config")
+                .arg(&path)
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(File::create(path.with_extension("log"))?)
+                .process_group(0)
+                .spawn()
+                .with_context(|| format!("cannot start {SERVER}"))?;
+            guard.watch(child.id())?;
+            servers.running.push(child);
+        }
+        Ok(servers)
+    }
+}
+
+impl Drop for Servers<'_> {
+    fn drop(&mut self) {
+        for child in &mut self.running {
+            // If this fails, the guard kills the server at the end.
+            if child.kill().and_then(|()| child.wait()).is_ok() {
+                drop(self.guard.forget(child.id()));
+            }
+        }
+    }
+}
+
+/// Creates a stream, and runs the load through the stream's leader. Fails unless the stream has every message.
+fn publish(nodes: &[NodeSpec], load: &Load) -> anyhow::Result<Outcome> {
+    let name = &load.topic;
+    let config = json!({ "name": name, "subjects": [name], "storage": "file", "num_replicas": 3 });
+    let mut last = String::new();
+    let leader = wait_for("the stream has a leader", START_TIMEOUT, || {
+        let created = request(&nodes[0], &format!("CREATE.{name}"), &config.to_string());
+        last = format!("{created:?}");
+        Ok(created
+            .and_then(|_| request(&nodes[0], &format!("INFO.{name}"), ""))
+            .ok()
+            .and_then(|info| {
+                nodes
+                    .iter()
+                    .find(|node| info["cluster"]["leader"] == node.id.as_str())
+            }))
+    });
+    let leader = leader.with_context(|| format!("the last answer was {last}"))?;
+    let run = |load: &Load| {
+        let outcome = publish_to_nats(load, connect(leader)?.into_inner(), &mut Unobserved)?;
+        let error = outcome.first_error.as_deref();
+        ensure!(error.is_none(), "{}", error.unwrap_or_default());
+        Ok(outcome)
+    };
+    let warm_up = run(&speed::warm_up(load))?;
+    let outcome = run(load)?;
+    let stored = &request(leader, &format!("INFO.{name}"), "")?["state"]["messages"];
+    let acknowledged = warm_up.acknowledged + outcome.acknowledged;
+    ensure!(
+        *stored == acknowledged,
+        "the stream has {stored} of {acknowledged} messages"
+    );
+    // Otherwise the kernel would write this stream's files during the next load.
+    rustix::fs::sync();
+    Ok(outcome)
+}
+
+struct Unobserved;
+
+impl Observer for Unobserved {
+    fn acknowledged(&mut self, _: u64, _: &Ack<'_>) {}
+}
+
+/// Connects to a server and subscribes to the answers.
+fn connect(node: &NodeSpec) -> anyhow::Result<BufReader<TcpStream>> {
+    let mut stream = TcpStream::connect((node.host.as_str(), node.port))?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    write!(
+        stream,
+        "CONNECT {{\"verbose\":false}}\r\nSUB {NATS_INBOX} 1\r\nPING\r\n"
+    )?;
+    let mut lines = BufReader::new(stream);
+    line_starting(&mut lines, "PONG")?;
+    Ok(lines)
+}
+
+/// Sends a request about a stream, and returns the answer.
+fn request(node: &NodeSpec, subject: &str, body: &str) -> anyhow::Result<Value> {
+    let mut lines = connect(node)?;
+    let command = format!(
+        "PUB $JS.API.STREAM.{subject} {NATS_INBOX} {}\r\n{body}\r\n",
+        body.len()
+    );
+    lines.get_mut().write_all(command.as_bytes())?;
+    Ok(serde_json::from_str(&line_starting(&mut lines, "{")?)?)
+}
+
+fn line_starting(lines: &mut BufReader<TcpStream>, start: &str) -> anyhow::Result<String> {
+    loop {
+        let mut line = String::new();
+        ensure!(
+            lines.read_line(&mut line)? > 0,
+            "the server closed the connection"
+        );
+        if line.starts_with(start) {
+            return Ok(line);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The measuring suite, which `./dev bench` runs: starts clusters of real nodes, measures them, and checks that they
+//! lost no acknowledged record.
+//!
+//! The suite also measures the disk and the loopback interface without a cluster (the floor). Results relative to the
+//! floor can be compared between machines.
+
+mod clocks;
+mod cluster;
+mod conn;
+mod failover;
+mod figures;
+mod floor;
+mod groups;
+mod guard;
+mod history;
+mod home;
+mod jetstream;
+mod ledger;
+mod machine;
+mod plan;
+mod readback;
+mod speed;
+mod subscribers;
+mod table;
+mod topics;
+
+use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use clap::Parser;
+use wiber_cli::exit;
+
+use self::{
+    cluster::{Cluster, NodeOptions},
+    figures::{Figure, Results},
+    floor::Floor,
+    guard::Guard,
+    home::Home,
+    ledger::Ledger,
+    plan::{Plan, Row, Scale},
+};
+
+/// Measure a private cluster and check that it lost no record
+#[derive(Clone, Debug, Parser)]
+struct SuiteOptions {
+    /// The rows to measure [default: all]
+    #[arg(value_name = "ROW")]
+    rows: Vec<Row>,
+    /// Fewer messages and repetitions: three minutes instead of twenty
+    #[arg(long)]
+    quick: bool,
+    /// A minimal run, to test the suite itself
+    #[arg(long, hide = true, conflicts_with = "quick")]
+    smoke: bool,
+    /// The folder for the nodes' data, on a real disk
+    #[arg(
+        long,
+        env = "WIBER_BENCH_DIR",
+        value_name = "FOLDER",
+        default_value = "target"
+    )]
+    dir: PathBuf,
+    /// The file for the results
+    #[arg(long, value_name = "FILE", default_value = "target/bench.json")]
+    json: PathBuf,
+    /// The wiber-node executable [default: the one beside this executable]
+    #[arg(long, env = "WIBER_NODE_BIN", value_name = "FILE")]
+    node_binary: Option<PathBuf>,
+}
+
+fn main() -> ExitCode {
+    let options = &SuiteOptions::parse();
+    let home = match Home::prepare(&options.dir, options.node_binary.as_deref()) {
+        Ok(home) => Arc::new(home),
+        Err(error) => return exit::refuse(format!("{error:#}")),
+    };
+    // Check now that the results file can be written. Otherwise, an error would appear only after minutes of measuring.
+    if let Err(error) = std::fs::write(&options.json, "{}") {
+        return exit::refuse(format!("cannot write {}: {error}", options.json.display()));
+    }
+    match measure(options, &home) {
+        Ok(results) if !results.broken.is_empty() => {
+            exit::fail(format!("{} guarantees were violated", results.broken.len()))
+        }
+        Ok(results) if !results.failed.is_empty() => {
+            exit::fail(format!("{} rows could not be measured", results.failed.len()))
+        }
+        Ok(_) => ExitCode::SUCCESS,
+        Err(error) => exit::fail(format!("{error:#}")),
+    }
+}
+
+/// Runs the measurements, then prints and writes the results, even if only some of the measurements succeeded.
+fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> {
+    let scale = match (options.quick, options.smoke) {
+        (true, _) => Scale::Quick,
+        (_, true) => Scale::Smoke,
+        _ => Scale::Full,
+    };
+    // Each subscriber is a connection.
+    wiber_net::open_files::raise_limit();
+    let plan = Plan::new(&options.rows, scale);
+    let guard = Arc::new(Guard::start(home.folder(), plan.time_limit)?);
+    say(format_args!(
+        "the floor: disk and loopback in {}",
+        home.folder().display()
+    ));
+    let floor = Floor::measure(home.folder(), plan.floor_write_bytes)?;
+    say(format_args!("{floor}"));
+    let mut results = Results::new(floor, scale);
+    let mut ended = Ok(());
+    for session in plan.sessions() {
+        ended = measure_session(&session, &plan, home, &guard, &mut results);
+        if ended.is_err() {
+            break;
+        }
+    }
+    results.finish();
+    println!("\n{}", table::render(&results));
+    std::fs::write(&options.json, results.json().to_string())
+        .with_context(|| format!("cannot write {}", options.json.display()))?;
+    println!("written: {}", options.json.display());
+    ended.map(|()| results)
+}
+
+/// Starts a cluster, measures the rows that share it, and then reads all records back.
+fn measure_session(
+    rows: &[Row],
+    plan: &Plan,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    if rows == [Row::Jetstream] {
+        say(format_args!(
+            "{}: {}",
+            Row::Jetstream.name(),
+            Row::Jetstream.about()
+        ));
+        if let Err(error) = jetstream::measure(plan, home, guard, results) {
+            say(format_args!("  FAILED: {error:#}"));
+            results.failed(Row::Jetstream, format!("{error:#}"));
+        }
+        return Ok(());
+    }
+    let has_false_clocks = rows.contains(&Row::Clocks);
+    let options: NodeOptions = if has_false_clocks {
+        clocks::NODE_OPTIONS
+    } else {
+        [&[]; 3]
+    };
+    let mut cluster = Cluster::start(Arc::clone(home), Arc::clone(guard), options, &[])?;
+    // The clocks row measures how long the clocks take to agree, so it starts without waiting for the cluster.
+    if !has_false_clocks {
+        cluster.await_settled()?;
+    }
+    let mut ledger = Ledger::default();
+    for row in rows {
+        say(format_args!("{}: {}", row.name(), row.about()));
+        let mut bench = Bench {
+            plan,
+            cluster: &mut cluster,
+            ledger: &mut ledger,
+            results,
+        };
+        let measured = match row {
+            Row::Latency | Row::Pipelined | Row::Parallel | Row::Kilobyte | Row::Large => {
+                speed::measure(*row, &mut bench)
+            }
+            Row::Groups => groups::measure(&mut bench),
+            Row::Jetstream => unreachable!("this row has a session of its own"),
+            Row::History => history::measure(&mut bench),
+            Row::Subscribers => subscribers::measure(&mut bench),
+            Row::Failover => failover::killed_and_stopped(&mut bench),
+            Row::Silence => failover::silent(&mut bench),
+            Row::Topics => topics::many_topics(&mut bench),
+            Row::Keys => topics::keys(&mut bench),
+            Row::Clocks => clocks::measure(&mut bench),
+        };
+        if let Err(error) = measured {
+            // Do not return the error, because the check for lost records must still run.
+            let reason = format!("{error:#}; {}", cluster.last_error_line());
+            say(format_args!("  FAILED: {reason}"));
+            results.failed(*row, reason);
+            cluster.revive()?;
+        }
+    }
+    say(format_args!("reading everything back from each node"));
+    let read = readback::check(&cluster, &ledger).context("reading back")?;
+    say(format_args!("{read}"));
+    results.readback(read);
+    cluster.end()
+}
+
+/// The cluster, the settings and the results for the measurement of a row.
+struct Bench<'a> {
+    plan: &'a Plan,
+    cluster: &'a mut Cluster,
+    ledger: &'a mut Ledger,
+    results: &'a mut Results,
+}
+
+impl Bench<'_> {
+    fn note(&mut self, figure: Figure) {
+        self.results.note(figure);
+    }
+
+    /// Records a figure. The whole run fails if the figure misses its target.
+    fn promise(&mut self, figure: Figure) {
+        if figure.is_met() == Some(false) {
+            self.results.broken.push(figure.line());
+        }
+        self.note(figure);
+    }
+}
+
+fn say(what: std::fmt::Arguments<'_>) {
+    println!("{what}");
+}
+
+/// Calls `ask` every few milliseconds until it returns a value. Fails after the time `within`, with `what` in the
+/// error.
+fn wait_for<T>(
+    what: &str,
+    within: Duration,
+    mut ask: impl FnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
+    let until = std::time::Instant::now() + within;
+    loop {
+        if let Some(value) = ask()? {
+            return Ok(value);
+        }
+        anyhow::ensure!(std::time::Instant::now() < until, "not within {within:?}: {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}

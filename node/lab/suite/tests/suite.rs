@@ -1,0 +1,70 @@
+//! The measuring suite with real nodes.
+
+use std::{path::Path, process::Command};
+
+use serde_json::{Value, json};
+
+const SUITE: &str = env!("CARGO_BIN_EXE_wiber-bench-suite");
+
+/// Runs the whole suite at its smallest size. The suite starts clusters of its own and tests them under load, during a
+/// failover, and with wrong clocks. It also reads the records back from each node.
+#[test]
+fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
+    let json = folder.path().join("bench.json");
+    let output = Command::new(Path::new(SUITE).with_file_name("wiber"))
+        .args([
+            "bench-suite",
+            "--smoke",
+            "pipelined",
+            "groups",
+            "silence",
+            "clocks",
+            "topics",
+            "keys",
+        ])
+        .arg("--dir")
+        .arg(folder.path())
+        .arg("--json")
+        .arg(&json)
+        .output()
+        .expect("the command runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains("no record missing or duplicated"), "{said}");
+    let result: Value = serde_json::from_slice(&std::fs::read(&json).expect("figures")).expect("JSON");
+    let figures = result["figures"].as_array().expect("a list");
+    let mut rows: Vec<&str> = figures
+        .iter()
+        .filter_map(|figure| figure["row"].as_str())
+        .collect();
+    rows.dedup();
+    assert_eq!(
+        rows,
+        ["pipelined", "groups", "silence", "clocks", "topics", "keys"]
+    );
+    let met = |name: &str| {
+        let mut named = figures.iter().filter(|figure| figure["name"] == name);
+        named.next().map(|figure| figure["met"].clone())
+    };
+    assert_eq!(
+        met("records of different nodes that can be compared"),
+        Some(json!(true))
+    );
+    // This figure needs the true clock offsets, which the nodes know only on Linux.
+    if cfg!(target_os = "linux") {
+        assert_eq!(met("measurements that held the truth"), Some(json!(true)));
+    }
+    assert!(result["floor"]["flush_us"].as_f64().expect("a number") > 0.0);
+    assert_eq!(result["broken"].as_array().map(Vec::len), Some(0));
+    for readback in result["readback"].as_array().expect("a list") {
+        assert_eq!(readback["nodes"], 3);
+        assert_eq!(readback["records_per_node"], readback["acknowledged"]);
+    }
+    let left: Vec<_> = std::fs::read_dir(folder.path()).expect("the folder").collect();
+    assert_eq!(left.len(), 1, "only the figures are left: {left:?}");
+}
