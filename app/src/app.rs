@@ -9,7 +9,7 @@ use leptos_router::{
 };
 
 use crate::{
-    cluster::ClusterPage,
+    cluster_page::ClusterPage,
     conversation::ConversationPage,
     foot::Foot,
     head::Head,

@@ -16,6 +16,7 @@
 pub mod api;
 pub mod app;
 pub mod cluster;
+pub mod cluster_page;
 pub mod conversation;
 pub mod election;
 pub mod faults;

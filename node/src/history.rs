@@ -5,7 +5,7 @@
 //! never notices this, because it assumes that committed entries are the same everywhere. The log ids do not tell the
 //! difference either: both histories may contain the same term and index with different contents.
 //!
-//! The method: [`monitor`] asks each member for a hash over its committed log, once for each connection and then
+//! The method: [`crate::divergence::monitor`] asks each member for a hash over its committed log, once for each connection and then
 //! regularly. Until the answer is there, no message of the Raft engine is sent to the member. If the histories differ,
 //! none is ever sent or accepted, so neither node overwrites the other's entries. [`standing`] decides which side of
 //! such a conflict goes on: only the side that a majority supports.
@@ -13,12 +13,9 @@
 //! Retention deletes entries that another node may still have to compare. [`deleted`] remembers what is needed for that.
 
 mod answer;
-mod compare;
-pub(crate) mod conflict;
+pub(crate) mod compare;
 pub(crate) mod deleted;
-pub(crate) mod monitor;
-mod report;
-mod standing;
+pub(crate) mod standing;
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -58,25 +55,25 @@ pub(crate) enum Agreement {
 
 /// What this node knows about the committed logs of the other members.
 pub struct Histories {
-    log: LogStore,
-    deleted: Arc<DeletedEntries>,
-    names: Arc<Names>,
-    compared: watch::Sender<BTreeMap<RaftId, Comparison>>,
+    pub(crate) log: LogStore,
+    pub(crate) deleted: Arc<DeletedEntries>,
+    pub(crate) names: Arc<Names>,
+    pub(crate) compared: watch::Sender<BTreeMap<RaftId, Comparison>>,
     /// The newest entry that a leader has reported as committed, and this leader.
-    reported: Mutex<Option<(LogId, RaftId)>>,
+    pub(crate) reported: Mutex<Option<(LogId, RaftId)>>,
     /// `None` if no voter has another history.
-    conclusion: RwLock<Option<Conclusion>>,
+    pub(crate) conclusion: RwLock<Option<Conclusion>>,
 }
 
 /// What follows from a conflict between the members' committed logs.
-struct Conclusion {
-    standing: Standing,
+pub(crate) struct Conclusion {
+    pub(crate) standing: Standing,
     /// What differs, what only this node has, and what to do.
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Conclusion {
-    fn is_outvoted(&self) -> bool {
+    pub(crate) fn is_outvoted(&self) -> bool {
         matches!(self.standing, Standing::Outvoted(_))
     }
 }
@@ -124,7 +121,7 @@ impl Histories {
         Some(self.lacks(ahead, peer))
     }
 
-    fn lacks(&self, entry: LogId, member: RaftId) -> String {
+    pub(crate) fn lacks(&self, entry: LogId, member: RaftId) -> String {
         let (name, index) = (self.names.of(member), entry.index);
         format!("{name} has committed log entry {index}, which this node lacks")
     }
@@ -159,7 +156,7 @@ impl Histories {
     }
 
     /// Stores the last committed entry that `leader` has reported.
-    fn note_committed(&self, committed: Option<LogId>, leader: RaftId) {
+    pub(crate) fn note_committed(&self, committed: Option<LogId>, leader: RaftId) {
         let mut reported = self.reported.lock();
         *reported = committed.map(|entry| (entry, leader)).max(*reported);
     }
@@ -172,7 +169,7 @@ impl Histories {
 
     /// Returns the newest entry that is committed on any member, as far as this node knows, and that member. Members with
     /// another history do not count.
-    fn known_committed(&self) -> Option<(LogId, RaftId)> {
+    pub(crate) fn known_committed(&self) -> Option<(LogId, RaftId)> {
         if mutant::is_broken(Mutant::HistoriesNotCompared) {
             return None;
         }
@@ -240,6 +237,6 @@ impl PeerCheck for Histories {
 }
 
 /// Returns whether the connected peer can compare histories. Released nodes close a connection on which they are asked.
-fn can_compare(connected: &Connected) -> bool {
+pub(crate) fn can_compare(connected: &Connected) -> bool {
     connected.frames() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
 }

@@ -6,12 +6,12 @@
 )]
 
 mod backup;
-mod cleaning;
 mod cli;
 pub mod clock;
 mod consumer_groups;
 mod deliveries;
 mod disk_space;
+mod divergence;
 mod history;
 mod index;
 mod leader_clock;
@@ -34,15 +34,14 @@ pub mod read;
 pub mod rebuild;
 mod repair;
 pub mod replica;
-mod retention;
 mod rpc;
 pub mod security;
 mod shared_identity;
 pub mod telemetry;
 mod time;
-mod timers;
 pub mod timings;
 mod trace;
+mod upkeep;
 mod watermark;
 
 pub use program::main;

@@ -1,4 +1,4 @@
-//! Switches the log to a newer format, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
+//! Switches the log to a newer format.
 //!
 //! Older versions cannot read a newer format, and there is no way back. So a cluster that has stored something switches
 //! only on request or when a batch has a use for the format ([`Demand`]). It never switches before every member has said
@@ -7,7 +7,7 @@
 mod demand;
 mod limits;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -21,18 +21,10 @@ pub(crate) use self::demand::{Demand, NewTopics};
 use wiber_state::State;
 
 use crate::{
-    leadership::Leader,
-    publish::COMMIT_TIMEOUT,
     raft::{Decision, Raft},
-    replica::Replica,
     rpc::link::Local,
+    timings::COMMIT_TIMEOUT,
 };
-
-/// How often the limits are checked.
-const PERIOD: Duration = Duration::from_secs(1);
-/// For this long after the start, a new log is checked more often, so that it hardly ever shows an older format.
-const FOUNDING: Duration = Duration::from_secs(5);
-const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
 /// Decides about the format of one log.
 pub struct LogFormat {
@@ -69,7 +61,7 @@ impl LogFormat {
     }
 
     /// Returns whether the log has stored nothing yet, and is not in the format of new clusters.
-    fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
     }
@@ -158,48 +150,8 @@ impl LogFormat {
             .unwrap_or(Switch::Undecided)
     }
 
-    async fn commit(&self, step: Upkeep, term: u64) -> bool {
+    pub(crate) async fn commit(&self, step: Upkeep, term: u64) -> bool {
         let decision = self.raft.commit(step.into(), term).await;
         matches!(decision, Decision::Applied(_))
-    }
-}
-
-/// Commits the configured limits whenever this node leads and the log has other limits. Logs each limit that is
-/// nearly reached. Runs forever.
-pub(crate) async fn run(replica: Arc<Replica>) {
-    let format = &replica.log_format;
-    let mut warned = Vec::new();
-    loop {
-        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING;
-        replica
-            .await_period(if is_founding { FOUNDING_PERIOD } else { PERIOD })
-            .await;
-        let warnings = format.warnings();
-        for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
-            tracing::warn!(target: "node", "{warning}");
-        }
-        warned = warnings.into_iter().map(|(name, _)| name).collect();
-        let Leader::Own { term } = replica.leader() else {
-            continue;
-        };
-        let limits = replica.state.read().cluster_limits();
-        let wanted = format.standing_demand();
-        if format.current() < wanted {
-            format.switch(term, wanted).await;
-        } else if format.is_format_2()
-            && limits != format.configured
-            && format.commit(Upkeep::Limits(format.configured), term).await
-        {
-            let ClusterLimits {
-                topics,
-                tracked_records,
-                delayed_records,
-            } = format.configured;
-            tracing::info!(
-                target: "node",
-                "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \
-                 records, {delayed_records} delayed records"
-            );
-        }
     }
 }

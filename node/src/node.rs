@@ -30,7 +30,7 @@ use wiber_storage::LogOptions;
 
 use crate::{
     clock::{ClusterClock, Lamport},
-    history::monitor,
+    divergence::monitor,
     leadership::{elections, failover, full_disk, hand_over, majority},
     line::{self, Clients, LineCache, MemoryBudget},
     membership::{
@@ -55,7 +55,6 @@ use crate::{
     read::catch_up,
     repair::{self, copies::ClosedLog, scrubber},
     replica::{Replica, ReplicaCell},
-    retention,
     rpc::{
         addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names,
         peer_formats::PeerFormats,
@@ -66,6 +65,7 @@ use crate::{
     time::{self, Clocks, UdpProbes},
     timings::Timings,
     trace::Trace,
+    upkeep::retention,
 };
 
 /// Everything that a node needs to start. The caller must hold the lock of the data folder.
@@ -444,10 +444,13 @@ impl Node {
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, retention::propose(replica(), self.retention));
-        spawn_until(ended, crate::disk_space::run(replica()));
-        spawn_until(ended, crate::log_format::run(replica()));
-        spawn_until(ended, crate::cleaning::run(replica()));
-        spawn_until(ended, crate::timers::run(replica(), self.clients.stamper.clone()));
+        spawn_until(ended, crate::upkeep::disk_space::run(replica()));
+        spawn_until(ended, crate::upkeep::log_format::run(replica()));
+        spawn_until(ended, crate::upkeep::cleaning::run(replica()));
+        spawn_until(
+            ended,
+            crate::upkeep::timers::run(replica(), self.clients.stamper.clone()),
+        );
         spawn_until(ended, nats::summarise_consumers(replica()));
         if self.nats.is_some() {
             let (hub, transport) = (self.server.nats.clone(), self.machine.transport.clone());

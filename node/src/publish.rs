@@ -10,7 +10,7 @@ mod batcher;
 mod forwarder;
 mod stamp;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -36,15 +36,11 @@ pub(crate) const QUEUED_SUBMISSIONS: usize = 1_024;
 pub(crate) const QUEUED_FORWARDS: usize = 64;
 /// Maximum number of unanswered batches that a follower sends to the leader of the current term.
 pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;
-/// Maximum number of batches that the leader has proposed and not applied yet.
-pub(crate) const BATCHES_IN_FLIGHT: usize = 4;
 /// A batch is full when its records have this [`weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
 /// these limits, because a submission is never split.
 pub(crate) const BATCH_RECORDS: usize = 4_096;
 /// A batch is full when its records reach this size in bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
-/// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
-pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
 pub(crate) fn weight(record: &Record) -> usize {

@@ -61,3 +61,6 @@ pub(crate) fn config(timings: &Timings) -> Result<Arc<Config>, ConfigError> {
     };
     config.validate().map(Arc::new)
 }
+
+/// Maximum number of batches that the leader has proposed and not applied yet.
+pub(crate) const BATCHES_IN_FLIGHT: usize = 4;

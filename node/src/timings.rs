@@ -145,6 +145,9 @@ impl Timings {
     }
 }
 
+/// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,10 +18,11 @@ use wiber_net::admin::{self, AdminResponse, StatusCode};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    cli,
     end::End,
+    exit, exit_codes,
     nodes::{NodesOptions, OwnCluster},
     output::print,
+    runtime,
 };
 
 /// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.
@@ -32,7 +33,7 @@ const PART_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Examples:\n  wiber backup monday.wiber\n  wiber backup - | zstd > monday.wiber.zst\n\n",
-    cli::exit_codes!("if the backup is complete", "if not")
+    exit_codes!("if the backup is complete", "if not")
 ))]
 pub(crate) struct BackupOptions {
     /// The file to write; `-` writes to stdout. An existing file is replaced when the backup is complete
@@ -44,21 +45,21 @@ pub(crate) struct BackupOptions {
 pub(crate) fn run(options: &BackupOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let to_stdout = options.file == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
-        return cli::refuse("a backup is binary data: name a file, or send stdout to a file or a pipe");
+        return exit::refuse("a backup is binary data: name a file, or send stdout to a file or a pipe");
     }
     let done = if to_stdout {
-        cli::block_on(download(&nodes, &mut io::stdout().lock())).map(Some)
+        runtime::block_on(download(&nodes, &mut io::stdout().lock())).map(Some)
     } else {
         store(&nodes, &options.file)
     };
     match done {
         Ok(Some(())) => ExitCode::SUCCESS,
-        Ok(None) => cli::interrupted("nothing was stored"),
-        Err(error) => cli::fail(format!("{error:#}")),
+        Ok(None) => exit::interrupted("nothing was stored"),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 
@@ -76,7 +77,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let partial = target.with_added_extension("partial");
     let write = || -> anyhow::Result<_> {
-        let header = cli::block_on(async {
+        let header = runtime::block_on(async {
             let mut end = End::new().context("cannot wait for signals")?;
             // A backup contains all messages, so only its owner may read it.
             let mut file = File::options()

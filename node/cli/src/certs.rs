@@ -15,7 +15,7 @@ use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 
 use self::authority::Authority;
 use crate::{
-    cli::{self, exit_codes},
+    exit, exit_codes,
     nodes::{NodesOptions, read_config},
     output::print,
 };
@@ -52,11 +52,11 @@ pub(crate) fn run(options: &CertsOptions) -> ExitCode {
     let mut nodes = NodesOptions::default();
     nodes.config.clone_from(&options.config);
     let Some(path) = nodes.config_file() else {
-        return cli::refuse("name the cluster's configuration file with --config");
+        return exit::refuse("name the cluster's configuration file with --config");
     };
     let config = match read_config(path) {
         Ok(config) => config,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
     let made = files::create_dir(&dir.0).and_then(|()| match &options.user {
@@ -65,7 +65,7 @@ pub(crate) fn run(options: &CertsOptions) -> ExitCode {
     });
     match made {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -2,16 +2,9 @@
 
 mod words;
 
-use std::{ffi::OsString, path::Path, process::ExitCode};
+use std::{ffi::OsString, process::ExitCode};
 
-use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind};
-
-pub(crate) use crate::{
-    exit::{fail, interrupted, one_line, refuse},
-    exit_codes,
-    nodes::DEFAULT_CONFIG,
-};
 
 use crate::{
     backup::BackupOptions,
@@ -20,6 +13,7 @@ use crate::{
     certs::CertsOptions,
     clock::ClockOptions,
     completions::CompletionsOptions,
+    exit::{fail, refuse},
     groups::GroupsOptions,
     history::HistoryOptions,
     members::MembersOptions,
@@ -33,34 +27,6 @@ use crate::{
     topics::{TopicsOptions, cancel::CancelOptions},
     up::UpOptions,
 };
-
-/// The default value of `--data-root`, also that of `wiber-node`.
-pub(crate) const DEFAULT_DATA_ROOT: &str = "./.data";
-
-/// Returns the command that starts a node, with the options that differ from their defaults. It can be pasted into a
-/// shell.
-pub(crate) fn node_command(id: &str, config: &Path, data_root: &Path) -> String {
-    let mut words = vec![format!("wiber-node --id {id}")];
-    for (option, path, default) in [
-        ("--config", config, DEFAULT_CONFIG),
-        ("--data-root", data_root, DEFAULT_DATA_ROOT),
-    ] {
-        if path != Path::new(default) {
-            words.extend([option.to_owned(), quoted(&path.to_string_lossy())]);
-        }
-    }
-    words.join(" ")
-}
-
-/// Quotes a word for a shell, if it needs quotes.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "_-./:@%+=,".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
 
 /// Command-line client for a Wiber cluster.
 #[derive(Debug, Parser)]
@@ -164,18 +130,6 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
         .inspect(|_| crate::output::warn(&hint))
 }
 
-/// Runs a command's future on this thread. Returns as soon as the future completes, even if a DNS lookup or a terminal
-/// read is still blocked.
-pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the async runtime")?;
-    let done = runtime.block_on(work);
-    runtime.shutdown_background();
-    done
-}
-
 /// Returns the first paragraph of clap's error, which names the mistake. Leaves out the usage and the tips.
 fn usage_error(error: &clap::Error) -> String {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
@@ -189,6 +143,7 @@ fn usage_error(error: &clap::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::one_line;
 
     #[test]
     fn the_help_of_every_command_explains_its_exit_codes() {
@@ -207,17 +162,6 @@ mod tests {
             commands.extend(visible.cloned());
             check(command);
         }
-    }
-
-    #[test]
-    fn the_command_that_starts_a_node_can_be_pasted_into_a_shell() {
-        let command = |root: &str| node_command("n1", Path::new(DEFAULT_CONFIG), Path::new(root));
-        assert_eq!(command(DEFAULT_DATA_ROOT), "wiber-node --id n1");
-        assert_eq!(command("/srv/w-1"), "wiber-node --id n1 --data-root /srv/w-1");
-        assert_eq!(
-            command("my 'new\" root"),
-            r#"wiber-node --id n1 --data-root 'my '\''new" root'"#
-        );
     }
 
     fn bench(words: &[&str]) -> Result<BenchOptions, String> {

@@ -20,16 +20,16 @@ use wiber_protocol::{
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard, StatusDocument},
-    cli,
+    exit, exit_codes,
     grid::Style,
     nodes::NodesOptions,
     output::{self, print},
-    watch,
+    runtime, watch,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = cli::exit_codes!("if all nodes answered and are synchronised, or after --watch", "if not")
+    after_help = exit_codes!("if all nodes answered and are synchronised, or after --watch", "if not")
 )]
 pub(crate) struct ClockOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
@@ -140,14 +140,14 @@ impl Form {
 pub(crate) fn run(options: &ClockOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     // With `--addr`, the nodes' names are unknown and cannot be checked.
     let board = StatusBoard::new(nodes, options.nodes.config_file().is_some());
-    match cli::block_on(show(options, board)) {
+    match runtime::block_on(show(options, board)) {
         Ok(problems) if problems.is_empty() => ExitCode::SUCCESS,
-        Ok(problems) => cli::fail(problems.join("; ")),
-        Err(error) => cli::fail(format!("{error:#}")),
+        Ok(problems) => exit::fail(problems.join("; ")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory as _, ValueEnum};
+use clap::{Args, ValueEnum};
 use clap_complete::{Shell, generate};
 
-use crate::{cli, output::print};
+use crate::{exit, exit_codes, output::print};
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = cli::exit_codes!("if the script was printed", "if not"))]
+#[command(after_help = exit_codes!("if the script was printed", "if not"))]
 pub(crate) struct CompletionsOptions {
     /// The shell
     shell: ForShell,
@@ -22,33 +22,35 @@ enum ForShell {
     Fish,
 }
 
-pub(crate) fn run(options: &CompletionsOptions) -> ExitCode {
-    match script(options.shell).and_then(|script| print(&script)) {
+pub(crate) fn run(options: &CompletionsOptions, command: clap::Command) -> ExitCode {
+    match script(options.shell, command).and_then(|script| print(&script)) {
         Ok(_) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 
 /// Generates the script in memory, because `generate` panics on a write error such as a closed pipe.
-fn script(shell: ForShell) -> anyhow::Result<String> {
+fn script(shell: ForShell, mut command: clap::Command) -> anyhow::Result<String> {
     let shell = match shell {
         ForShell::Bash => Shell::Bash,
         ForShell::Zsh => Shell::Zsh,
         ForShell::Fish => Shell::Fish,
     };
     let mut script = Vec::new();
-    generate(shell, &mut cli::Args::command(), "wiber", &mut script);
+    generate(shell, &mut command, "wiber", &mut script);
     Ok(String::from_utf8(script)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
 
     #[test]
     fn every_script_has_the_commands_and_their_options() {
         for shell in [ForShell::Bash, ForShell::Zsh, ForShell::Fish] {
-            let script = script(shell).unwrap();
+            let script = script(shell, crate::cli::Args::command()).unwrap();
             for word in [
                 "pub",
                 "sub",

@@ -2,7 +2,7 @@
 
 use clap::builder::styling::{AnsiColor, Effects, Style as Look};
 
-use crate::cli;
+use crate::exit;
 
 /// The style of the output: with or without colours.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,7 +84,7 @@ impl Cell {
     /// Creates a cell from text that comes from a node or a message. Control characters become spaces, because a
     /// terminal would execute them.
     pub(crate) fn words(text: &str) -> Self {
-        Self::new(cli::one_line(text))
+        Self::new(exit::one_line(text))
     }
 
     /// Creates a cell with a formatted value, or with `-` for `None`.

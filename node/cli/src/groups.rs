@@ -6,12 +6,12 @@ use clap::{Args, Subcommand};
 use wiber_client::{Client, GroupLine};
 
 use crate::{
-    cli,
+    exit, exit_codes,
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
     output::print,
-    topic, units,
+    runtime, topic, units,
 };
 
 /// Timeout for deleting a group, or for moving its position.
@@ -23,7 +23,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
     after_help = concat!(
         "Examples:\n  wiber groups\n  wiber groups 'orders.>' --json\n  wiber groups seek orders billing 1\n  \
          wiber groups delete orders billing\n\n",
-        cli::exit_codes!("if the groups were listed or changed", "if not")
+        exit_codes!("if the groups were listed or changed", "if not")
     )
 )]
 pub(crate) struct GroupsOptions {
@@ -42,7 +42,7 @@ pub(crate) struct GroupsOptions {
 #[derive(Clone, Debug, Subcommand)]
 enum Change {
     /// Delete a group and its position
-    #[command(after_help = cli::exit_codes!("if the group was changed", "if not"))]
+    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
     Delete {
         /// The topic
         #[arg(value_parser = topic::topic_name)]
@@ -52,7 +52,7 @@ enum Change {
         group: String,
     },
     /// Move a group's position to an offset, backwards or forwards
-    #[command(after_help = cli::exit_codes!("if the group was changed", "if not"))]
+    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
     Seek {
         /// The topic
         #[arg(value_parser = topic::topic_name)]
@@ -103,7 +103,7 @@ fn row(group: &GroupLine) -> Vec<Cell> {
 pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let work = async {
         let client = topic::client(topic::leader_first(nodes).await);
@@ -112,9 +112,9 @@ pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
             None => show(options, &client).await,
         }
     };
-    match cli::block_on(work) {
+    match runtime::block_on(work) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

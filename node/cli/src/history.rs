@@ -8,11 +8,11 @@ use wiber_client::{Consistency, Read, ReadError, ReadFrom};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    cli,
+    exit, exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
     output::{print_bytes, warn},
-    topic, when,
+    runtime, topic, when,
 };
 
 /// The number of records to print if no option sets the number or the start.
@@ -23,7 +23,7 @@ const DEFAULT_RECORDS: u64 = 10;
     after_help = concat!(
         "Examples:\n  wiber history lobby -n 100\n  wiber history orders --since 10m --json\n  wiber history orders --offset 5000 -n 20\n  \
          wiber history prices --key tea\n  wiber history prices --table\n\n",
-        cli::exit_codes!("if the topic was read, even if it has no records", "if it could not be read")
+        exit_codes!("if the topic was read, even if it has no records", "if it could not be read")
     )
 )]
 pub(crate) struct HistoryOptions {
@@ -67,20 +67,20 @@ enum Outcome {
 pub(crate) fn run(options: &HistoryOptions) -> ExitCode {
     let (format, nodes) = match (options.format.resolve(), options.nodes.resolve()) {
         (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return cli::refuse(error),
-        (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+        (Err(error), _) => return exit::refuse(error),
+        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(show(options, &format, nodes)) {
+    match runtime::block_on(show(options, &format, nodes)) {
         Ok(Outcome::Records) => ExitCode::SUCCESS,
-        Ok(Outcome::NoTopicButPattern) => cli::refuse(format!(
+        Ok(Outcome::NoTopicButPattern) => exit::refuse(format!(
             "`{}` is a pattern, but history needs a single topic; use: wiber sub '{0}' --from-start",
             options.topic
         )),
         Err(error) => match error.downcast_ref() {
             Some(ReadError::Unavailable(_)) if !options.local => {
-                cli::fail(format!("{error:#} (with --local, a single node is enough)"))
+                exit::fail(format!("{error:#} (with --local, a single node is enough)"))
             }
-            _ => cli::fail(format!("{error:#}")),
+            _ => exit::fail(format!("{error:#}")),
         },
     }
 }

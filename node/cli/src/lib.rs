@@ -30,6 +30,7 @@ mod publish;
 mod reply;
 mod request;
 mod restore;
+mod runtime;
 mod screen;
 mod status;
 mod sub;
@@ -42,6 +43,8 @@ mod watch;
 mod when;
 
 use std::process::ExitCode;
+
+use clap::CommandFactory as _;
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &str) -> ExitCode {
@@ -68,7 +71,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Certs(options) => certs::run(&options),
         cli::Command::Bench(options) => bench::run(&options),
         cli::Command::Clock(options) => clock::run(&options),
-        cli::Command::Completions(options) => completions::run(&options),
+        cli::Command::Completions(options) => completions::run(&options, cli::Args::command()),
         cli::Command::BenchSuite(options) => bench_suite::run(&options),
     }
 }

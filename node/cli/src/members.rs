@@ -16,11 +16,12 @@ use wiber_protocol::{
 };
 
 use crate::{
-    cli,
     end::Interrupt,
+    exit, exit_codes,
     format::escaped,
     nodes::NodesOptions,
     output::{self, print},
+    runtime,
 };
 
 /// Timeout for the nodes' answers to a request for the list.
@@ -32,7 +33,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
     after_help = concat!(
         "Examples:\n  wiber members\n  wiber members add n4\n  wiber members remove n3\n  \
          wiber members replace n3 n4\n\n",
-        cli::exit_codes!("if the members were listed or changed", "if not, or if there is no majority or no leader")
+        exit_codes!("if the members were listed or changed", "if not, or if there is no majority or no leader")
     )
 )]
 pub(crate) struct MembersOptions {
@@ -48,21 +49,21 @@ pub(crate) struct MembersOptions {
 #[derive(Clone, Debug, Subcommand)]
 enum Change {
     /// Add a node, which can be started before or after this command
-    #[command(after_help = cli::exit_codes!("if the node is a member", "if not"))]
+    #[command(after_help = exit_codes!("if the node is a member", "if not"))]
     Add {
         /// The name of the new member
         #[arg(value_parser = node_id)]
         id: String,
     },
     /// Remove a member, whether it runs or not
-    #[command(after_help = cli::exit_codes!("if the member was removed", "if not, or if there is no such member"))]
+    #[command(after_help = exit_codes!("if the member was removed", "if not, or if there is no such member"))]
     Remove {
         /// The name of the member
         #[arg(value_parser = node_id)]
         id: String,
     },
     /// Replace a member by another node in one step, whether the member runs or not
-    #[command(after_help = cli::exit_codes!("if the new node has taken the member's place", "if not"))]
+    #[command(after_help = exit_codes!("if the new node has taken the member's place", "if not"))]
     Replace {
         /// The name of the member to remove
         #[arg(value_parser = node_id)]
@@ -101,41 +102,41 @@ impl Change {
 pub(crate) fn run(options: &MembersOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let Some(change) = &options.change else {
-        let listed = cli::block_on(async {
+        let listed = runtime::block_on(async {
             let members = request::list(&nodes, LIST_TIMEOUT).await?;
             show(&members, options.json)?;
             Ok(members)
         });
         return match listed {
             Ok(members) => match members.lost_majority() {
-                Some(reason) => cli::fail(reason),
+                Some(reason) => exit::fail(reason),
                 None if members.leader.is_none() => {
-                    cli::fail("there is no leader: this is the last known list")
+                    exit::fail("there is no leader: this is the last known list")
                 }
                 None => ExitCode::SUCCESS,
             },
-            Err(error) => cli::fail(format!("{error:#}")),
+            Err(error) => exit::fail(format!("{error:#}")),
         };
     };
     let request = change.request();
     let change = match request.change() {
         Ok(change) => change,
-        Err(reason) => return cli::refuse(reason),
+        Err(reason) => return exit::refuse(reason),
     };
     if let Some(id) = change.adds()
         && let Some(config) = options.nodes.config_file()
         && let Some(similar) = text::similar(id, &nodes)
     {
         let config = config.display();
-        return cli::fail(format!("{config} does not name {id}; did you mean {similar}?"));
+        return exit::fail(format!("{config} does not name {id}; did you mean {similar}?"));
     }
     let hint = change
         .adds()
         .map(|id| text::StartHint::new(id, &options.nodes, &nodes));
-    let changed = cli::block_on(async {
+    let changed = runtime::block_on(async {
         let mut interrupt = Interrupt::new().context("cannot wait for Ctrl-C")?;
         let changing = request::change(nodes, request, hint.as_ref());
         let Some(members) = interrupt.unless(changing).await else {
@@ -150,8 +151,8 @@ pub(crate) fn run(options: &MembersOptions) -> ExitCode {
     });
     match changed {
         Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => cli::interrupted("the change may not be complete; repeat the command to continue it"),
-        Err(error) => cli::fail(format!("{error:#}")),
+        Ok(false) => exit::interrupted("the change may not be complete; repeat the command to continue it"),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The nodes that a command connects to: from `--addr`, from `--config`, or from the cluster that the command finds.
 
+mod command;
 mod find;
 mod own_cluster;
 pub(crate) mod running;
@@ -26,6 +27,8 @@ pub(crate) use self::{
     own_cluster::OwnCluster,
 };
 use crate::admin;
+
+pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command};
 
 /// Timeout for the check whether a node accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

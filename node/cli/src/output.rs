@@ -46,7 +46,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> anyhow::Result<bool> {
 
 /// Prints a one-line warning on stderr.
 pub(crate) fn warn(text: &str) {
-    let line = format!("wiber: {}\n", crate::cli::one_line(text));
+    let line = format!("wiber: {}\n", crate::exit::one_line(text));
     // If stderr is closed, the warning is lost.
     let _ = io::stderr().write_all(line.as_bytes());
 }

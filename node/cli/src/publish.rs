@@ -27,17 +27,17 @@ use self::{
     progress::Progress,
     report::Report,
 };
-use crate::{cli, end::Interrupt, topic};
+use crate::{end::Interrupt, exit, runtime, topic};
 
 pub(crate) fn run(options: &PubOptions) -> ExitCode {
     let (source, nodes) = match (options.source(), options.nodes.resolve()) {
         (Ok(single), Ok(nodes)) => (single, nodes),
-        (Err(error), _) => return cli::refuse(error),
-        (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+        (Err(error), _) => return exit::refuse(error),
+        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
     };
     let is_single = source != Source::Lines;
     let mut report = Report::new(options.json, options.verbose || is_single, is_single);
-    let published = cli::block_on(async {
+    let published = runtime::block_on(async {
         match source {
             Source::Lines => publish_lines(options, nodes, &mut report).await,
             single => publish_one(options, single, nodes, &mut report)
@@ -47,10 +47,10 @@ pub(crate) fn run(options: &PubOptions) -> ExitCode {
     });
     report.print_failures();
     match published {
-        Ok(Ended::Interrupted) => cli::interrupted(report.summary()),
+        Ok(Ended::Interrupted) => exit::interrupted(report.summary()),
         Ok(Ended::ByItself) if report.is_good() => ExitCode::SUCCESS,
-        Ok(Ended::ByItself) => cli::fail(report.summary()),
-        Err(error) => cli::fail(format!("{error:#}")),
+        Ok(Ended::ByItself) => exit::fail(report.summary()),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -16,13 +16,15 @@ use tokio::{
 use wiber_client::{AckError, Client, GroupOptions, Member, MemberEvent, RecordLine, ReplyError};
 use wiber_protocol::{config::NodeSpec, record::MAX_BODY_BYTES};
 
-use crate::{cli, end::End, nodes::NodesOptions, output::warn, sub::ConnectionReport, topic};
+use crate::{
+    end::End, exit, exit_codes, nodes::NodesOptions, output::warn, runtime, sub::ConnectionReport, topic,
+};
 
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = concat!(
         "Examples:\n  wiber reply shout --command 'tr a-z A-Z'\n  wiber reply ping pong\n  wiber reply echo --echo\n\n",
-        cli::exit_codes!("the normal way to stop it", "if the group was deleted or cannot be joined", goes_on)
+        exit_codes!("the normal way to stop it", "if the group was deleted or cannot be joined", goes_on)
     )
 )]
 pub(crate) struct ReplyOptions {
@@ -49,15 +51,15 @@ pub(crate) struct ReplyOptions {
 
 pub(crate) fn run(options: &ReplyOptions) -> ExitCode {
     if topic::is_pattern(&options.topic) {
-        return cli::refuse(topic::NO_GROUP_OF_PATTERN);
+        return exit::refuse(topic::NO_GROUP_OF_PATTERN);
     }
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(serve(options, nodes)) {
+    match runtime::block_on(serve(options, nodes)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -6,7 +6,10 @@ use clap::Args;
 use wiber_client::RecordLine;
 use wiber_protocol::config::NodeSpec;
 
-use crate::{cli, format::FormatOptions, nodes::NodesOptions, output::print_bytes, publish::timeout, topic};
+use crate::{
+    exit, exit_codes, format::FormatOptions, nodes::NodesOptions, output::print_bytes, publish::timeout,
+    runtime, topic,
+};
 
 /// The default output format of `wiber request`: only the reply's text.
 const TEXT: &str = "%s\\n";
@@ -16,7 +19,7 @@ const TEXT: &str = "%s\\n";
     after_help = concat!(
         "Examples:\n  wiber request prices apples\n  wiber request prices apples --timeout 500ms --json\n\n\
          Another client must answer the request: see wiber reply.\n\n",
-        cli::exit_codes!("if a reply arrived", "if none arrived in time")
+        exit_codes!("if a reply arrived", "if none arrived in time")
     )
 )]
 pub(crate) struct RequestOptions {
@@ -38,10 +41,10 @@ pub(crate) struct RequestOptions {
 pub(crate) fn run(options: &RequestOptions) -> ExitCode {
     let (format, nodes) = match (options.format.resolve_or(TEXT), options.nodes.resolve()) {
         (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return cli::refuse(error),
-        (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+        (Err(error), _) => return exit::refuse(error),
+        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
     };
-    let asked = cli::block_on(async {
+    let asked = runtime::block_on(async {
         let reply = ask(options, nodes).await?;
         let mut text = Vec::new();
         format.write(&reply.into(), &mut text)?;
@@ -49,7 +52,7 @@ pub(crate) fn run(options: &RequestOptions) -> ExitCode {
     });
     match asked {
         Ok(_) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

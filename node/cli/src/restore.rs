@@ -13,13 +13,13 @@ use clap::Args;
 use wiber_folder::restore;
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
-use crate::{cli, nodes, output::print};
+use crate::{exit, exit_codes, nodes, output::print};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Run it on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
      Examples:\n  wiber restore monday.wiber\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
-    cli::exit_codes!("if the node is ready to start", "if not")
+    exit_codes!("if the node is ready to start", "if not")
 ))]
 pub(crate) struct RestoreOptions {
     /// A file that `wiber backup` wrote; `-` reads from stdin
@@ -28,7 +28,7 @@ pub(crate) struct RestoreOptions {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Folder that contains the nodes' data folders
-    #[arg(long, value_name = "FOLDER", default_value = cli::DEFAULT_DATA_ROOT)]
+    #[arg(long, value_name = "FOLDER", default_value = nodes::DEFAULT_DATA_ROOT)]
     data_root: PathBuf,
     /// The node that gets the data; the others copy it [default: the first node of the configuration]
     #[arg(long)]
@@ -38,21 +38,21 @@ pub(crate) struct RestoreOptions {
 impl RestoreOptions {
     fn config(&self) -> PathBuf {
         let named = self.config.clone().or_else(nodes::config_from_environment);
-        named.unwrap_or_else(|| cli::DEFAULT_CONFIG.into())
+        named.unwrap_or_else(|| nodes::DEFAULT_CONFIG.into())
     }
 }
 
 pub(crate) fn run(options: &RestoreOptions) -> ExitCode {
     if restore::is_stdin(&options.file) && io::stdin().is_terminal() {
-        return cli::refuse("a backup is binary data: name a file, or send it to stdin");
+        return exit::refuse("a backup is binary data: name a file, or send it to stdin");
     }
     let (config, own) = match read_config(options) {
         Ok(found) => found,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     match restore_to(options, &config, &own) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 
@@ -73,7 +73,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
     let restored = restore::restore(&options.file, own, config, &options.data_root, now_us)?;
-    let start = |node: &NodeSpec| cli::node_command(&node.id, &options.config(), &options.data_root);
+    let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root);
     let made_at = DateTime::from_timestamp_micros(restored.header.made_at_us).unwrap_or_default();
     let mut text = format!(
         "restored the backup of {} to {}, as the new cluster {}\nstart this node first:\n  {}\n",

@@ -17,17 +17,17 @@ use wiber_protocol::{
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard},
-    cli,
+    exit, exit_codes,
     format::escaped,
     grid::Style,
     nodes::NodesOptions,
     output::{self, print},
-    watch,
+    runtime, watch,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = cli::exit_codes!("if all members answered and a majority answers the leader, or after --watch", "if not")
+    after_help = exit_codes!("if all members answered and a majority answers the leader, or after --watch", "if not")
 )]
 pub(crate) struct StatusOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
@@ -221,12 +221,12 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
 pub(crate) fn run(options: &StatusOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(show(options, nodes)) {
+    match runtime::block_on(show(options, nodes)) {
         Ok(problems) if problems.is_empty() => ExitCode::SUCCESS,
-        Ok(problems) => cli::fail(problems.join("; ")),
-        Err(error) => cli::fail(format!("{error:#}")),
+        Ok(problems) => exit::fail(problems.join("; ")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

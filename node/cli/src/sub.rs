@@ -17,12 +17,12 @@ use wiber_protocol::config::NodeSpec;
 
 use self::group::GroupArgs;
 use crate::{
-    cli,
     end::End,
+    exit, exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
     output::{print_bytes, warn},
-    topic, when,
+    runtime, topic, when,
 };
 
 /// The output buffer is written to stdout at this size in bytes, or as soon as no further record is waiting.
@@ -33,7 +33,7 @@ const MAX_BUFFERED_BYTES: usize = 64 << 10;
     after_help = concat!(
         "Examples:\n  wiber sub lobby\n  wiber sub 'orders.>' --since 10m -f '%t %o %s\\n'\n  wiber sub orders --group billing --from-start\n\n\
          In a pattern, `*` matches one part of a name, and `>` at the end matches all following parts.\n\n",
-        cli::exit_codes!(
+        exit_codes!(
             "after --count records, or when the output is closed",
             "if the records cannot be read",
             goes_on
@@ -103,12 +103,12 @@ pub(crate) fn run(options: &SubOptions) -> ExitCode {
     let checked = options.check().and_then(|()| options.format.resolve());
     let (format, nodes) = match (checked, options.nodes.resolve()) {
         (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return cli::refuse(error),
-        (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+        (Err(error), _) => return exit::refuse(error),
+        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(follow(options, format, nodes)) {
+    match runtime::block_on(follow(options, format, nodes)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

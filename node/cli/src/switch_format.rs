@@ -8,7 +8,7 @@ use serde::Deserialize;
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
 
-use crate::{cli, members, nodes::NodesOptions, output::print};
+use crate::{exit, exit_codes, members, nodes::NodesOptions, output::print, runtime};
 
 /// Timeout for the leader's answer. It is longer than the leader waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Every member must run this version. Afterwards, older versions can no longer open the cluster's data.\n\n",
-    cli::exit_codes!("if the cluster has the newest format now", "if not")
+    exit_codes!("if the cluster has the newest format now", "if not")
 ))]
 pub(crate) struct SwitchFormatOptions {
     #[command(flatten)]
@@ -33,11 +33,11 @@ enum Answer {
 pub(crate) fn run(options: &SwitchFormatOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(async { print(&switch(&nodes).await?) }) {
+    match runtime::block_on(async { print(&switch(&nodes).await?) }) {
         Ok(_) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -13,11 +13,11 @@ use wiber_client::TopicDetails;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    cli,
+    exit, exit_codes,
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
-    topic, units,
+    runtime, topic, units,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -26,7 +26,7 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber topics\n  wiber topics 'orders.>' --json\n  wiber topics create metrics --max-age 7d\n\n\
          Rates are measured by one node, the leader if possible, over the last ten to twenty seconds.\n\n",
-        cli::exit_codes!("if a node answered", "if no node answered")
+        exit_codes!("if a node answered", "if no node answered")
     )
 )]
 pub(crate) struct TopicsOptions {
@@ -69,18 +69,18 @@ fn row(topic: &TopicDetails) -> Vec<Cell> {
 pub(crate) fn run(options: &TopicsOptions) -> ExitCode {
     match (&options.action, &options.pattern) {
         (Some(_), Some(word)) => {
-            return cli::refuse(format!("unexpected `{word}` before the action (see --help)"));
+            return exit::refuse(format!("unexpected `{word}` before the action (see --help)"));
         }
         (Some(action), None) => return action.run(options),
         (None, _) => {}
     }
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    match cli::block_on(list(options, nodes)) {
+    match runtime::block_on(list(options, nodes)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => cli::fail(format!("{error:#}")),
+        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -18,15 +18,19 @@ use clap::Args;
 use wiber_protocol::config::MAX_PORT;
 
 use crate::{
-    cli,
-    nodes::running::{self, RunningCluster},
+    exit, exit_codes,
+    nodes::{
+        self,
+        running::{self, RunningCluster},
+    },
     output::warn,
+    runtime,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Examples:\n  wiber up\n  wiber up --port 3000 --no-open\n\n",
-    cli::exit_codes!("the normal way to stop it", "if the gateway or all nodes failed", goes_on)
+    exit_codes!("the normal way to stop it", "if the gateway or all nodes failed", goes_on)
 ))]
 pub(crate) struct UpOptions {
     /// The cluster's configuration file [default: `WIBER_CONFIG`, config/cluster.yaml or cluster.yaml, else a new
@@ -34,7 +38,7 @@ pub(crate) struct UpOptions {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Folder that contains the nodes' data folders
-    #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER", default_value = cli::DEFAULT_DATA_ROOT)]
+    #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER", default_value = nodes::DEFAULT_DATA_ROOT)]
     data_root: PathBuf,
     /// The port of the page; 0 takes any free one [default: the first free one from 8080]
     #[arg(long, env = "GATEWAY_PORT")]
@@ -97,14 +101,14 @@ impl GatewayArgs {
 pub(crate) fn run(options: &UpOptions) -> ExitCode {
     let (binary, cluster) = match gateway::find().and_then(|binary| Ok((binary, prepare(options)?))) {
         Ok(prepared) => prepared,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let registration = cluster.register();
     if let Err(error) = &registration {
         warn(&format!("{error}; in other folders, commands need --config"));
     }
-    cli::block_on(gateway::run(&binary, options, &cluster))
-        .unwrap_or_else(|error| cli::fail(format!("{error:#}")))
+    runtime::block_on(gateway::run(&binary, options, &cluster))
+        .unwrap_or_else(|error| exit::fail(format!("{error:#}")))
 }
 
 fn prepare(options: &UpOptions) -> anyhow::Result<RunningCluster> {

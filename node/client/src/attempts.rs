@@ -14,8 +14,8 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner,
     dialer::ClusterId,
-    link::{Answer, Failure},
-    reasons::{Reason, Reasons},
+    link::Answer,
+    reasons::{Failure, Reason, Reasons},
 };
 
 /// Whether a command may be sent again if a node did not answer.

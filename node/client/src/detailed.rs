@@ -1,6 +1,6 @@
 //! Pages and events whose records have their keys. [`crate::RecordLine`] has no field for a key.
 
-use crate::{Consistency, ReadPage, RecordDetails};
+use crate::{Consistency, RecordDetails};
 
 /// An event of a subscription or of a group member, with all fields of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,19 +14,19 @@ pub enum Detailed<E> {
     Other(E),
 }
 
-/// Like [`ReadPage`], with all fields of the records.
+/// Like [`crate::ReadPage`], with all fields of the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DetailedPage {
     /// The records, oldest first.
     pub records: Vec<RecordDetails>,
-    /// See [`ReadPage::high_watermark`].
+    /// See [`crate::ReadPage::high_watermark`].
     pub high_watermark: u64,
-    /// See [`ReadPage::log_start_offset`].
+    /// See [`crate::ReadPage::log_start_offset`].
     pub log_start_offset: u64,
     /// The consistency with which the page was read.
     pub consistency: Consistency,
-    /// See [`ReadPage::next_offset`].
+    /// See [`crate::ReadPage::next_offset`].
     pub next_offset: u64,
 }
 
@@ -36,17 +36,5 @@ impl DetailedPage {
         self.records
             .first()
             .map_or(self.next_offset, |record| record.offset)
-    }
-}
-
-impl From<DetailedPage> for ReadPage {
-    fn from(page: DetailedPage) -> Self {
-        Self {
-            records: page.records.into_iter().map(Into::into).collect(),
-            high_watermark: page.high_watermark,
-            log_start_offset: page.log_start_offset,
-            consistency: page.consistency,
-            next_offset: page.next_offset,
-        }
     }
 }

@@ -27,7 +27,7 @@ use wiber_protocol::{
 use crate::{
     dialer::{ClusterId, Dialer, NotOpened, Opened},
     outside::Incoming,
-    reasons,
+    reasons::Failure,
     sender::Sender,
 };
 
@@ -70,17 +70,6 @@ impl Answer {
         }
         Ok(true)
     }
-}
-
-/// Why a command got no answer.
-#[derive(Debug)]
-pub(crate) enum Failure {
-    /// The command was not sent, so it had no effect.
-    NotSent(String),
-    /// The command was not sent, because the node could not be used.
-    NotOpened(reasons::Reason),
-    /// The command was sent and may have taken effect.
-    Lost(String),
 }
 
 /// Receives the answer to one command.

@@ -18,9 +18,9 @@ use wiber_protocol::line::{Command, LineError, PublishCommand, check_topic};
 use crate::{
     Client, Inner, Publish, PublishError,
     attempts::Outcome,
-    link::{self, Failure},
+    link,
     publish::{PublishResult, rejected, with_body},
-    reasons::{Reason, Reasons},
+    reasons::{Failure, Reason, Reasons},
 };
 
 /// Maximum number of messages that an [`OrderedPublisher`] has in flight.

@@ -19,7 +19,7 @@ use crate::{
     attempts::{GaveUp, Outcome, Repeat},
     link::Answer,
     reasons::Reason,
-    refusal::explained,
+    refusal::{Refusal, explained},
 };
 
 /// The default deadline of a [`Publish`].
@@ -350,4 +350,14 @@ impl Inner {
 /// Parses the limit from a `too_large` error; `None` for any other error.
 fn too_large(text: &str) -> Option<u64> {
     text.strip_prefix("too_large ")?.parse().ok()
+}
+
+impl PublishError {
+    /// Returns the cause of [`Self::Rejected`], unless the message was invalid or access was denied.
+    pub fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Rejected(text) => Refusal::of(text),
+            _ => None,
+        }
+    }
 }

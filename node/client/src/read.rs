@@ -391,6 +391,18 @@ fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<DetailedP
     Ok(Ok(page))
 }
 
+impl From<DetailedPage> for ReadPage {
+    fn from(page: DetailedPage) -> Self {
+        Self {
+            records: page.records.into_iter().map(Into::into).collect(),
+            high_watermark: page.high_watermark,
+            log_start_offset: page.log_start_offset,
+            consistency: page.consistency,
+            next_offset: page.next_offset,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

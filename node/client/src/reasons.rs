@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 
 use wiber_protocol::{denial, line::Reply};
 
-use crate::{link::Failure, outside::CANNOT_CONNECT};
+use crate::outside::CANNOT_CONNECT;
 
 /// Why one node did not execute a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,6 +177,17 @@ impl Reasons {
             .collect();
         parts.join("; ")
     }
+}
+
+/// Why a command got no answer.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// The command was not sent, so it had no effect.
+    NotSent(String),
+    /// The command was not sent, because the node could not be used.
+    NotOpened(Reason),
+    /// The command was sent and may have taken effect.
+    Lost(String),
 }
 
 #[cfg(test)]

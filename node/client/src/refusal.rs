@@ -1,13 +1,11 @@
-//! The causes of [`PublishError::Rejected`] that a program can act on. They are no variants of [`PublishError`], because
+//! The causes of [`crate::PublishError::Rejected`] that a program can act on. They are no variants of [`crate::PublishError`], because
 //! programs match that enum exhaustively. The error's text is the node's answer, a colon and an explanation.
 
 use wiber_protocol::line::Reply;
 
-use crate::PublishError;
-
 const UNSUPPORTED: &str = "ERR unsupported";
 
-/// Why the cluster refused a valid command; see [`PublishError::refusal`].
+/// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -62,16 +60,6 @@ impl Refusal {
             _ if line == UNSUPPORTED => Self::Unsupported,
             _ => return None,
         })
-    }
-}
-
-impl PublishError {
-    /// Returns the cause of [`Self::Rejected`], unless the message was invalid or access was denied.
-    pub fn refusal(&self) -> Option<Refusal> {
-        match self {
-            Self::Rejected(text) => Refusal::of(text),
-            _ => None,
-        }
     }
 }
 

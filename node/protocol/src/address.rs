@@ -2,8 +2,6 @@
 
 use std::net::Ipv6Addr;
 
-use crate::config::{MAX_HOST_BYTES, NodeSpec};
-
 /// The client port of an address without a port. It is the port of the first node of a default cluster.
 pub const DEFAULT_PORT: u16 = 9101;
 
@@ -91,6 +89,21 @@ pub fn host_and_port(host: &str, port: u16) -> String {
 
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Maximum length of a host name, in bytes (RFC 1035, section 2.3.4).
+pub const MAX_HOST_BYTES: usize = 253;
+
+/// The name and the address of a configured node, as other machines see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeSpec {
+    /// The node's name, `[A-Za-z0-9_-]{1,32}`. Two names must not differ only in case, because the names are also
+    /// folder names, and some file systems ignore case.
+    pub id: String,
+    /// The host name or IP address at which others connect to the node.
+    pub host: String,
+    /// The port of the client line protocol, 1 to [`MAX_PORT`].
+    pub port: u16,
 }
 
 #[cfg(test)]

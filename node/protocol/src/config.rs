@@ -22,14 +22,13 @@ pub use self::limits::LimitsEntry;
 use self::read::Fault;
 pub use self::rules::is_node_id;
 pub use self::security::{TlsDir, TlsEntry, UserEntry};
+pub use crate::address::{MAX_HOST_BYTES, NodeSpec};
 use crate::record::MAX_BODY_BYTES;
 
 /// Maximum client port. A node also uses the port that is 1,000 above its client port, and no port can be above 65,535.
 pub const MAX_PORT: u16 = 64_535;
 /// Maximum length of a node id, in bytes.
 pub const MAX_NODE_ID_BYTES: usize = 32;
-/// Maximum length of a host name, in bytes (RFC 1035, section 2.3.4).
-pub const MAX_HOST_BYTES: usize = 253;
 
 const ADMIN_PORT_OFFSET: u16 = 100;
 /// The difference between a node's time synchronisation port and its client port.
@@ -45,18 +44,6 @@ pub struct ClusterConfig {
     pub nodes: Vec<NodeSpec>,
     pub retention: Retention,
     pub limits: Limits,
-}
-
-/// The name and the address of a configured node, as other machines see it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeSpec {
-    /// The node's name, `[A-Za-z0-9_-]{1,32}`. Two names must not differ only in case, because the names are also
-    /// folder names, and some file systems ignore case.
-    pub id: String,
-    /// The host name or IP address at which others connect to the node.
-    pub host: String,
-    /// The port of the client line protocol, 1 to [`MAX_PORT`].
-    pub port: u16,
 }
 
 /// The whole configuration file. Nodes and the gateway read it. For clients, [`ClusterConfig`] is enough.

@@ -233,6 +233,19 @@ fn read_ranges(reader: &mut Reader) -> Result<Vec<RangeInclusive<u64>>, DecodeEr
     Ok(ranges)
 }
 
+/// Ends the name under which a NATS consumer is listed as a group. No group has such a name, because of the space.
+const NATS_SUFFIX: &str = " (NATS)";
+
+/// Returns the name under which a NATS consumer is listed as a group.
+pub fn nats_group(consumer: &str) -> String {
+    [consumer, NATS_SUFFIX].concat()
+}
+
+/// Returns the name of the NATS consumer that is listed as `group`, or `None` for a consumer group.
+pub fn nats_consumer(group: &str) -> Option<&str> {
+    group.strip_suffix(NATS_SUFFIX)
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::prelude::*;

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::group_op::{nats_consumer, nats_group};
 use crate::line::GroupLine;
 
 /// Maximum number of groups in a report. The groups with the smallest lag are left out.
@@ -11,19 +12,6 @@ pub const MAX_REPORTED_GROUPS: usize = 100;
 const BEHIND_RECORDS: u64 = 100;
 /// …and the topic needs more than this many seconds to receive as many.
 const BEHIND_SECONDS: f64 = 10.0;
-
-/// Ends the name under which a NATS consumer is listed as a group. No group has such a name, because of the space.
-const NATS_SUFFIX: &str = " (NATS)";
-
-/// Returns the name under which a NATS consumer is listed as a group.
-pub fn nats_group(consumer: &str) -> String {
-    [consumer, NATS_SUFFIX].concat()
-}
-
-/// Returns the name of the NATS consumer that is listed as `group`, or `None` for a consumer group.
-pub fn nats_consumer(group: &str) -> Option<&str> {
-    group.strip_suffix(NATS_SUFFIX)
-}
 
 /// The consumer groups of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -10,8 +10,9 @@ use wiber_protocol::{
 };
 
 use crate::{
-    publish::{COMMIT_TIMEOUT, PublishResult, Stamper, Submission},
+    publish::{PublishResult, Stamper, Submission},
     replica::Replica,
+    timings::COMMIT_TIMEOUT,
 };
 
 /// If other members change a group's settings at the same time, a member tries this many times to set its own. Then it

@@ -31,7 +31,7 @@ impl Histories {
     }
 
     /// Returns marks of this node's committed entries. An index after the last one that is on disk stands for that one.
-    pub(super) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
+    pub(crate) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);
         };
@@ -43,7 +43,7 @@ impl Histories {
 
     /// Returns the indexes at which this log can be compared with one that has other entries or other hashes, up to
     /// `last`. They include the first entries of the last term, because other nodes remember these after deleting them.
-    pub(super) fn comparable(&self, last: u64) -> Vec<u64> {
+    pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
         let mut at = samples(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {
             at.extend(start.saturating_sub(1)..=last.min(start + u64::from(MARKS_PER_TERM)));

@@ -7,11 +7,11 @@ use wiber_protocol::{
 use wiber_storage::Mark;
 
 /// Stands in [`Mark::from`] for a mark without a hash. Only the term of a deleted entry may still be known.
-pub(super) const NO_HASH: u64 = u64::MAX;
+pub(crate) const NO_HASH: u64 = u64::MAX;
 
 /// Returns whether two logs are the same at an index: up to the index if both hashes start at the same entry, otherwise
 /// at the index alone. Returns `None` if the marks cannot be compared.
-pub(super) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
+pub(crate) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
     if (own.index, own.term) != (theirs.log_id.index, theirs.log_id.term) {
         return (own.index == theirs.log_id.index).then_some(false);
     }
@@ -21,7 +21,7 @@ pub(super) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
     Some(own.entry_crc? == theirs.entry_crc?)
 }
 
-pub(super) fn to_message(mark: &Mark) -> LogMark {
+pub(crate) fn to_message(mark: &Mark) -> LogMark {
     LogMark {
         log_id: LogId {
             term: mark.term,
@@ -33,7 +33,7 @@ pub(super) fn to_message(mark: &Mark) -> LogMark {
     }
 }
 
-pub(super) fn from_message(mark: &LogMark) -> Mark {
+pub(crate) fn from_message(mark: &LogMark) -> Mark {
     Mark {
         index: mark.log_id.index,
         term: mark.log_id.term,
@@ -45,7 +45,7 @@ pub(super) fn from_message(mark: &LogMark) -> Mark {
 
 /// Returns the indexes at which logs with different chains are compared, newest first: `last`, and entries at growing
 /// distances before it. One entry would not be enough, because two histories may contain the same entry without records.
-pub(super) fn samples(last: u64) -> Vec<u64> {
+pub(crate) fn samples(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances
         .map_while(|distance| last.checked_sub(distance))
@@ -54,7 +54,7 @@ pub(super) fn samples(last: u64) -> Vec<u64> {
 
 /// Returns indexes between `same` and `differs` that divide the range into equal parts. Returns none if no index lies
 /// between them.
-pub(super) fn between(same: Option<u64>, differs: u64) -> Vec<u64> {
+pub(crate) fn between(same: Option<u64>, differs: u64) -> Vec<u64> {
     let first = same.map_or(0, |same| same + 1);
     let count = differs.saturating_sub(first);
     let parts = count.min(MAX_LOG_MARKS as u64);

@@ -75,7 +75,7 @@ impl DeletedEntries {
     }
 
     /// Forgets all marks, because a snapshot replaces the log. The file is ignored after that.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         *self.marks.lock() = Marks::default();
     }
 }

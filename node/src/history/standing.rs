@@ -8,7 +8,7 @@ use super::{Agreement, Comparison};
 
 /// This node's place in a conflict between the members' committed logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(crate) enum Standing {
     /// No voter has another history.
     Undisputed,
     /// Some voters have another history, but a majority has this node's.
@@ -20,16 +20,16 @@ pub(super) enum Standing {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Conflict {
+pub(crate) struct Conflict {
     /// The first entry that differs.
-    pub(super) from: u64,
+    pub(crate) from: u64,
     /// The voters with another history.
-    pub(super) others: BTreeSet<RaftId>,
+    pub(crate) others: BTreeSet<RaftId>,
 }
 
 /// Decides with the latest comparisons. A voter supports this node only if the logs are the same beyond the first
 /// difference: before it, the voter's log fits both histories.
-pub(super) fn standing(
+pub(crate) fn standing(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],
     compared: &BTreeMap<RaftId, Comparison>,

@@ -8,7 +8,7 @@ use std::{
 use wiber_protocol::{record::Record, topic_op::CONVERSATION_PREFIX, upkeep::ClusterLimits};
 use wiber_state::Topics;
 
-use crate::publish::BATCHES_IN_FLIGHT;
+use crate::raft::BATCHES_IN_FLIGHT;
 
 /// The log switches before it has more topics than this.
 const SWITCH_TOPICS: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;

@@ -41,8 +41,9 @@ use crate::{
     leadership::Leader,
     line::Clients,
     platform::runtime,
-    publish::{COMMIT_TIMEOUT, Forward, PublishResult, Submission},
+    publish::{Forward, PublishResult, Submission},
     replica::Replica,
+    timings::COMMIT_TIMEOUT,
 };
 
 /// A message or a request waits this long for a leader. That covers an election, and ends before most clients give up.

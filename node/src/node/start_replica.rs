@@ -26,7 +26,7 @@ use crate::{
     rates::Rates,
     repair::lost_tail,
     replica::Replica,
-    retention,
+    upkeep::retention,
     watermark::Watermarks,
 };
 

@@ -16,7 +16,7 @@ use wiber_storage::UNFLUSHED_BYTES;
 
 use super::{full_disk, server::Answers};
 use crate::{
-    history::conflict,
+    divergence::conflict,
     raft::{DecodedAppend, EngineStopped},
     replica::{Replica, ReplicaCell},
     rpc::APPEND_WINDOW,

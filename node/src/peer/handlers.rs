@@ -22,7 +22,7 @@ use wiber_protocol::{
 
 use crate::{
     clock::Lamport,
-    history::conflict,
+    divergence::conflict,
     leadership::{Leader, failover},
     membership::joining::Joining,
     platform::runtime,

@@ -12,13 +12,13 @@ use tokio::{
 use wiber_protocol::entry::EntryKind;
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
-use super::{BATCHES_IN_FLIGHT, PendingBatch, PublishResult, Submission};
+use super::{PendingBatch, PublishResult, Submission};
 use crate::{
     disk_space::{DiskSpace, Purpose},
     leader_clock::LeaderClock,
     log_format::{Demand, LogFormat, NewTopics, Switch},
     metrics::Counters,
-    raft::{Decision, EngineStopped, Proposal, Proposed, Raft},
+    raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
     trace::Trace,
 };
 

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{State, Topic, dedup::content, groups::dead_letter};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
-
-use super::{State, Topic, dedup::content, records::dead_letter};
 
 /// What the earlier records of an atomic batch will take once they are stored.
 #[derive(Default)]

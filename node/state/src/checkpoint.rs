@@ -1,6 +1,7 @@
 //! A checkpoint: the small parts of the replicated state after a certain log entry. The large parts are saved as changes
 //! ([`super::Delta`]).
 
+use super::{extent::TopicEnd, forgotten::Forgotten, groups::Groups, streams::Streams, sweeps::Sweeps};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
@@ -8,8 +9,6 @@ use wiber_protocol::{
     membership::Membership,
     upkeep::ClusterLimits,
 };
-
-use super::{forgotten::Forgotten, format_1::TopicEnd, groups::Groups, streams::Streams, sweeps::Sweeps};
 
 const VERSION: u8 = 4;
 /// The version from the first stream on. It ends with the streams.

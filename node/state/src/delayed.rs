@@ -3,9 +3,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use super::{journal::Journaled, topic::Work, weight::weight};
 use wiber_protocol::record::Origin;
-
-use super::{journal::Journaled, survey::weight, topic::Work};
 
 /// The topic and the message id of a delayed record.
 pub(super) type Name = (Arc<str>, Arc<str>);

@@ -3,7 +3,7 @@
 use wiber_protocol::upkeep::Copied;
 
 use super::{ChunkPlace, SegmentRange, Selection, State, Tables};
-use crate::index_segment::{Position, Run};
+use crate::{extent::Run, index_segment::Position};
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]

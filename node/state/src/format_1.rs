@@ -2,29 +2,15 @@
 //! and each index segment lists its topics. A cluster in log format 1 still writes such snapshots, because nodes of the
 //! first release may receive them.
 
-use std::sync::Arc;
-
+use super::{
+    Age, Checkpoint, Delta, RunRange, SegmentMeta, Topic,
+    delta::put_topic,
+    extent::{SegmentTopic, TopicEnd},
+    topic::Since,
+    weight::weight,
+};
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader};
-
-use super::{
-    Age, Checkpoint, Delta, RunRange, SegmentMeta, Topic, delta::put_topic, survey::weight, topic::Since,
-};
-
-/// The newest record of a topic: its offset, and the index of the log entry that contains it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TopicEnd {
-    pub name: Arc<str>,
-    pub high_watermark: u64,
-    pub last_log_index: u64,
-}
-
-/// The records of one topic in an index segment.
-pub(super) struct SegmentTopic {
-    pub base_offset: u64,
-    pub bytes: u32,
-    pub runs: RunRange,
-}
 
 impl Delta {
     /// Converts the sections `checkpoint` and `topics` of an index segment, and fills in the segment's weight.

@@ -14,12 +14,14 @@
 //! `entry` counts the segment's log entries from 0. `first offset` counts from the topic's first offset in the segment.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use wiber_protocol::{codec::DecodeError, ids::LogId};
+use wiber_protocol::codec::DecodeError;
 
 use super::{
+    RunRange, SegmentMeta,
     checkpoint::Checkpoint,
     dedup::{Remembered, WindowLimits},
     delta::Delta,
+    extent::Run,
     recent::Recent,
 };
 
@@ -63,33 +65,6 @@ pub struct Position {
     /// The offset of the topic's first record in the entry.
     pub base_offset: u64,
     pub note: EntryNote,
-}
-
-/// The records of one topic in one log entry. Their offsets are consecutive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
-    pub base_offset: u64,
-    pub log_index: u64,
-}
-
-/// The range of log entries that an index segment covers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentMeta {
-    pub first_index: u64,
-    pub last: LogId,
-    /// The total size of the encoded entries.
-    pub bytes: u64,
-    /// The weight of all records in the entries, see [`super::Survey`].
-    pub weight: u64,
-    /// The replicated clock after the last entry, in milliseconds.
-    pub clock_ms: u64,
-}
-
-/// A topic's rows in the table `runs` of a sealed segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RunRange {
-    pub first: u32,
-    pub count: u32,
 }
 
 /// The newest index segment, which still grows. Its runs are in [`super::Topic`].

@@ -11,6 +11,8 @@ mod committed;
 mod dedup;
 mod delayed;
 mod delta;
+mod extent;
+mod filter;
 mod find;
 mod forgotten;
 mod format_1;
@@ -36,6 +38,7 @@ mod topic;
 mod topic_changes;
 mod topics;
 mod upkeep;
+mod weight;
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -57,15 +60,17 @@ pub use committed::{Committed, expand, expand_each};
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::Delta;
+pub use extent::{RunRange, SegmentMeta};
+pub use filter::Filter;
 pub use find::Found;
 pub use forgotten::Forgotten;
 pub use groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
-pub use index_segment::{EntryNote, Position, RunRange, SealedSegment, SegmentMeta, StateLimits, Tables};
+pub use index_segment::{EntryNote, Position, SealedSegment, StateLimits, Tables};
 pub use jobs::Job;
 pub use listing::Rate;
 pub use matching::{MAX_CANDIDATES, Matched, Matching};
 pub use places::{EntryAt, NoteAt, SegmentTables};
-pub use selection::{Filter, Query, Selection, Start, selection_steps};
+pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;
 pub use streams::{
     Consumer, Delivery, Grant, MAX_CONSUMERS, MAX_STREAM_SUBJECTS, MAX_STREAMS, Plan, Selector, Stream,

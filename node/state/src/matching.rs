@@ -10,7 +10,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 use wiber_protocol::pattern::Pattern;
 
 use super::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables};
-use crate::index_segment::{GrowingSegment, Run};
+use crate::{extent::Run, index_segment::GrowingSegment};
 
 /// A lookup visits at most this many topics under the lock. If more topics may match, the reader scans the log instead.
 pub const MAX_CANDIDATES: usize = 10_000;

@@ -3,22 +3,22 @@
 
 use std::sync::Arc;
 
+use super::{
+    Applied, Delivery, Due, Offsets, State, Topic, Waiting,
+    admission::Claims,
+    dedup::content,
+    groups::dead_letter,
+    next_lamport,
+    sweeps::work_per_entry,
+    topic::{Keys, Now, Purge, Work},
+    weight::{share, weight},
+};
 use wiber_protocol::{
-    group_op::{GroupAction, GroupOp},
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
     topic_op::{CONVERSATION_PREFIX, TopicSettings},
 };
 
-use super::{
-    Applied, Delivery, Due, Offsets, State, Topic, Waiting,
-    admission::Claims,
-    dedup::content,
-    next_lamport,
-    survey::{share, weight},
-    sweeps::work_per_entry,
-    topic::{Keys, Now, Purge, Work},
-};
 use crate::mutant::{self, Mutant};
 
 /// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
@@ -235,15 +235,5 @@ impl State {
             self.dedup.remember(record, scope, offset, self.clock_ms);
             self.growing.ids += 1;
         }
-    }
-}
-
-/// If `record` is a dead letter, returns the topic of the original record, the consumer group, and the offset of the
-/// original record.
-pub(super) fn dead_letter(record: &Record) -> Option<(&str, &str, u64)> {
-    let GroupOp { group, action } = record.group_op.as_ref()?;
-    match action {
-        GroupAction::DeadLetter { topic, offset } => Some((topic, group, *offset)),
-        _ => None,
     }
 }

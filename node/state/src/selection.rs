@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use super::{ChunkPlace, Position, Row, State, Topic};
+use super::{ChunkPlace, Filter, Position, Row, State, Topic, filter::Stored};
 
 /// One selection visits at most this many rows or spans, so that it holds the lock only briefly. Then it ends early.
 pub fn selection_steps() -> u64 {
@@ -25,22 +25,6 @@ pub enum Start {
     Back { before: u64, count: u64 },
 }
 
-/// Which stored records a read returns.
-#[derive(Clone, Copy, Debug)]
-pub enum Filter<'a> {
-    All,
-    /// The records with these offsets, which are sorted.
-    Offsets(&'a [u64]),
-    /// All records of a key.
-    Key(&'a str),
-    /// The newest record of a key, unless that is a tombstone.
-    Value(&'a str),
-    /// Of each key, the newest record below the end of the query.
-    Table {
-        tombstones: bool,
-    },
-}
-
 /// A request for records of one topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
@@ -53,14 +37,6 @@ pub struct Query<'a> {
     pub filter: Filter<'a>,
     /// The topic's [`Topic::created_index`] at an earlier read. If it has changed, the read fails.
     pub created_index: Option<u64>,
-}
-
-/// Stored records with consecutive offsets.
-#[derive(Clone, Debug)]
-pub(super) struct Stored {
-    pub offsets: Range<u64>,
-    /// The address of a tracked record. The topic forgets it when the record is replaced.
-    pub address: Option<u64>,
 }
 
 /// The selected records that are not read yet, and the topic's positions when they were selected.
@@ -96,15 +72,6 @@ impl<'a> Query<'a> {
             Start::At(_) => Start::At(unread.next_offset()),
             _ => Start::AtLeast(unread.next_offset()),
         };
-    }
-}
-
-impl From<&Row> for Stored {
-    fn from(row: &Row) -> Self {
-        Self {
-            offsets: row.offset..row.offset + 1,
-            address: Some(row.log_index),
-        }
     }
 }
 

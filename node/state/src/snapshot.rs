@@ -6,15 +6,14 @@
 
 use std::ops::Bound;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use wiber_protocol::codec::{DecodeError, Reader, put_varint};
-
 use super::{
     Checkpoint, Delta, Remembered, State,
     delta::{Sum, put_topic},
-    format_1::TopicEnd,
+    extent::TopicEnd,
     topic::Since,
 };
+use bytes::{BufMut, Bytes, BytesMut};
+use wiber_protocol::codec::{DecodeError, Reader, put_varint};
 
 /// The state after one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

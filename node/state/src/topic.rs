@@ -21,7 +21,7 @@ pub(super) use self::{
     form::Since,
     purge::{Keys, Purge, Work},
 };
-use super::{Table, index_segment::Run};
+use super::{Table, extent::Run};
 
 const DEFAULT_SETTINGS: &TopicSettings = &TopicSettings {
     max_age_ms: None,

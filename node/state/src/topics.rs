@@ -8,10 +8,9 @@ use std::{
     sync::Arc,
 };
 
+use super::{Table, Topic, delta::put_topic, topic::Since, weight::weight};
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::{pattern::Pattern, status::STATUS_TOPICS};
-
-use super::{Table, Topic, delta::put_topic, survey::weight, topic::Since};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use super::{Job, State, Topic, sweeps::work_per_entry, topic::Work, weight::weight};
 use wiber_protocol::{
     entry::Cut,
     upkeep::{Chunk, ClusterLimits, Upkeep},
 };
-
-use super::{Job, State, Topic, survey::weight, sweeps::work_per_entry, topic::Work};
 
 /// A change to every topic. It takes several locks of the state, but no other entry comes in between.
 #[derive(Clone, Debug)]

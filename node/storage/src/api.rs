@@ -4,34 +4,10 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 
-use crate::lost_tail::LostTail;
+use crate::{entry::Stamp, lost_tail::LostTail};
 
-/// The maximum size of an entry, in bytes.
-pub const MAX_ENTRY_BYTES: usize = 32 << 20;
 /// The maximum size of a vote, in bytes. The log does not interpret the vote.
 pub const MAX_VOTE_BYTES: usize = 64;
-
-/// A log entry: opaque bytes at an index, with a term. Clones share `bytes`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredEntry {
-    pub index: u64,
-    pub term: u64,
-    /// The data, at most [`MAX_ENTRY_BYTES`].
-    pub bytes: Bytes,
-}
-
-/// Identifies the log's cluster and Raft group. A log can be opened only with the stamp with which it was created.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stamp {
-    pub cluster: u128,
-    pub group: u32,
-}
-
-impl std::fmt::Display for Stamp {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "cluster {:032x} group {}", self.cluster, self.group)
-    }
-}
 
 /// The settings with which a log is opened.
 #[derive(Clone, Debug)]

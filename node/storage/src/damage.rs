@@ -4,32 +4,19 @@
 use std::{io, ops::Range, path::Path};
 
 use crate::{
-    api::{LogOptions, Stamp, StoredEntry},
+    api::LogOptions,
     disk::Disk,
-    error::OpenError,
+    entry::{Stamp, StoredEntry},
+    error::{Damage, OpenError},
     failure::with_context,
     format::{FrameSeed, SEGMENT_HEADER_BYTES},
-    gap::Gap,
-    lost_tail::LostTail,
+    gap::Patch,
     recovery::segment_bases,
     scan::Window,
     segment::{SegmentId, segment_path},
     tail::{End, Tail},
     vote::{SlotKind, Slots, Start},
 };
-
-/// The first damage in the segments of a log that is not open.
-#[derive(Clone, Debug)]
-pub struct Damage {
-    /// `None` if nothing in the files tells which entries are missing.
-    pub gap: Option<Gap>,
-    /// `(term, index)` of an entry that is known to be committed.
-    pub committed: Option<(u64, u64)>,
-    /// The entries that [`Damage::cut`] gives up.
-    pub lost: LostTail,
-    /// The base index and the valid length of the last segment that a cut keeps. `None` if it keeps no entry.
-    pub(crate) kept: Option<(u64, u64)>,
-}
 
 impl Damage {
     /// Deletes the damaged entry and all later ones. The log then opens with a [`LostTail`]. After a crash in between,
@@ -98,4 +85,11 @@ pub fn read_closed(
         entries.push(entry);
     }
     Ok(entries)
+}
+
+impl Patch {
+    /// Writes the patch into the files of a log that is not open. For an open log, use [`crate::Log::patch`].
+    pub fn write_closed(&self, disk: &dyn Disk) -> Result<(), OpenError> {
+        Ok(self.write(disk)?)
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use crate::damage::Damage;
+use crate::{failure::Failure, gap::Gap, lost_tail::LostTail};
 
 /// The reason why a log could not be opened. The failed attempt did not change the files, unless the error is
 /// [`Self::Io`]: then it may have changed some of them.
@@ -43,4 +43,27 @@ pub enum OpenError {
         file: PathBuf,
         source: io::Error,
     },
+}
+
+/// The first damage in the segments of a log that is not open.
+#[derive(Clone, Debug)]
+pub struct Damage {
+    /// `None` if nothing in the files tells which entries are missing.
+    pub gap: Option<Gap>,
+    /// `(term, index)` of an entry that is known to be committed.
+    pub committed: Option<(u64, u64)>,
+    /// The entries that [`Damage::cut`] gives up.
+    pub lost: LostTail,
+    /// The base index and the valid length of the last segment that a cut keeps. `None` if it keeps no entry.
+    pub(crate) kept: Option<(u64, u64)>,
+}
+
+impl From<Failure> for OpenError {
+    fn from(failure: Failure) -> Self {
+        Self::Io {
+            op: failure.op,
+            file: failure.file,
+            source: failure.source,
+        }
+    }
 }

@@ -2,13 +2,11 @@
 
 use std::{io, path::Path};
 
-use crate::error::OpenError;
-
 #[derive(Debug)]
 pub(crate) struct Failure {
-    op: &'static str,
-    file: std::path::PathBuf,
-    source: io::Error,
+    pub(crate) op: &'static str,
+    pub(crate) file: std::path::PathBuf,
+    pub(crate) source: io::Error,
     waits_for_space: bool,
 }
 
@@ -43,16 +41,6 @@ impl Failure {
 
     pub(crate) fn kind(&self) -> io::ErrorKind {
         self.source.kind()
-    }
-}
-
-impl From<Failure> for OpenError {
-    fn from(failure: Failure) -> Self {
-        Self::Io {
-            op: failure.op,
-            file: failure.file,
-            source: failure.source,
-        }
     }
 }
 

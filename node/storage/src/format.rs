@@ -4,7 +4,7 @@
 //! The checksum of a frame also covers its position in the file, so that recovery never mistakes bytes inside an entry
 //! for a frame.
 
-use crate::api::{MAX_ENTRY_BYTES, Stamp};
+use crate::entry::{MAX_ENTRY_BYTES, Stamp};
 
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
 pub(crate) const FIRST_VERSION: u32 = 1;

@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::{
-    api::StoredEntry,
     disk::Disk,
+    entry::StoredEntry,
     failure::{Failure, with_context},
     format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain},
     scan::{Scanned, Window},
@@ -121,11 +121,6 @@ impl Gap {
 }
 
 impl Patch {
-    /// Writes the patch into the files of a log that is not open. For an open log, use [`crate::Log::patch`].
-    pub fn write_closed(&self, disk: &dyn Disk) -> Result<(), crate::OpenError> {
-        Ok(self.write(disk)?)
-    }
-
     /// Writes and syncs the patch. Creates the segment's file if it is missing.
     pub(crate) fn write(&self, disk: &dyn Disk) -> Result<(), Failure> {
         let path = &self.gap.file;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::api::StoredEntry;
+use crate::entry::StoredEntry;
 
 /// The approximate memory that an entry needs besides its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;

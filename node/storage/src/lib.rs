@@ -73,6 +73,7 @@ mod api;
 mod appender;
 mod damage;
 mod disk;
+mod entry;
 mod error;
 mod failure;
 mod format;
@@ -104,15 +105,13 @@ mod writer_thread;
 #[cfg(unix)]
 pub use crate::real_disk::RealDisk;
 pub use crate::{
-    api::{
-        Done, LogOptions, LogStats, MAX_ENTRY_BYTES, MAX_VOTE_BYTES, NoObserver, Observer, Recovered, Stamp,
-        StoredEntry,
-    },
-    damage::{Damage, read_closed},
+    api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
+    damage::read_closed,
     disk::{Disk, DiskFile},
-    error::OpenError,
+    entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},
+    error::{Damage, OpenError},
     gap::{Gap, Patch},
-    log::{Log, Mark, Scrubbed, is_damage},
+    log::{Log, Scrubbed, is_damage},
     lost_tail::LostTail,
     memory_disk::{DiskCounts, DiskOp, MemoryDisk},
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},

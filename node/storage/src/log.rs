@@ -18,8 +18,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::{
-    api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, Observer, Recovered, StoredEntry},
+    api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, Observer, Recovered},
     disk::Disk,
+    entry::StoredEntry,
     error::OpenError,
     format::FrameSeed,
     reader::{FrameRange, read_entries},
@@ -32,10 +33,7 @@ use crate::{
     writer_thread,
 };
 
-pub use self::{
-    check::{Scrubbed, is_damage},
-    mark::Mark,
-};
+pub use self::check::{Scrubbed, is_damage};
 
 /// A segmented log with one writer. Clones share the log. The writer ends when the last clone is dropped, or at
 /// [`Log::close`].

@@ -8,8 +8,8 @@ use std::{io, path::Path};
 use bytes::Bytes;
 
 use crate::{
-    api::StoredEntry,
     disk::DiskFile,
+    entry::StoredEntry,
     format::{FRAME_HEADER_BYTES, FrameHeader, FrameSeed, Mismatch, check_padding},
     segment::{SPARSE_INDEX_SPACING_BYTES, Segment},
 };

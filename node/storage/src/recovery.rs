@@ -14,8 +14,9 @@ use bytes::Bytes;
 
 use self::segments::{Examined, Examiner};
 use crate::{
-    api::{LogOptions, Recovered, Stamp},
+    api::{LogOptions, Recovered},
     disk::Disk,
+    entry::Stamp,
     error::OpenError,
     format::{Mismatch, SEGMENT_HEADER_BYTES},
     scan::Scanned,

@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    api::StoredEntry,
     disk::{Disk, DiskFile},
+    entry::StoredEntry,
     format::{
         ALIGN_BYTES, FRAME_HEADER_BYTES, FRAME_MAGIC, FrameHeader, FrameSeed, Mismatch, SEGMENT_HEADER_BYTES,
         chain, check_padding, u32_at,

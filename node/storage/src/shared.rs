@@ -14,10 +14,10 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
-    api::{Done, StoredEntry},
+    api::Done,
+    entry::{Mark, StoredEntry},
     format::frame_bytes,
     gap::Patch,
-    log::Mark,
     open_files::OpenFiles,
     state::State,
 };

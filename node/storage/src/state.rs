@@ -8,7 +8,8 @@
 use std::{collections::VecDeque, io};
 
 use crate::{
-    api::{LogStats, MAX_ENTRY_BYTES, StoredEntry},
+    api::LogStats,
+    entry::{MAX_ENTRY_BYTES, StoredEntry},
     hot_tail::HotTail,
     segment::{Segment, SegmentId},
     stats::FlushTimes,

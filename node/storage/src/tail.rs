@@ -9,9 +9,9 @@ use std::{
 };
 
 use crate::{
-    api::{Stamp, StoredEntry},
     appender::Appender,
     disk::{Disk, DiskFile},
+    entry::{Stamp, StoredEntry},
     failure::{Failure, with_context},
     format::{
         FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes,

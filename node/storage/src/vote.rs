@@ -12,8 +12,9 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    api::{MAX_VOTE_BYTES, Stamp},
+    api::MAX_VOTE_BYTES,
     disk::{Disk, DiskFile},
+    entry::Stamp,
     error::OpenError,
     failure::{Failure, with_context},
     format::{FIRST_VERSION, HeaderError, Mismatch, NEWEST_VERSION, check_crc, u32_at, u64_at, u128_at},

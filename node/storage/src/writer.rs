@@ -13,8 +13,9 @@ use std::{collections::VecDeque, io, mem, path::PathBuf, sync::Arc, time::Durati
 use bytes::Bytes;
 
 use crate::{
-    api::{Done, LogOptions, Observer, StoredEntry},
+    api::{Done, LogOptions, Observer},
     disk::Disk,
+    entry::StoredEntry,
     failure::Failure,
     lost_tail::LostTail,
     segment::{Segment, SegmentId},

@@ -20,7 +20,7 @@
 //! - Cluster time goes back only if a majority of nodes finds that it is ahead of the wall clocks.
 
 use crate::{
-    Interval, MS, SECOND,
+    Interval, MS, Now, SECOND, Votes,
     clock_model::{Bound, ClockModel, LEASE_OVER_NS, Reading},
     peer::{Outcome, Peer},
 };
@@ -31,11 +31,8 @@ mod phase;
 mod votes;
 mod wall_clocks;
 
+pub use self::news::{News, span};
 use self::phase::Phase;
-pub use self::{
-    news::{News, span},
-    votes::Votes,
-};
 use wiber_protocol::probe::{AnnouncedCourse, ClockAnswer};
 
 /// Maximum error of a correct wall clock. Two correct wall clocks differ by at most twice this value.
@@ -59,35 +56,6 @@ pub const AHEAD_NS: i64 = 300 * MS;
 const PAUSE_THRESHOLD_NS: i64 = 3 * UPDATE_INTERVAL_NS;
 /// Maximum time between two updates of cluster time.
 pub const UPDATE_INTERVAL_NS: i64 = 100 * MS;
-/// If the wall clock and the monotonic clock drift apart by more than this plus a tenth of the elapsed time, somebody
-/// has set the wall clock.
-const SET_NS: i64 = MS;
-
-/// A reading of both clocks of this machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Now {
-    pub mono_ns: i64,
-    pub wall_ns: i64,
-    /// Maximum time between the readings of the two clocks.
-    pub reading_ns: i64,
-    /// The offset that fault injection added to the wall clock.
-    pub injected_ns: i64,
-}
-
-impl Now {
-    pub fn wall_ahead_ns(&self) -> i64 {
-        self.wall_ns.saturating_sub(self.mono_ns)
-    }
-
-    /// Returns whether both clocks have advanced by about the same amount since `before`. A time service may cause
-    /// small differences.
-    pub fn is_in_step_with(&self, before: &Self) -> bool {
-        let moved_ns = self.wall_ahead_ns().saturating_sub(before.wall_ahead_ns());
-        let passed_ns = self.mono_ns.saturating_sub(before.mono_ns).max(0);
-        let read_ns = self.reading_ns.saturating_add(before.reading_ns);
-        moved_ns.saturating_abs() <= (SET_NS + passed_ns / 10).saturating_add(read_ns)
-    }
-}
 
 /// The identity of this node's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,14 +23,17 @@ pub mod drift;
 pub mod filter;
 pub mod interval;
 pub mod marzullo;
+mod now;
 pub mod peer;
 pub mod phi;
 mod report;
 
 pub use self::{
     clock_model::{ClockModel, Stamp},
-    clock_sync::{ClockSync, News, Now, Votes, span},
+    clock_sync::{ClockSync, News, span},
     interval::Interval,
+    now::Now,
+    peer::Votes,
 };
 
 /// One microsecond in nanoseconds.

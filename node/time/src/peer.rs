@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use wiber_protocol::probe::{AnnouncedCourse, ClockAnswer};
 
 use crate::{
-    Interval, MAX_RATE_PPB, MS, Now, SECOND, Votes,
+    Interval, MAX_RATE_PPB, MS, Now, SECOND,
     clock_model::{self, LEASE_NS},
     drift::Drift,
     drifted,
@@ -358,5 +358,36 @@ impl Peer {
         let slack_ns = drifted(now.mono_ns - heard.asked_ns, MAX_RATE_PPB) + 1;
         self.counted.truth_checked += 1;
         self.counted.truth_inside += u64::from(offset.widened(slack_ns).holds(truth_ns));
+    }
+}
+
+/// The voter sets that contain a node, one bit for each set. During a membership change there are two sets: the old
+/// voters and the new voters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Votes(u8);
+
+/// Maximum number of voter sets.
+pub(crate) const MAX_SETS: usize = 8;
+
+impl Votes {
+    /// `is_in` says for each voter set whether it contains the node.
+    pub fn of(is_in: impl IntoIterator<Item = bool>) -> Self {
+        let flags = is_in.into_iter().take(MAX_SETS).enumerate();
+        Self(flags.fold(0, |votes, (set, is_in)| votes | (u8::from(is_in) << set)))
+    }
+
+    pub fn is_voter(self) -> bool {
+        self.0 != 0
+    }
+
+    pub(crate) fn is_in(self, set: usize) -> bool {
+        self.0 >> set & 1 == 1
+    }
+}
+
+/// Outside a membership change there is only one voter set.
+impl From<bool> for Votes {
+    fn from(is_voter: bool) -> Self {
+        Self::of([is_voter])
     }
 }

@@ -10,9 +10,8 @@ use wiber_protocol::{
 };
 
 use crate::{
-    cli,
     grid::{BAD, Cell, Column, ODD, Style, grid},
-    nodes::NodesOptions,
+    nodes::{self, NodesOptions},
 };
 
 const COLUMNS: [Column; 5] = [
@@ -103,9 +102,9 @@ pub(super) struct StartHint {
 
 impl StartHint {
     pub(super) fn new(id: &str, options: &NodesOptions, nodes: &[NodeSpec]) -> Self {
-        let config = options.config_file().unwrap_or(Path::new(cli::DEFAULT_CONFIG));
-        let data_root = options.data_root().unwrap_or(Path::new(cli::DEFAULT_DATA_ROOT));
-        let command = cli::node_command(id, config, data_root);
+        let config = options.config_file().unwrap_or(Path::new(nodes::DEFAULT_CONFIG));
+        let data_root = options.data_root().unwrap_or(Path::new(nodes::DEFAULT_DATA_ROOT));
+        let command = nodes::node_command(id, config, data_root);
         let mut text = format!("waiting for {id}; start it with: {command}");
         let node = nodes.iter().find(|node| node.id == id).cloned();
         let lacking =
@@ -246,7 +245,7 @@ adding n4
             host: "127.0.0.1".to_owned(),
             port: 9101,
         };
-        let hint = StartHint::new("n4", &options(cli::DEFAULT_CONFIG), &[node("n1"), node("n4")]);
+        let hint = StartHint::new("n4", &options(nodes::DEFAULT_CONFIG), &[node("n1"), node("n4")]);
         let waiting = hint.progress(&members(&["n1"]));
         assert_eq!(
             waiting.as_deref(),

@@ -10,7 +10,7 @@ use wiber_client::PublishError;
 use wiber_protocol::config::NodeSpec;
 
 use super::{LineResult, Report, timeout};
-use crate::{cli, end::Interrupt, nodes::NodesOptions, topic};
+use crate::{end::Interrupt, exit, exit_codes, nodes::NodesOptions, runtime, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -20,7 +20,7 @@ use crate::{cli, end::Interrupt, nodes::NodesOptions, topic};
          {\"topic\":\"stock\",\"key\":\"tea\",\"expect_key\":7,\"text\":\"41\"}\n\n\
          Further fields: data (base64), id, headers, expect, end_key, ttl (such as \"1h\"). A batch has up to 1,000 \
          messages and 2 MiB.\n\n",
-        cli::exit_codes!("if all messages are stored", "if none was stored or the result is unknown")
+        exit_codes!("if all messages are stored", "if none was stored or the result is unknown")
     )
 )]
 pub(crate) struct BatchOptions {
@@ -46,7 +46,7 @@ pub(crate) struct BatchOptions {
 pub(crate) fn run(options: &BatchOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
     let id = options
         .id
@@ -61,8 +61,8 @@ pub(crate) fn run(options: &BatchOptions) -> ExitCode {
     };
     batch
         .context("nothing was stored")
-        .and_then(|batch| cli::block_on(send(options, batch, &id, nodes)))
-        .unwrap_or_else(|error| cli::fail(format!("{error:#}")))
+        .and_then(|batch| runtime::block_on(send(options, batch, &id, nodes)))
+        .unwrap_or_else(|error| exit::fail(format!("{error:#}")))
 }
 
 async fn send(
@@ -78,7 +78,7 @@ async fn send(
         .unless(client.send_batch(&batch.messages, options.timeout))
         .await
     else {
-        return Ok(cli::interrupted(format!("the result is unknown; {again}")));
+        return Ok(exit::interrupted(format!("the result is unknown; {again}")));
     };
     let mut report = Report::new(options.json, true, false);
     for (at, id) in batch.ids.into_iter().enumerate() {
@@ -93,8 +93,8 @@ async fn send(
     Ok(match sent {
         Ok(_) => ExitCode::SUCCESS,
         Err(failure) if matches!(failure.error, PublishError::Unknown(_)) => {
-            cli::fail(format!("{failure}; {again}"))
+            exit::fail(format!("{failure}; {again}"))
         }
-        Err(failure) => cli::fail(format!("nothing was stored: {failure}")),
+        Err(failure) => exit::fail(format!("nothing was stored: {failure}")),
     })
 }

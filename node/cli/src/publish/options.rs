@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::record_options::RecordOptions;
-use crate::{cli, nodes::NodesOptions, topic, when};
+use crate::{exit_codes, nodes::NodesOptions, topic, when};
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -24,7 +24,7 @@ use crate::{cli, nodes::NodesOptions, topic, when};
         "Examples:\n  wiber pub lobby hello there\n  seq 1000 | wiber pub numbers\n  \
          wiber pub pictures --whole --file cat.jpg --header content-type=image/jpeg\n  \
          wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n\n",
-        cli::exit_codes!("if every message was stored", "if a message failed or its result is unknown")
+        exit_codes!("if every message was stored", "if a message failed or its result is unknown")
     )
 )]
 pub(crate) struct PubOptions {

@@ -6,12 +6,12 @@ use clap::Subcommand;
 use wiber_client::TopicOp;
 
 use super::{TopicsOptions, change::Target, settings::SettingsOptions, show};
-use crate::{cli, topic};
+use crate::{exit, exit_codes, topic};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
     /// Create a topic with settings, to which the cluster's retention does not apply
-    #[command(after_help = cli::exit_codes!("if the topic exists with these settings", "if not"))]
+    #[command(after_help = exit_codes!("if the topic exists with these settings", "if not"))]
     Create {
         #[command(flatten)]
         settings: SettingsOptions,
@@ -22,7 +22,7 @@ pub(super) enum Action {
         target: Target,
     },
     /// Change the given settings of a topic. Lower bounds delete records at once
-    #[command(after_help = cli::exit_codes!("if the topic has these settings", "if not"))]
+    #[command(after_help = exit_codes!("if the topic has these settings", "if not"))]
     Set {
         #[command(flatten)]
         settings: SettingsOptions,
@@ -30,14 +30,14 @@ pub(super) enum Action {
         target: Target,
     },
     /// Show the counts and the settings of a topic
-    #[command(after_help = cli::exit_codes!("if the topic was shown", "if it does not exist or no node answered"))]
+    #[command(after_help = exit_codes!("if the topic was shown", "if it does not exist or no node answered"))]
     Show {
         /// The topic
         #[arg(value_parser = topic::topic_name)]
         topic: String,
     },
     /// Delete records of a topic, by default all
-    #[command(after_help = cli::exit_codes!("if the records are gone", "if not"))]
+    #[command(after_help = exit_codes!("if the records are gone", "if not"))]
     Purge {
         /// Delete only the records below this offset
         #[arg(long, value_name = "OFFSET")]
@@ -52,7 +52,7 @@ pub(super) enum Action {
         target: Target,
     },
     /// Delete a topic with its records, settings and consumer groups
-    #[command(after_help = cli::exit_codes!("if the topic is gone or never existed", "if not"))]
+    #[command(after_help = exit_codes!("if the topic is gone or never existed", "if not"))]
     Delete {
         /// Confirm the deletion, which cannot be undone
         #[arg(short, long)]
@@ -70,7 +70,7 @@ impl Action {
                 yes: false, target, ..
             }
             | Self::Delete { yes: false, target } => {
-                return cli::refuse(format!(
+                return exit::refuse(format!(
                     "this deletes records of {} for ever; add --yes to confirm",
                     target.topic
                 ));
@@ -90,7 +90,7 @@ impl Action {
             Self::Delete { target, .. } => (target, TopicOp::Delete),
         };
         if op == TopicOp::Set(Vec::new()) {
-            return cli::refuse("name at least one setting, such as --max-age 7d (see --help)");
+            return exit::refuse("name at least one setting, such as --max-age 7d (see --help)");
         }
         target.change(&op, options.json, &options.nodes)
     }

@@ -6,10 +6,10 @@ use clap::Args;
 use wiber_client::TopicOp;
 
 use super::change::Target;
-use crate::{cli, nodes::NodesOptions, topic};
+use crate::{exit_codes, nodes::NodesOptions, topic};
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = cli::exit_codes!("if the message was cancelled", "if it no longer waits or the result is unknown"))]
+#[command(after_help = exit_codes!("if the message was cancelled", "if it no longer waits or the result is unknown"))]
 pub(crate) struct CancelOptions {
     #[command(flatten)]
     target: Target,

@@ -9,7 +9,8 @@ use wiber_client::{Client, TopicChange, TopicError, TopicOp};
 use wiber_protocol::line::{Command, TopicCommand};
 
 use crate::{
-    cli, end::Interrupt, format::escaped, nodes::NodesOptions, output::print, publish::timeout, topic,
+    end::Interrupt, exit, format::escaped, nodes::NodesOptions, output::print, publish::timeout, runtime,
+    topic,
 };
 
 // The arguments of every change. clap would print a doc comment as the help of the command.
@@ -35,21 +36,21 @@ impl Target {
         });
         let nodes = match (command.write(&mut Vec::new()), nodes.resolve()) {
             (Ok(()), Ok(nodes)) => nodes,
-            (Err(error), _) => return cli::refuse(topic::in_words(error)),
-            (_, Err(error)) => return cli::refuse(format!("{error:#}")),
+            (Err(error), _) => return exit::refuse(topic::in_words(error)),
+            (_, Err(error)) => return exit::refuse(format!("{error:#}")),
         };
         let work = async {
             self.send(op, json, &topic::client(topic::leader_first(nodes).await))
                 .await
         };
-        cli::block_on(work).unwrap_or_else(|error| cli::fail(format!("{}: {error:#}", self.topic)))
+        runtime::block_on(work).unwrap_or_else(|error| exit::fail(format!("{}: {error:#}", self.topic)))
     }
 
     async fn send(&self, op: &TopicOp, json: bool, client: &Client) -> anyhow::Result<ExitCode> {
         let name = &self.topic;
         // Deleting an unknown topic succeeds, which would look as if the matching topics were gone.
         if *op == TopicOp::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
-            return Ok(cli::refuse(format!(
+            return Ok(exit::refuse(format!(
                 "`{name}` is a pattern; delete each topic by its name"
             )));
         }
@@ -58,7 +59,7 @@ impl Target {
         let again = format!("repeat the command with --id {id}");
         let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
         let removed = match interrupt.unless(client.change_topic(&change)).await {
-            None => return Ok(cli::interrupted(format!("the result is unknown; {again}"))),
+            None => return Ok(exit::interrupted(format!("the result is unknown; {again}"))),
             Some(Err(error @ TopicError::Unknown(_))) => bail!("{error}; {again}"),
             Some(result) => result?,
         };

@@ -6,14 +6,14 @@ use anyhow::Context as _;
 use wiber_client::{Discard, TopicDetails, TopicSettings};
 
 use super::TopicsOptions;
-use crate::{cli, format::escaped, output::print, topic, units};
+use crate::{exit, format::escaped, output::print, runtime, topic, units};
 
 pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
-        Err(error) => return cli::refuse(format!("{error:#}")),
+        Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    let shown = cli::block_on(async {
+    let shown = runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         let found = client.topic(name).await?;
         let topic =
@@ -25,7 +25,7 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
         };
         print(&(text + "\n"))
     });
-    shown.map_or_else(|error| cli::fail(format!("{error:#}")), |_| ExitCode::SUCCESS)
+    shown.map_or_else(|error| exit::fail(format!("{error:#}")), |_| ExitCode::SUCCESS)
 }
 
 fn line(name: &str, value: impl std::fmt::Display) -> String {

@@ -18,8 +18,8 @@ use tokio::{
 
 use super::{UpOptions, browser, setup};
 use crate::{
-    cli,
     end::{End, Interrupt},
+    exit,
     nodes::running::RunningCluster,
 };
 
@@ -67,7 +67,7 @@ pub(super) async fn run(
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
     let Some(status) = again.unless(child.wait()).await.transpose()? else {
-        return Ok(cli::interrupted("the gateway is still stopping the nodes"));
+        return Ok(exit::interrupted("the gateway is still stopping the nodes"));
     };
     relayed.transpose().context("cannot read the gateway's output")?;
     match status.code() {

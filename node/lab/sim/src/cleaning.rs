@@ -11,7 +11,7 @@ use wiber_protocol::{
 };
 use wiber_state::Job;
 
-use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, run::until};
+use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, wait::until};
 
 #[derive(Clone, Copy)]
 enum Step {

@@ -29,7 +29,6 @@ use tokio::{
 };
 use wiber_node::replica::Replica;
 
-pub use self::topics::{NEVER_MS, TOPICS_WITH_GAPS};
 use crate::{
     cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream,
     process::SimProcess, world::World,

@@ -18,8 +18,9 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    run::{PROGRESS, progress, until},
-    say, steady,
+    say,
+    steady::{self, progress},
+    wait::{PROGRESS, until},
 };
 
 /// Timeout for filling the disks. The clients publish until the log of at least one node reports that its disk is full.

@@ -16,8 +16,6 @@ use crate::{
     say,
 };
 
-/// The log's reserve in this scenario. It is small, so that a few hundred messages can use it up.
-pub(crate) const RESERVE_BYTES: u64 = 64 << 10;
 /// The timeout of each step.
 const STEP: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(50);

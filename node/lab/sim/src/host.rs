@@ -4,7 +4,7 @@ mod damage;
 mod life;
 
 pub(crate) use self::damage::Place;
-pub use self::life::{LAG_RECORDS, STATE_LIMITS};
+pub use self::life::LAG_RECORDS;
 
 use std::sync::{
     Arc,
@@ -35,10 +35,9 @@ use crate::{
     count::Count,
     dice::Dice,
     network::Network,
-    oracle::Cursor,
     process::{Death, SimProcess},
     say,
-    world::World,
+    world::{World, oracle::Cursor},
 };
 
 /// How long a node may take to stop by itself. After this time, its process is killed.

@@ -8,11 +8,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use crate::{
-    faults::Fault,
-    settings::{Nats, Settings},
-    stuck_follower::Cause,
-};
+use crate::settings::{Cause, Fault, Nats, Settings};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

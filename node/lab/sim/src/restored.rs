@@ -21,8 +21,8 @@ use crate::{
     cluster::Cluster,
     dice::Dice,
     host::{End, Host},
-    run::{PROGRESS, until},
     say,
+    wait::{PROGRESS, until},
     world::World,
 };
 

@@ -26,7 +26,10 @@ use crate::{
     network::Noise,
     process, restored, say,
     settings::Nats,
-    settle, stuck_follower,
+    settle,
+    steady::progress,
+    stuck_follower,
+    wait::{PROGRESS, until},
     world::World,
 };
 
@@ -36,9 +39,6 @@ pub const OPERATIONS: u64 = 500;
 const FAULTS: Duration = Duration::from_secs(10);
 /// How long healthy machines may take to form a cluster.
 const FORMING: Duration = Duration::from_secs(20);
-/// Timeout for a publish while a majority of the nodes is healthy.
-pub(crate) const PROGRESS: Duration = Duration::from_secs(20);
-const LOOK: Duration = Duration::from_millis(20);
 
 /// The settings of a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -339,18 +339,4 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     settle::run(cluster, clients, was_ahead).await;
-}
-
-/// Publishes through every node except `absent`, and waits until all messages are acknowledged.
-pub(crate) async fn progress(cluster: &Cluster, clients: &Clients, absent: Option<usize>) {
-    for host in (0..cluster.hosts.len()).filter(|host| Some(*host) != absent) {
-        clients.publish_through(host).await;
-        cluster.world.count(Count::Progress);
-    }
-}
-
-pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
-    while !holds() {
-        sleep(LOOK).await;
-    }
 }

@@ -1,15 +1,14 @@
 //! The settings of one simulation. They follow from the seed.
 
+mod fault;
+
 use std::time::Duration;
 
 use wiber_protocol::config::Retention;
-use wiber_state::WindowLimits;
+use wiber_state::{StateLimits, WindowLimits};
 
-use crate::{
-    dice::Dice,
-    faults::{self, Fault},
-    stuck_follower::Cause,
-};
+pub(crate) use self::fault::Fault;
+use crate::dice::Dice;
 
 /// How a simulation uses the NATS port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +102,7 @@ impl Settings {
 
 fn mixture(dice: &Dice) -> Vec<Fault> {
     let shares = |fault| std::iter::repeat_n(fault, dice.pick(&[0, 1, 1, 2, 4]));
-    let mixture: Vec<_> = faults::ALL.into_iter().flat_map(shares).collect();
+    let mixture: Vec<_> = fault::ALL.into_iter().flat_map(shares).collect();
     if mixture.is_empty() {
         vec![Fault::Crash]
     } else {
@@ -133,3 +132,21 @@ fn retention(dice: &Dice) -> Retention {
         max_bytes: by_bytes.then(|| dice.pick(&[1, 20_000, 60_000])),
     }
 }
+
+/// Why the follower cannot write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    FullDisk,
+    CutOff,
+}
+
+/// The log's reserve in [`Nats::FullWorkQueue`]. It is small, so that a few hundred messages can use it up.
+pub(crate) const SMALL_RESERVE_BYTES: u64 = 64 << 10;
+
+/// The size limits of an index segment. They are small, so that a simulation has many index segments and retention has
+/// something to delete.
+pub(crate) const STATE_LIMITS: StateLimits = StateLimits {
+    segment_bytes: 12 << 10,
+    segment_entries: 48,
+    window: WindowLimits::DEFAULT,
+};

@@ -9,7 +9,7 @@ use crate::{
     clients::Clients,
     cluster::Cluster,
     count::Count,
-    run::{PROGRESS, until},
+    wait::{PROGRESS, until},
 };
 
 /// How long healthy nodes may take until all have the same log.
@@ -160,7 +160,7 @@ async fn records_everywhere(cluster: &Cluster) {
         let process: Arc<dyn runtime::Process> = process;
         let read = runtime::spawn_in(&process, async move {
             for topic in &world.oracle().topics() {
-                crate::oracle::read_all(&world, &name, &replica, topic).await;
+                crate::world::oracle::read_all(&world, &name, &replica, topic).await;
             }
         });
         if read.await.is_err() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use wiber_node::leadership::Leader;
 
-use crate::{cluster::Cluster, run::PROGRESS};
+use crate::{clients::Clients, cluster::Cluster, count::Count, wait::PROGRESS};
 
 /// The time in which the effects of earlier faults end, such as suspicions and resets that are not noticed yet.
 const CALM: Duration = Duration::from_millis(500);
@@ -51,4 +51,12 @@ pub(crate) fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
         .iter()
         .all(|replica| follows(replica))
         .then_some((leader, term))
+}
+
+/// Publishes through every node except `absent`, and waits until all messages are acknowledged.
+pub(crate) async fn progress(cluster: &Cluster, clients: &Clients, absent: Option<usize>) {
+    for host in (0..cluster.hosts.len()).filter(|host| Some(*host) != absent) {
+        clients.publish_through(host).await;
+        cluster.world.count(Count::Progress);
+    }
 }

@@ -20,9 +20,10 @@ use crate::{
     count::Count,
     dice::Dice,
     host::Host,
-    run::{PROGRESS, until},
     say,
+    settings::Cause,
     steady::followed_by_all,
+    wait::{PROGRESS, until},
 };
 
 const PAUSE: Duration = Duration::from_millis(50);
@@ -30,13 +31,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const CALM: Duration = Duration::from_secs(1);
 /// The time for the follower to refuse NATS clients, and then for each consumer to deliver the messages.
 const BOUND: Duration = Duration::from_secs(10);
-
-/// Why the follower cannot write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    FullDisk,
-    CutOff,
-}
 
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
     let (world, dice) = (

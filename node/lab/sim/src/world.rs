@@ -1,5 +1,7 @@
 //! The state that all parts of a simulation share: time, trace, counters, oracle and the first failed check.
 
+pub mod oracle;
+
 use std::{
     fmt::{self, Write},
     sync::Arc,
@@ -11,8 +13,8 @@ use tokio::{sync::Notify, time::Instant};
 use crate::{
     count::{Count, Counters},
     mutants::Broken,
-    oracle::Oracle,
     settings::Settings,
+    world::oracle::Oracle,
 };
 
 /// The shared state of one simulation. All clones refer to the same state.

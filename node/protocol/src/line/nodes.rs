@@ -1,7 +1,11 @@
 //! The answer to `NODES`: `OK nodes <cluster id> <name>=<host>:<port>…`.
 
 use super::push_fmt;
-use crate::{address, config::NodeSpec, ids::ClusterId, status::MemberStatus};
+use crate::{
+    address::{self, NodeSpec},
+    ids::ClusterId,
+    status::MemberStatus,
+};
 
 /// The members of a cluster with their client addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]

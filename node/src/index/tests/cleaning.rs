@@ -12,9 +12,11 @@ use wiber_state::{DELETED_TOPIC_MS, Survey};
 
 use super::*;
 use crate::{
-    cleaning::{Plan, Round, decide},
     read::live::LiveReader,
-    timers,
+    upkeep::{
+        cleaning::{Plan, Round, decide},
+        timers,
+    },
 };
 
 struct Case {

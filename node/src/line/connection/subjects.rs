@@ -12,7 +12,9 @@ use wiber_protocol::{
 };
 
 use super::{PENDING_STEPS, Reader, Step};
-use crate::{platform::runtime, read::ReadIndexError, replica::Replica, security::SubjectUse, timers};
+use crate::{
+    platform::runtime, read::ReadIndexError, replica::Replica, security::SubjectUse, upkeep::timers,
+};
 
 /// A confirmation that this node is current holds for this long.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);

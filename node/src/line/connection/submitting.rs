@@ -19,7 +19,8 @@ use super::{
 use crate::{
     clock::Moment,
     leadership::Leader,
-    publish::{COMMIT_TIMEOUT, Forward, PublishResult, Stamper, Submission},
+    publish::{Forward, PublishResult, Stamper, Submission},
+    timings::COMMIT_TIMEOUT,
 };
 
 /// A batch is submitted when it reaches this number of records or bytes.

@@ -18,7 +18,8 @@ use super::{
 };
 use crate::{
     metrics::{count, count_many},
-    publish::{COMMIT_TIMEOUT, PublishResult},
+    publish::PublishResult,
+    timings::COMMIT_TIMEOUT,
     trace::record_lamports,
 };
 

@@ -16,11 +16,8 @@ use super::{
     JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target, working_leader,
 };
 use crate::{
-    line::MemoryBudget,
-    metrics::count,
-    nats::op::Message,
-    platform::runtime,
-    publish::{COMMIT_TIMEOUT, PublishResult},
+    line::MemoryBudget, metrics::count, nats::op::Message, platform::runtime, publish::PublishResult,
+    timings::COMMIT_TIMEOUT,
 };
 
 /// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.

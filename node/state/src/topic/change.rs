@@ -6,7 +6,7 @@ use wiber_protocol::{
 };
 
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
-use crate::{Row, Table, index_segment::Run};
+use crate::{Row, Table, extent::Run};
 
 /// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
 /// spans however large the topic is.

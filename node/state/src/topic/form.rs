@@ -17,7 +17,7 @@ use wiber_protocol::{
 use super::{SegmentRange, Span, Topic, push_tightly};
 use crate::{
     RunRange, SegmentMeta,
-    format_1::{SegmentTopic, TopicEnd},
+    extent::{SegmentTopic, TopicEnd},
 };
 
 const HAS_SETTINGS: u8 = 1;

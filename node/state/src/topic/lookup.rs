@@ -6,8 +6,8 @@
 
 use super::{Topic, push_tightly};
 use crate::{
-    index_segment::{Run, RunRange},
-    survey::{Home, weight},
+    extent::{Run, RunRange},
+    weight::{Home, weight},
 };
 
 /// The records of a topic in a sealed segment.

@@ -10,7 +10,7 @@ use wiber_protocol::pattern::Pattern;
 use super::Topic;
 use crate::{
     Row, Versions,
-    selection::{Filter, Stored},
+    filter::{Filter, Stored},
 };
 
 impl Topic {

@@ -4,24 +4,10 @@ use std::io;
 
 use super::Log;
 use crate::{
+    entry::Mark,
     reader::{FrameRange, find_end_of},
     segment::{Segment, position_of, segment_path},
 };
-
-/// A position in a log, with a hash over the entries up to it.
-///
-/// If two logs have the same `from` and the same `hash` at an index, they have the same entries from `from` up to this
-/// index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
-    pub index: u64,
-    pub term: u64,
-    /// The index of the first entry in `hash`. It is 0 unless the log was emptied, for example for a snapshot.
-    pub from: u64,
-    pub hash: u64,
-    /// The checksum of the entry at `index`. `None` if the entry was purged and only its mark is left.
-    pub entry_crc: Option<u32>,
-}
 
 impl Log {
     /// Returns the mark of the entry at `index`, or `None` if the entry is not on disk. The last purged entry may still

@@ -4,10 +4,9 @@ use std::path::Path;
 
 use super::{damaged, io};
 use crate::{
-    api::Stamp,
-    damage::Damage,
     disk::Disk,
-    error::OpenError,
+    entry::Stamp,
+    error::{Damage, OpenError},
     format::{FrameSeed, HeaderError, Mismatch, NEWEST_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::Gap,
     lost_tail::{LostTail, last_frame},

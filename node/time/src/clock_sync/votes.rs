@@ -2,37 +2,7 @@
 //! majority of the new voters.
 
 use super::{Bound, ClockSync};
-
-/// The voter sets that contain a node, one bit for each set. During a membership change there are two sets: the old
-/// voters and the new voters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Votes(u8);
-
-/// Maximum number of voter sets.
-const MAX_SETS: usize = 8;
-
-impl Votes {
-    /// `is_in` says for each voter set whether it contains the node.
-    pub fn of(is_in: impl IntoIterator<Item = bool>) -> Self {
-        let flags = is_in.into_iter().take(MAX_SETS).enumerate();
-        Self(flags.fold(0, |votes, (set, is_in)| votes | (u8::from(is_in) << set)))
-    }
-
-    pub fn is_voter(self) -> bool {
-        self.0 != 0
-    }
-
-    fn is_in(self, set: usize) -> bool {
-        self.0 >> set & 1 == 1
-    }
-}
-
-/// Outside a membership change there is only one voter set.
-impl From<bool> for Votes {
-    fn from(is_voter: bool) -> Self {
-        Self::of([is_voter])
-    }
-}
+use crate::peer::{MAX_SETS, Votes};
 
 /// How much a node's cluster time may differ from this node's cluster time.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use wiber_protocol::line::Reply;
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, oracle::Shown, say};
+use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
 /// If no record arrives for this long, the client disconnects and connects to a random node.
 const BORED: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use wiber_node::replica::Replica;
 use wiber_protocol::line::Reply;
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, oracle::Shown, say};
+use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
 pub(super) struct Historian {
     clients: Clients,

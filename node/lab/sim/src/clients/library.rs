@@ -21,8 +21,10 @@ use self::outside::SimulatedOutside;
 use super::{Clients, PATTERNS, TOPICS};
 use crate::{
     dice::Dice,
-    oracle::{Oracle, Publish},
-    world::World,
+    world::{
+        World,
+        oracle::{Oracle, Publish},
+    },
 };
 
 /// A simulated program with its own instance of the client library.

@@ -9,8 +9,8 @@ use super::{Clients, TIMEOUT, TOPICS, Wire};
 use crate::{
     count::Count,
     dice::Dice,
-    oracle::{HandOut, Shown},
     say,
+    world::oracle::{HandOut, Shown},
 };
 
 /// If no record arrives for this long, the member disconnects and connects to a random node.

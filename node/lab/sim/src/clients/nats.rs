@@ -20,9 +20,11 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    oracle::{Oracle, StreamMessage},
-    run::{PROGRESS, until},
-    world::World,
+    wait::{PROGRESS, until},
+    world::{
+        World,
+        oracle::{Oracle, StreamMessage},
+    },
 };
 
 pub(crate) const STREAM: &str = "EVENTS";

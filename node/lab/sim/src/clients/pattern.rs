@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use super::{Clients, TIMEOUT, Wire, topics::WITH_SETTINGS};
-use crate::{count::Count, dice::Dice, oracle::Shown, say};
+use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
 const BORED: Duration = Duration::from_secs(2);

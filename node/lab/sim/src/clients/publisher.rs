@@ -9,8 +9,8 @@ use super::{Clients, TIMEOUT, TOPICS, Wire};
 use crate::{
     count::Count,
     dice::Dice,
-    oracle::{Headers, Ids, Publish, Told},
     say,
+    world::oracle::{Headers, Ids, Publish, Told},
 };
 
 /// Maximum number of records that the client sends at once.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wiber_protocol::line::{ReadJson, Reply};
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, oracle::Shown, say};
+use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
 pub(super) struct Reader {
     clients: Clients,

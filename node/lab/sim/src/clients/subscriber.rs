@@ -6,7 +6,7 @@ use std::time::Duration;
 use wiber_protocol::line::{Ended, Reply};
 
 use super::{Clients, Wire};
-use crate::{count::Count, dice::Dice, oracle::Shown, say};
+use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
 const BORED: Duration = Duration::from_secs(2);

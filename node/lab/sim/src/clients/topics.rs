@@ -10,27 +10,11 @@ mod writer;
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::Clients;
+use crate::topic_names::{AGING, BARE, BOUNDED, CHAT, NEVER_MS, REUSED, TABLE, TOPICS_WITH_GAPS};
 
-/// Keeps the newest records of each key.
-const TABLE: &str = "own.set.table";
-/// Has `max_bytes` and `max_records`.
-const BOUNDED: &str = "own.set.bounded";
-/// Has `max_age`.
-const AGING: &str = "own.set.aging";
-/// Is deleted and created again, with and without settings.
-const REUSED: &str = "own.any.reused";
-/// Has no settings, so the cluster's retention applies.
-const BARE: &str = "own.any.bare";
-/// Keeps its few records for ever, so cleaning copies them again and again.
-const CHAT: &str = "dm:ada:bob";
-
-/// The topics of these clients. Only these topics have gaps.
-pub const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, BARE, CHAT];
 /// The pattern of the topics that always have settings.
 pub(super) const WITH_SETTINGS: &str = "own.set.*";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e.f", "two words"];
-/// A delay that is longer than any simulation.
-pub const NEVER_MS: u64 = 3_600_000;
 const WRITERS: u64 = 2;
 
 impl Clients {

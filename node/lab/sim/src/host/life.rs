@@ -21,11 +21,17 @@ use wiber_node::{
         runtime::{self, Process},
     },
 };
-use wiber_state::{StateLimits, WindowLimits};
+use wiber_state::StateLimits;
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 
 use super::{Host, Running};
-use crate::{count::Count, dice::Dice, disk::SimDisk, full_work_queue, network::Listening, settings::Nats};
+use crate::{
+    count::Count,
+    dice::Dice,
+    disk::SimDisk,
+    network::Listening,
+    settings::{Nats, SMALL_RESERVE_BYTES, STATE_LIMITS},
+};
 
 /// Size of a log segment. This size and `HOT_TAIL_BYTES` are small, so that even a short simulation has many segments,
 /// and some records are read from files instead of memory.
@@ -34,13 +40,6 @@ const HOT_TAIL_BYTES: usize = 8 << 10;
 /// The number of zero bytes that are written in advance at the end of a log segment. The number is small, so that a few
 /// flushes use these bytes up.
 const FILL_BYTES: u64 = 2 << 10;
-/// The size limits of an index segment. They are small, so that a simulation has many index segments and retention has
-/// something to delete.
-pub const STATE_LIMITS: StateLimits = StateLimits {
-    segment_bytes: 12 << 10,
-    segment_entries: 48,
-    window: WindowLimits::DEFAULT,
-};
 
 /// The node informs a subscriber that lags by more than this number of records. The number is small, so that this
 /// happens during a simulation.
@@ -145,7 +144,7 @@ impl Host {
             ..LogOptions::new(Stamp::default())
         };
         if self.is_watched.load(Relaxed) && self.world.settings().nats == Some(Nats::FullWorkQueue) {
-            options.reserve_bytes = full_work_queue::RESERVE_BYTES;
+            options.reserve_bytes = SMALL_RESERVE_BYTES;
         }
         options
     }

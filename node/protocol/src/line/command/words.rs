@@ -199,7 +199,7 @@ pub fn check_key(key: &str) -> Result<(), LineError> {
 
 /// Checks that `group` is a valid consumer-group name.
 pub fn check_group(group: &str) -> Result<(), LineError> {
-    check(crate::group_report::nats_consumer(group).is_none(), NATS_CONSUMER)?;
+    check(crate::group_op::nats_consumer(group).is_none(), NATS_CONSUMER)?;
     check(is_word(group, MAX_GROUP_BYTES), BAD_GROUP)
 }
 

@@ -9,8 +9,8 @@ use super::Program;
 use crate::{
     clients::TOPICS,
     count::Count,
-    oracle::{HandOut, Shown},
     say,
+    world::oracle::{HandOut, Shown},
 };
 
 const GROUP: &str = "lib";

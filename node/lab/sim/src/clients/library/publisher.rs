@@ -9,8 +9,8 @@ use super::Program;
 use crate::{
     clients::{TOPICS, publisher::body},
     count::Count,
-    oracle::{Headers, Ids, Publish, Told},
     say,
+    world::oracle::{Headers, Ids, Publish, Told},
 };
 
 /// Each ordered publish has fewer messages than this.

@@ -3,7 +3,7 @@
 use wiber_client::{Consistency, Read, ReadError, ReadFrom};
 
 use super::Program;
-use crate::{clients::TOPICS, count::Count, oracle::Shown, say};
+use crate::{clients::TOPICS, count::Count, say, world::oracle::Shown};
 
 /// The number that identifies this reader in its reports to the oracle. No other reader has it.
 const NUMBER: usize = 100;

@@ -13,8 +13,8 @@ use super::Program;
 use crate::{
     clients::Clients,
     count::Count,
-    oracle::{Headers, Ids, Publish, Shown},
     say,
+    world::oracle::{Headers, Ids, Publish, Shown},
 };
 
 const TOPIC: &str = "ask.lib";

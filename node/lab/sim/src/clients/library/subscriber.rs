@@ -5,7 +5,7 @@ use wiber_client::{Subscribe, SubscribeStart, Subscription, SubscriptionEvent};
 use wiber_protocol::pattern::Pattern;
 
 use super::Program;
-use crate::{count::Count, host::LAG_RECORDS, oracle::Shown, say};
+use crate::{count::Count, host::LAG_RECORDS, say, world::oracle::Shown};
 
 impl Program {
     async fn next(&self, subscription: &mut Subscription) -> SubscriptionEvent {

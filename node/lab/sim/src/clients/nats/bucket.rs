@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{BUCKET, KEYS, Program};
-use crate::{count::Count, oracle::StreamMessage, say};
+use crate::{count::Count, say, world::oracle::StreamMessage};
 
 /// The errors of `JetStream` for a subject without a message, and for a failed compare-and-set.
 const NO_MESSAGE: u64 = 10_037;

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::time::sleep;
 
 use super::Program;
-use crate::{count::Count, oracle::StreamMessage, say};
+use crate::{count::Count, say, world::oracle::StreamMessage};
 
 /// The error of `JetStream` for a full disk.
 const DISK_FULL: u64 = 10_077;

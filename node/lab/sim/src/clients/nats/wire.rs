@@ -12,7 +12,7 @@ use crate::{
     clients::TIMEOUT,
     cluster::Cluster,
     network::ClientStream,
-    oracle::{Delivered, StreamMessage},
+    world::oracle::{Delivered, StreamMessage},
 };
 
 pub(crate) struct Conn {

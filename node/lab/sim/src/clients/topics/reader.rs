@@ -7,8 +7,8 @@ use crate::{
     clients::{Clients, TIMEOUT},
     count::Count,
     dice::Dice,
-    oracle::{Page, Query},
     say,
+    world::oracle::{Page, Query},
 };
 
 pub(super) struct KeyReader {

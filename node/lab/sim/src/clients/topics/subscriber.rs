@@ -12,8 +12,8 @@ use crate::{
     clients::{Clients, Wire},
     count::Count,
     dice::Dice,
-    oracle::{Page, Query},
     say,
+    world::oracle::{Page, Query},
 };
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.

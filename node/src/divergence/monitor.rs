@@ -10,13 +10,16 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-use super::{
-    Agreement, Comparison, Conclusion, Histories, can_compare,
-    compare::{NO_HASH, between, from_message, is_same},
-    report,
-    standing::{Standing, standing},
+use super::report;
+use crate::{
+    history::{
+        Agreement, Comparison, Conclusion, Histories, can_compare,
+        compare::{NO_HASH, between, from_message, is_same},
+        standing::{Standing, standing},
+    },
+    replica::Replica,
+    rpc::link::Link,
 };
-use crate::{replica::Replica, rpc::link::Link};
 
 /// The interval of the comparisons on an open connection. Each one is a single small request.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use wiber_protocol::line::RecordDetails;
 
 use super::{Stored, Topic};
-use crate::{oracle::Oracle, world::World};
+use crate::world::{World, oracle::Oracle};
 
 /// The records that a client asked for.
 #[derive(Clone, Copy, Debug)]

@@ -12,12 +12,14 @@ use wiber_protocol::{
 use super::Topic;
 use crate::{
     count::Count,
-    oracle::{Inner, Oracle},
-    world::World,
+    world::{
+        World,
+        oracle::{Inner, Oracle},
+    },
 };
 
 #[derive(Default)]
-pub(in crate::oracle) struct Requests {
+pub(in crate::world::oracle) struct Requests {
     /// By the id of the first record.
     asked: BTreeMap<String, Request>,
     /// Answers that the oracle has not confirmed yet: the node, the id of the request, and the lines.
@@ -62,12 +64,12 @@ impl Oracle {
 }
 
 impl Requests {
-    pub(in crate::oracle) fn contains(&self, id: &str) -> bool {
+    pub(in crate::world::oracle) fn contains(&self, id: &str) -> bool {
         self.asked.contains_key(id)
     }
 
     /// Checks the answers. The oracle must know all entries that any node has applied.
-    pub(in crate::oracle) fn judge(&mut self, world: &World) {
+    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
         for (who, id, lines) in self.unproven.drain(..) {
             world.count(Count::AnswerAsModel);
             if lines[0].starts_with("ERR id_expired") {
@@ -85,7 +87,7 @@ impl Requests {
 
 impl Inner {
     /// Applies a committed request.
-    pub(in crate::oracle) fn request(&mut self, world: &World, at: LogId, records: &[Record]) {
+    pub(in crate::world::oracle) fn request(&mut self, world: &World, at: LogId, records: &[Record]) {
         let first = &records[0];
         if first.extras().releases.is_some() {
             return self.release(world, at, first);

@@ -3,11 +3,13 @@
 
 use wiber_protocol::ids::RaftId;
 
-use super::{
-    Histories,
-    standing::{Conflict, Standing},
+use crate::{
+    history::{
+        Histories,
+        standing::{Conflict, Standing},
+    },
+    replica::Replica,
 };
-use crate::replica::Replica;
 
 /// Maximum number of topics in a report. Further topics are only counted.
 const MAX_TOPICS: usize = 10;

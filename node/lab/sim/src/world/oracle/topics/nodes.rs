@@ -6,11 +6,13 @@ use wiber_state::State;
 
 use super::Topic;
 use crate::{
-    clients::NEVER_MS,
     count::Count,
-    host::STATE_LIMITS,
-    oracle::{Inner, Oracle},
-    world::World,
+    settings::STATE_LIMITS,
+    topic_names::NEVER_MS,
+    world::{
+        World,
+        oracle::{Inner, Oracle},
+    },
 };
 
 /// More than the size of a record in the log, without its body.
@@ -18,7 +20,13 @@ const RECORD_BYTES: u64 = 128;
 
 impl Inner {
     /// Compares the topics of a node that has applied the log entry `index`.
-    pub(in crate::oracle) fn compare_topics(&self, world: &World, who: &str, state: &State, index: u64) {
+    pub(in crate::world::oracle) fn compare_topics(
+        &self,
+        world: &World,
+        who: &str,
+        state: &State,
+        index: u64,
+    ) {
         world.count(Count::TopicState);
         for name in self.log.model.versions.keys() {
             let (model, topic) = (self.log.model.at(name, index), state.topics.existing(name));

@@ -17,7 +17,7 @@ use wiber_protocol::{
 use wiber_storage::StoredEntry;
 
 use super::{Oracle, Shown, topics::Topics};
-use crate::{clients::TOPICS_WITH_GAPS, count::Count, world::World};
+use crate::{count::Count, topic_names::TOPICS_WITH_GAPS, world::World};
 
 /// Maximum number of bytes in one read from a node's log.
 const READ_BYTES: usize = 1 << 20;

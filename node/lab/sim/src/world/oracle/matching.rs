@@ -3,7 +3,7 @@
 use wiber_protocol::{line::RecordLine, pattern::Pattern};
 
 use super::{Inner, Oracle};
-use crate::{host::STATE_LIMITS, world::World};
+use crate::{settings::STATE_LIMITS, world::World};
 
 /// Two records that a pattern subscriber received one after the other. `after` and `until` are their Lamport times.
 pub(super) struct Step {

@@ -9,8 +9,9 @@ use wiber_protocol::{
 };
 use wiber_state::mutant::{self, Mutant};
 
-use super::{can_compare, monitor};
+use super::monitor;
 use crate::{
+    history::can_compare,
     raft::{APPEND_BYTES, LogStore, PeerCheck as _},
     replica::Replica,
 };

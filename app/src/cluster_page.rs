@@ -1,0 +1,165 @@
+//! The Cluster page: a headline with the state of the cluster, the log of every node on one shared scale, the list of
+//! cluster events, a conversation, the timeline and the terminals.
+
+mod dock;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_query_map;
+
+use self::dock::dock;
+use crate::{
+    cluster::{
+        controls::ClusterControls,
+        event_list::EventList,
+        facts::Facts,
+        figure::{FigureAxis, how_to_read},
+        members::Members,
+        row::NodeRow,
+        scales::{ClockAxis, LatencyAxis},
+        spark::Spark,
+    },
+    conversation::{Conversation, OpenConversation},
+    lazy,
+    live::use_live,
+    pages,
+    prefix::prefixed,
+    reactive::{each_name, memo},
+    ui::headline::{Clauses, Headline, separator},
+};
+
+#[component]
+pub fn ClusterPage() -> impl IntoView {
+    let facts = Facts::of(use_live());
+    provide_context(OpenConversation::default());
+    let query = use_query_map();
+    let on_tour = memo(move || query.with(|query| query.get_str("tour").is_some()));
+    let title = memo(move || {
+        facts
+            .headline
+            .with(|headline| format!("{} · Wiber", headline.plain_text()))
+    });
+    view! {
+        <Title text=crate::ui::title_text(move || title.get()) />
+        <div class="cluster-page" class:on-tour=on_tour>
+            <div class="cluster-stage">
+                <Lede facts />
+                {tour(on_tour)}
+                <TheLog facts />
+                <div class="two">
+                    <EventList />
+                    {view! { <Conversation /> }.into_any()}
+                </div>
+            </div>
+        </div>
+        {dock("timeline", |near| lazy::when(lazy::DockedTimeline, near))}
+        {dock("terminals", |near| lazy::when(lazy::DockedTerminals, near))}
+    }
+    .into_any()
+}
+
+/// The place of the tour. The server renders it empty, so that nothing moves when the tour arrives.
+fn tour(on_tour: Memo<bool>) -> AnyView {
+    view! {
+        <section class="tour" aria-label="The tour">
+            <p class="tour-head"><i>"The tour"</i><a class="word" href=prefixed("/")>"leave"</a></p>
+            <p class="tour-unavailable">"The tour needs JavaScript."</p>
+            {lazy::when(lazy::Tour, on_tour)}
+        </section>
+    }
+    .into_any()
+}
+
+#[component]
+fn TheLog(facts: Facts) -> impl IntoView {
+    let live = use_live();
+    let ids = memo(move || live.node_ids());
+    view! {
+        <section class="the-log" aria-labelledby="the-log">
+            <div class="title">
+                <h2 id="the-log">"The log"</h2>
+                {how_to_read(facts.axis)}
+            </div>
+            <div class="set figure" class:hurried=move || facts.moves_too_fast.get()>
+                <div class="row axis-row">
+                    <div class="who"></div>
+                    <div class="figure-cell">
+                        <FigureAxis axis=facts.axis />
+                    </div>
+                    <ClockAxis />
+                    <LatencyAxis />
+                </div>
+                {each_name(ids, move |id| view! { <NodeRow id facts /> }.into_any())}
+            </div>
+            <Warnings facts />
+            <Members facts />
+        </section>
+    }
+    .into_any()
+}
+
+/// The headline, its explanation, and the buttons that start and stop the cluster.
+#[component]
+fn Lede(facts: Facts) -> impl IntoView {
+    let headline = facts.headline;
+    let commit_rate = memo(move || headline.with(|headline| headline.commit_rate.clone()));
+    let explanation = memo(move || headline.with(|headline| headline.explanation.clone()));
+    let spoken = memo(move || headline.with(Headline::plain_text));
+    view! {
+        <div class="lede">
+            <h1>
+                <Clauses headline />
+                <span class="pulse" class:absent=move || commit_rate.get().is_none()>
+                    {separator()}
+                    <span class="nw">{commit_rate}</span>
+                    <Spark />
+                </span>
+            </h1>
+            <ClusterControls facts />
+            <p class="gloss">
+                {each_name(facts.slow_disks, |id| trouble(pages::node(&id), format!("{id}’s disk is slow.")))}
+                {each_name(facts.outvoted, |id| trouble(prefixed("/time"), format!("{id}’s clock is wrong.")))}
+                {explanation}
+            </p>
+            <p class="tour-invite needs-wasm"><i>"New here? "</i><a href=prefixed("/?tour=1")>"Take the tour"</a></p>
+            <p class="vh" role="status">{spoken}</p>
+        </div>
+    }
+    .into_any()
+}
+
+fn trouble(href: String, text: String) -> AnyView {
+    view! { <a class="alarm" href=href>{text}</a> }.into_any()
+}
+
+/// Why running nodes take no part in the cluster, and then the warnings of the live members: differences between the
+/// configuration and the committed membership, and full disks.
+#[component]
+fn Warnings(facts: Facts) -> impl IntoView {
+    let live = use_live();
+    let warnings = memo(move || {
+        let nodes = live.nodes();
+        let statuses = nodes
+            .iter()
+            .filter(|node| node.live)
+            .filter_map(|node| node.status.as_ref());
+        let mut warnings: Vec<String> = facts.members.with(|members| {
+            let no_part = statuses.filter_map(|status| members.why_no_part(status));
+            no_part.collect()
+        });
+        for node in nodes.iter().filter(|node| node.takes_part()) {
+            for warning in node.status.iter().flat_map(|status| &status.warnings) {
+                if !warnings.contains(warning) {
+                    warnings.push(warning.clone());
+                }
+            }
+        }
+        warnings
+    });
+    view! {
+        <ul class="warnings small" hidden=move || warnings.with(Vec::is_empty)>
+            {each_name(warnings, |warning| view! { <li><b class="alarm">"! "</b>{warning}</li> }.into_any())}
+        </ul>
+    }
+    .into_any()
+}

@@ -1,0 +1,25 @@
+//! What the clients of topics with settings and the oracle agree on.
+
+/// Keeps the newest records of each key.
+pub(crate) const TABLE: &str = "own.set.table";
+
+/// Has `max_bytes` and `max_records`.
+pub(crate) const BOUNDED: &str = "own.set.bounded";
+
+/// Has `max_age`.
+pub(crate) const AGING: &str = "own.set.aging";
+
+/// Is deleted and created again, with and without settings.
+pub(crate) const REUSED: &str = "own.any.reused";
+
+/// Has no settings, so the cluster's retention applies.
+pub(crate) const BARE: &str = "own.any.bare";
+
+/// Keeps its few records for ever, so cleaning copies them again and again.
+pub(crate) const CHAT: &str = "dm:ada:bob";
+
+/// The topics of these clients. Only these topics have gaps.
+pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, BARE, CHAT];
+
+/// A delay that is longer than any simulation.
+pub(crate) const NEVER_MS: u64 = 3_600_000;

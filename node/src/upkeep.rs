@@ -1,0 +1,7 @@
+//! The regular tasks that keep the log in order. Most of them work only while this node leads.
+
+pub(crate) mod cleaning;
+pub(crate) mod disk_space;
+pub(crate) mod log_format;
+pub(crate) mod retention;
+pub(crate) mod timers;

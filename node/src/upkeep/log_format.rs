@@ -1,0 +1,55 @@
+//! Gives a new log the newest format, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
+
+use std::{sync::Arc, time::Duration};
+
+use wiber_protocol::upkeep::{ClusterLimits, Upkeep};
+
+use crate::{leadership::Leader, replica::Replica};
+
+/// How often the limits are checked.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// For this long after the start, a new log is checked more often, so that it hardly ever shows an older format.
+const FOUNDING: Duration = Duration::from_secs(5);
+
+const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
+
+/// Commits the configured limits whenever this node leads and the log has other limits. Logs each limit that is
+/// nearly reached. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let format = &replica.log_format;
+    let mut warned = Vec::new();
+    loop {
+        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING;
+        replica
+            .await_period(if is_founding { FOUNDING_PERIOD } else { PERIOD })
+            .await;
+        let warnings = format.warnings();
+        for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
+            tracing::warn!(target: "node", "{warning}");
+        }
+        warned = warnings.into_iter().map(|(name, _)| name).collect();
+        let Leader::Own { term } = replica.leader() else {
+            continue;
+        };
+        let limits = replica.state.read().cluster_limits();
+        let wanted = format.standing_demand();
+        if format.current() < wanted {
+            format.switch(term, wanted).await;
+        } else if format.is_format_2()
+            && limits != format.configured
+            && format.commit(Upkeep::Limits(format.configured), term).await
+        {
+            let ClusterLimits {
+                topics,
+                tracked_records,
+                delayed_records,
+            } = format.configured;
+            tracing::info!(
+                target: "node",
+                "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \
+                 records, {delayed_records} delayed records"
+            );
+        }
+    }
+}

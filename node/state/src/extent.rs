@@ -1,0 +1,47 @@
+//! What an index segment covers: of the log, and of each topic.
+
+use std::sync::Arc;
+
+use wiber_protocol::ids::LogId;
+
+/// The records of one topic in one log entry. Their offsets are consecutive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub base_offset: u64,
+    pub log_index: u64,
+}
+
+/// The range of log entries that an index segment covers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentMeta {
+    pub first_index: u64,
+    pub last: LogId,
+    /// The total size of the encoded entries.
+    pub bytes: u64,
+    /// The weight of all records in the entries, see [`super::Survey`].
+    pub weight: u64,
+    /// The replicated clock after the last entry, in milliseconds.
+    pub clock_ms: u64,
+}
+
+/// A topic's rows in the table `runs` of a sealed segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunRange {
+    pub first: u32,
+    pub count: u32,
+}
+
+/// The newest record of a topic: its offset, and the index of the log entry that contains it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct TopicEnd {
+    pub name: Arc<str>,
+    pub high_watermark: u64,
+    pub last_log_index: u64,
+}
+
+/// The records of one topic in an index segment.
+pub(super) struct SegmentTopic {
+    pub base_offset: u64,
+    pub bytes: u32,
+    pub runs: RunRange,
+}

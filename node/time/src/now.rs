@@ -1,0 +1,33 @@
+//! The time of this machine, as the caller has read it.
+
+use crate::MS;
+
+/// If the wall clock and the monotonic clock drift apart by more than this plus a tenth of the elapsed time, somebody
+/// has set the wall clock.
+const SET_NS: i64 = MS;
+
+/// A reading of both clocks of this machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Now {
+    pub mono_ns: i64,
+    pub wall_ns: i64,
+    /// Maximum time between the readings of the two clocks.
+    pub reading_ns: i64,
+    /// The offset that fault injection added to the wall clock.
+    pub injected_ns: i64,
+}
+
+impl Now {
+    pub fn wall_ahead_ns(&self) -> i64 {
+        self.wall_ns.saturating_sub(self.mono_ns)
+    }
+
+    /// Returns whether both clocks have advanced by about the same amount since `before`. A time service may cause
+    /// small differences.
+    pub fn is_in_step_with(&self, before: &Self) -> bool {
+        let moved_ns = self.wall_ahead_ns().saturating_sub(before.wall_ahead_ns());
+        let passed_ns = self.mono_ns.saturating_sub(before.mono_ns).max(0);
+        let read_ns = self.reading_ns.saturating_add(before.reading_ns);
+        moved_ns.saturating_abs() <= (SET_NS + passed_ns / 10).saturating_add(read_ns)
+    }
+}
