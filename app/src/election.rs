@@ -15,6 +15,7 @@ use self::{
 };
 use crate::{
     live::use_live,
+    markup::shown,
     message::{
         ink::lasting,
         links::{self, link},
@@ -142,17 +143,17 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
                     <p class="small q">"The technical name of this step: "<i>{text(|step| step.jargon.clone())}</i></p>
                 </div>
             </div>
-            <div class="replay-stage" aria-hidden="true" inner_html=text(stage::draw)></div>
+            <div class="replay-stage" aria-hidden="true" inner_html=shown(move || step.with(stage::draw))></div>
         </section>
     }
     .into_any()
 }
 
 fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
-    let figure = derived(move || {
+    let figure = move || {
         // The story must be read first: see `Player::position`.
         fan::draw(&story.get(), player.current.get(), player.dwell_ms.get())
-    });
+    };
     let key = explained_text(
         "A thick line is the [leader], a thin one a [follower], a dashed one a [candidate]. A diamond is a [vote] in this \
          [term]. A cross is a request that was not answered in time.",
@@ -171,7 +172,7 @@ fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
                 <p>"Above, each step has the same width. Below is when it really happened."</p>
             </div>
             <div class="set replay-fan">
-                <div aria-hidden="true" inner_html=figure></div>
+                <div aria-hidden="true" inner_html=shown(figure)></div>
                 <nav aria-label="Steps">{player.step_links()}</nav>
             </div>
             <p class="way-key small q">{key}</p>

@@ -28,6 +28,7 @@ pub use self::{
     states::{squares, states},
 };
 use crate::{
+    markup::Markup,
     reactive::memo,
     rest::{self, Loaded, Refresh, encoded},
 };
@@ -109,6 +110,13 @@ impl Group {
         read: impl Fn(&TopicGroups, &GroupReport) -> String + Send + Sync + 'static,
     ) -> Memo<String> {
         memo(move || self.read(&read))
+    }
+
+    fn drawn(
+        self,
+        draw: impl Fn(&TopicGroups, &GroupReport) -> Markup + Send + Sync + 'static,
+    ) -> Memo<Markup> {
+        memo(move || self.read(&draw))
     }
 
     fn is_nats(self) -> bool {

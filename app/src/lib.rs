@@ -30,6 +30,7 @@ pub mod invariants;
 pub mod keys;
 pub mod lazy;
 pub mod live;
+pub mod markup;
 pub mod message;
 pub mod node;
 pub mod pages;

@@ -17,6 +17,7 @@ use self::{
 use crate::{
     group::parts::parameter,
     live::use_live,
+    markup::shown,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
@@ -169,7 +170,7 @@ fn where_the_time_went(way: Memo<MessageWay>) -> AnyView {
                 <p>"The message waited for the strong steps. The faint steps ran in parallel."</p>
                 <p class="end">{derived(move || way.with(texts::sum).unwrap_or_default())}</p>
             </div>
-            <div class="set" inner_html=derived(move || way.with(figure::draw))></div>
+            <div class="set" inner_html=shown(move || way.with(figure::draw))></div>
             <p class="way-key small q">
                 <b>{derived(move || way.read().notes.join(" "))}</b>" "{key}
             </p>

@@ -16,6 +16,7 @@ pub use self::report::{ActivityReport, NodeActivity, SECONDS_KEPT};
 use crate::{
     cluster::{controls::NodeControls, facts::Facts, icons::state_icon},
     live::{Live, use_live},
+    markup::{Markup, shown},
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
     terminal::terminal_of,
@@ -135,7 +136,7 @@ fn details(page: Page, id: String) -> AnyView {
         .into_any();
     let publish = "From receiving a message to its OK, on the same scale.".into_any();
     view! {
-        <ul class="node-rates small" inner_html=rates></ul>
+        <ul class="node-rates small" inner_html=shown(move || rates.get())></ul>
         <ErrorNote error=page.activity.error.into() />
         <div class="halves">
             {section("Whose disk is slow?", flush, multiples(page, Measure::Flush))}
@@ -156,7 +157,7 @@ fn multiples(page: Page, measure: Measure) -> AnyView {
             .collect::<Vec<_>>()
     });
     let html = memo(move || charts::multiples(measure, &panels.get(), page.activity.value.read().as_ref()));
-    view! { <div class="multiples" inner_html=html></div> }.into_any()
+    view! { <div class="multiples" inner_html=shown(move || html.get())></div> }.into_any()
 }
 
 fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
@@ -169,8 +170,9 @@ fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
     .into_any()
 }
 
-/// Renders a table from the escaped HTML of each row's cells. Unchanged rows keep their focus and selection.
-fn table(class: &'static str, columns: &[(&'static str, Option<Word>)], rows: Memo<Vec<String>>) -> AnyView {
+/// Renders a table from the markup of each row's cells. Unchanged rows keep their focus and selection.
+fn table(class: &'static str, columns: &[(&'static str, Option<Word>)], rows: Memo<Vec<Markup>>) -> AnyView {
+    let row = |cells: Markup| view! { <tr inner_html=shown(move || cells.clone())></tr> };
     let heads = columns.iter().map(|&(text, word)| {
         view! { <th scope="col">{word.map_or_else(|| text.into_any(), |word| explained(word, text))}</th> }
     });
@@ -178,7 +180,7 @@ fn table(class: &'static str, columns: &[(&'static str, Option<Word>)], rows: Me
     view! {
         <table class=class hidden=memo(move || rows.read().is_empty())>
             <thead><tr>{heads}</tr></thead>
-            <tbody>{each_name(rows, |cells| view! { <tr inner_html=cells></tr> }.into_any())}</tbody>
+            <tbody><For each=move || rows.get() key=Markup::clone children=row /></tbody>
         </table>
     }
     .into_any()

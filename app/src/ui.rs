@@ -9,21 +9,6 @@ use leptos::{prelude::*, text_prop::TextProp};
 
 use crate::{api::ApiError, reactive::derived};
 
-/// Escapes `text` for HTML content or an attribute in double quotes.
-pub fn escaped(text: &str) -> String {
-    let mut html = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            '&' => html.push_str("&amp;"),
-            '<' => html.push_str("&lt;"),
-            '>' => html.push_str("&gt;"),
-            '"' => html.push_str("&quot;"),
-            _ => html.push(char),
-        }
-    }
-    html
-}
-
 /// Formats `x` as a CSS percentage with two decimals.
 pub fn percent(x: f64) -> String {
     format!("{x:.2}%")

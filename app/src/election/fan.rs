@@ -1,10 +1,13 @@
 //! Draws all steps of an election with equal widths, and a line from each to its place in real time.
 
 use super::{
-    stage::{CROSS, arrow_colour, look},
+    stage::{arrow_colour, cross, look},
     story::ElectionStory,
 };
-use crate::message::ink::{Ink, TimeScale, lasting, real};
+use crate::{
+    markup::{Markup, markup},
+    message::ink::{Ink, TimeScale, lasting, real},
+};
 
 const FAN_HEIGHT: f64 = 50.0;
 
@@ -14,20 +17,19 @@ fn lane_y(place: usize) -> f64 {
 
 /// Draws the figure with the step at `current` selected. While the replay plays, `dwell_ms` is the time for which that
 /// step stays.
-pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>) -> String {
+pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>) -> Markup {
     let Some(now) = story.steps.get(current) else {
-        return String::new();
+        return Markup::default();
     };
     let width = 100.0 / real(story.steps.len());
     let top = lane_y(now.nodes.len()) - 12.0;
     let axis_y = top + FAN_HEIGHT;
     let mut ink = Ink::default();
-    write!(ink, r#"<svg height="{}">"#, axis_y + 46.0);
+    ink.push(&markup!(r#"<svg height="{}">"#, axis_y + 46.0));
     ink.arrow_heads(&["leader", "candidate"]);
-    write!(
-        ink,
-        r#"<rect class="chosen" x="{:.2}%" width="{width:.2}%" height="{top}"/>"#,
-        width * real(current)
+    ink.push(
+        &markup!(r#"<rect class="chosen" x="{:.2}%" width="{width:.2}%" height="{top}"/>"#,
+        width * real(current); width, top),
     );
     for (place, node) in now.nodes.iter().enumerate() {
         ink.text(
@@ -37,32 +39,25 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
         );
     }
     for column in 0..story.steps.len() {
-        write!(
-            ink,
+        ink.push(&markup!(
             r#"<g class="{}">"#,
             if column > current { "ahead" } else { "" }
-        );
+        ));
         lanes(&mut ink, story, column, width);
-        write!(ink, "</g>");
+        ink.push(&markup!("</g>"));
     }
     let scale = TimeScale {
         end_us: story.took_us,
         left: width / 2.0,
         right: 86.0,
     };
-    write!(
-        ink,
-        r#"<svg class="rays" y="{top}" height="{FAN_HEIGHT}" viewBox="0 0 100 2" preserveAspectRatio="none">"#
-    );
+    ink.push(&markup!(r#"<svg class="rays" y="{top}" height="{FAN_HEIGHT}" viewBox="0 0 100 2" preserveAspectRatio="none">"#; top, FAN_HEIGHT));
     for (column, step) in story.steps.iter().enumerate() {
         let (from, to) = (width * (real(column) + 0.5), scale.x(step.at_us));
         let class = if column == current { "strong" } else { "" };
-        write!(
-            ink,
-            r#"<path class="{class}" d="M{from:.2} 0C{from:.2} 1 {to:.2} 1 {to:.2} 2"/>"#
-        );
+        ink.push(&markup!(r#"<path class="{class}" d="M{from:.2} 0C{from:.2} 1 {to:.2} 1 {to:.2} 2"/>"#; class, from, to));
     }
-    write!(ink, "</svg>");
+    ink.push(&markup!("</svg>"));
     real_time(&mut ink, story, scale, axis_y);
     let from = scale.x(now.at_us);
     let to = story
@@ -71,10 +66,9 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
         .map_or(from, |next| scale.x(next.at_us));
     let motion =
         dwell_ms.map(|ms| format!("--to:{:.2}%;animation:replay-hand {ms}ms linear both", to - from));
-    write!(
-        ink,
-        r#"</svg><i class="hand" style="left:{from:.2}%;top:{axis_y}px;{}"></i>"#,
-        motion.unwrap_or_default()
+    ink.push(
+        &markup!(r#"</svg><i class="hand" style="left:{from:.2}%;top:{axis_y}px;{}"></i>"#,
+        motion.unwrap_or_default(); from, axis_y),
     );
     ink.0
 }
@@ -90,7 +84,11 @@ fn lanes(ink: &mut Ink, story: &ElectionStory, column: usize, width: f64) {
             .checked_sub(1)
             .and_then(|before| story.steps[before].nodes.get(place));
         if node.voted_for.is_some() && before.is_none_or(|before| before.voted_for.is_none()) {
-            ink.shape("candidate", (x(0.25), y), r#"<path d="M0 -6l6 6l-6 6l-6 -6z"/>"#);
+            ink.shape(
+                "candidate",
+                (x(0.25), y),
+                &markup!(r#"<path d="M0 -6l6 6l-6 6l-6 -6z"/>"#),
+            );
         }
     }
     for arrow in &step.arrows {
@@ -102,7 +100,7 @@ fn lanes(ink: &mut Ink, story: &ElectionStory, column: usize, width: f64) {
         };
         ink.arrow(arrow_colour(step), (x(0.25), from), end);
         if arrow.lost {
-            ink.shape("hollow alarm", end, CROSS);
+            ink.shape("hollow alarm", end, &cross());
         }
     }
 }

@@ -4,13 +4,16 @@ use std::f64::consts::TAU;
 
 use super::story::{ElectionRole as Role, ElectionStep};
 use crate::{
+    markup::{Markup, markup},
     message::ink::{Ink, Point, real},
     words::grouped,
 };
 
 const WIDTH: f64 = 460.0;
 const MIDDLE_Y: f64 = 226.0;
-pub(super) const CROSS: &str = r#"<path d="M-4 -4l8 8m0 -8l-8 8"/>"#;
+pub(super) fn cross() -> Markup {
+    markup!(r#"<path d="M-4 -4l8 8m0 -8l-8 8"/>"#)
+}
 
 /// Returns the CSS class and the words for a role.
 pub(super) fn look(role: Role) -> (&'static str, &'static str) {
@@ -35,7 +38,7 @@ fn point(x: f64, y: f64) -> Point {
     (50.0 + x / WIDTH * 100.0, y)
 }
 
-pub(super) fn draw(step: &ElectionStep) -> String {
+pub(super) fn draw(step: &ElectionStep) -> Markup {
     let count = step.nodes.len();
     let radius = if count > 5 { 34.0 } else { 42.0 };
     let centre = |id: &str| {
@@ -51,7 +54,7 @@ pub(super) fn draw(step: &ElectionStep) -> String {
         + radius
         + 46.0;
     let mut ink = Ink::default();
-    write!(ink, r#"<svg viewBox="0 0 {WIDTH} {height:.0}">"#);
+    ink.push(&markup!(r#"<svg viewBox="0 0 {WIDTH} {height:.0}">"#; WIDTH, height));
     for arrow in &step.arrows {
         let (from, to) = (centre(&arrow.from), centre(&arrow.to));
         let along = |share: f64| point(from.0 + (to.0 - from.0) * share, from.1 + (to.1 - from.1) * share);
@@ -59,7 +62,7 @@ pub(super) fn draw(step: &ElectionStep) -> String {
         let end = along(if arrow.lost { 0.6 } else { 1.0 - gap });
         ink.arrow(arrow_colour(step), along(gap), end);
         if arrow.lost {
-            ink.shape("hollow alarm", along(0.63), CROSS);
+            ink.shape("hollow alarm", along(0.63), &cross());
         }
     }
     for node in &step.nodes {
@@ -67,7 +70,7 @@ pub(super) fn draw(step: &ElectionStep) -> String {
         ink.shape(
             &format!("hollow life {colour}"),
             point(x, y),
-            &format!(r#"<circle r="{radius}"/>"#),
+            &markup!(r#"<circle r="{radius}"/>"#; radius),
         );
         ink.text(&format!("named {colour}"), point(x, y + 1.0), &node.id);
         if let Some(term) = node.term {
@@ -95,7 +98,8 @@ pub(super) fn draw(step: &ElectionStep) -> String {
         );
     }
     tally(&mut ink, step);
-    ink.0 + "</svg>"
+    ink.push(&markup!("</svg>"));
+    ink.0
 }
 
 fn tally(ink: &mut Ink, step: &ElectionStep) {
@@ -111,7 +115,7 @@ fn tally(ink: &mut Ink, step: &ElectionStep) {
         ink.shape(
             if place < votes { "candidate" } else { "hollow qq" },
             at,
-            r#"<path d="M0 -9l9 9l-9 9l-9 -9z"/>"#,
+            &markup!(r#"<path d="M0 -9l9 9l-9 9l-9 -9z"/>"#),
         );
     }
     ink.text(

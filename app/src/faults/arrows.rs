@@ -6,6 +6,7 @@ use std::f64::consts::TAU;
 use wiber_protocol::status::FaultKind;
 
 use super::{model::Model, studio::Selection};
+use crate::markup::{Markup, markup};
 
 pub(super) const WIDTH: f64 = 420.0;
 pub(super) const HEIGHT: f64 = 330.0;
@@ -24,18 +25,18 @@ pub(super) fn centre(place: usize, count: usize) -> (f64, f64) {
     (WIDTH / 2.0 - 168.0 * angle(place).sin(), 42.0 + 208.0 * depth)
 }
 
-/// Draws all arrows. The text contains only numbers and fixed words, so it needs no escaping.
-pub(super) fn svg(model: &Model, selection: &Selection) -> String {
+/// Draws all arrows.
+pub(super) fn svg(model: &Model, selection: &Selection) -> Markup {
     let count = model.nodes.len();
     let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-    let arrows: String = pairs
+    let arrows: Markup = pairs
         .filter(|(from, to)| from != to)
         .map(|(from, to)| arrow(model, selection, from, to))
         .collect();
-    format!(r#"<svg viewBox="0 0 {WIDTH} {HEIGHT}">{arrows}</svg>"#)
+    markup!(r#"<svg viewBox="0 0 {WIDTH} {HEIGHT}">{arrows}</svg>"#; WIDTH, HEIGHT, arrows)
 }
 
-fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> String {
+fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> Markup {
     let count = model.nodes.len();
     let (sender, receiver) = (&model.nodes[from], &model.nodes[to]);
     let [cut, delay, loss] = [FaultKind::Cut, FaultKind::Delay, FaultKind::Loss]
@@ -56,22 +57,22 @@ fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> String
     let line = |first: f64, last: f64, aside: f64| format!("M{}L{}", at(first, aside), at(last, aside));
     let (middle, tip) = (length / 2.0, length - CLEARANCE);
     let shapes = if cut > 0 {
-        format!(
+        markup!(
             r#"<path d="{}M{}L{}M{}L{}"/><path class="beyond" d="{}"/>"#,
             line(CLEARANCE, middle - 8.0, 0.0),
             at(middle - 4.0, -4.0),
             at(middle + 4.0, 4.0),
             at(middle - 4.0, 4.0),
             at(middle + 4.0, -4.0),
-            line(middle + 8.0, tip, 0.0),
+            line(middle + 8.0, tip, 0.0)
         )
     } else {
-        format!(
+        markup!(
             r#"<path d="{}"/><path class="arrowhead" d="M{}L{}L{}Z"/>"#,
             line(CLEARANCE, tip - 8.0, 0.0),
             at(tip, 0.0),
             at(tip - 9.0, -3.5),
-            at(tip - 9.0, 3.5),
+            at(tip - 9.0, 3.5)
         )
     };
     let is_prominent = count <= FEW_NODES || selection.node == *sender;
@@ -96,11 +97,9 @@ fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> String
         .iter()
         .filter_map(|(class, applies)| applies.then_some(*class))
         .collect();
-    format!(
-        r#"<g class="{class}">{shapes}<text transform="translate({}) rotate({:.0})">{label}</text><path class="reach" stroke-width="{}" data-link="{from} {to}" d="{}"/></g>"#,
+    markup!(r#"<g class="{class}">{shapes}<text transform="translate({}) rotate({:.0})">{label}</text><path class="reach" stroke-width="{}" data-link="{from} {to}" d="{}"/></g>"#,
         at(middle, 13.0),
         (dy / dx).atan().to_degrees(),
         offset * 4.0,
-        line(CLEARANCE, tip, offset),
-    )
+        line(CLEARANCE, tip, offset); class, shapes, label, from, to)
 }

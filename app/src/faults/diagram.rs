@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     cluster::icons::state_icon,
+    markup::shown,
     reactive::{derived, each_name, memo},
     ui::{node_state::NodeState, percent},
     view::NodeView,
@@ -42,7 +43,7 @@ pub(super) fn diagram(studio: Studio) -> AnyView {
     };
     view! {
         <div class="fault-diagram" role="group" aria-label="Nodes">
-            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=move || svg.get()></div>
+            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=shown(move || svg.get())></div>
             {each_name(ids, move |id| node(studio, ids, id))}
         </div>
     }

@@ -8,6 +8,7 @@ use super::{
     studio::Studio,
 };
 use crate::{
+    markup::{Markup, markup, shown},
     reactive::{derived, memo},
     sort::sort_by_key,
     words::{NBSP, apart},
@@ -28,7 +29,7 @@ pub(super) fn playback(studio: Studio) -> AnyView {
         |playback| playback.scenario.watch.clone().unwrap_or_default(),
         format!("A scenario publishes two messages a second to the topic {TOPIC}, and times each."),
     );
-    let bars = text(bars, bars(&Playback::default()));
+    let bars = memo(move || bars(studio.playback.read().as_ref().unwrap_or(&Playback::default())));
     let time = move || {
         studio.play(&Scenario {
             title: "Timed publishes".to_owned(),
@@ -45,7 +46,7 @@ pub(super) fn playback(studio: Studio) -> AnyView {
                 <p aria-live="polite">{watch}</p>
                 <p>{text(summary, String::new())}</p>
             </div>
-            <div aria-hidden="true" inner_html=move || bars.get()></div>
+            <div aria-hidden="true" inner_html=shown(move || bars.get())></div>
         </div>
     }
     .into_any()
@@ -96,22 +97,22 @@ fn summary(playback: &Playback) -> String {
     )
 }
 
-/// Draws the publishes on a logarithmic scale, shaded while the faults are in effect. The text contains no user's input.
+/// Draws the publishes on a logarithmic scale, shaded while the faults are in effect.
 #[allow(clippy::cast_precision_loss, reason = "a scenario has few publishes")]
-fn bars(playback: &Playback) -> String {
+fn bars(playback: &Playback) -> Markup {
     let planned = (playback.scenario.seconds * 1_000 / PUBLISH_INTERVAL_MS) as f64;
     let step = 236.0 / (planned + PUBLISHES_AFTER_HEALING as f64).max(playback.publishes.len() as f64);
     let top = |ms: f64| (62.0 - 13.0 * ms.log10()).clamp(0.0, 68.0);
-    let mut shapes = Vec::new();
+    let mut shapes = Markup::default();
     if !playback.scenario.faults.is_empty() {
         let width = step * playback.healed_after.map_or(planned, |count| count as f64);
-        shapes.push(format!(r#"<path class="during" d="M44 0h{width:.1}V70H44Z"/>"#));
+        shapes.push(&markup!(r#"<path class="during" d="M44 0h{width:.1}V70H44Z"/>"#; width));
     }
     for (ms, label) in [(1.0, "1 ms"), (100.0, "0.1 s"), (10_000.0, "10 s")] {
-        shapes.push(format!(
-            r#"<path class="level" d="M44 {0:.0}H280"/><text x="38" y="{0:.0}">{label}</text>"#,
-            top(ms)
-        ));
+        shapes.push(
+            &markup!(r#"<path class="level" d="M44 {0:.0}H280"/><text x="38" y="{0:.0}">{label}</text>"#,
+            top(ms); label),
+        );
     }
     for (place, publish) in playback.publishes.iter().enumerate() {
         let (class, y) = match (publish.took_ms, &publish.error) {
@@ -120,9 +121,9 @@ fn bars(playback: &Playback) -> String {
             (None, None) => ("awaited", 64.0),
         };
         let (x, width) = (44.0 + step * (place as f64 + 0.2), step * 0.6);
-        shapes.push(format!(
-            r#"<path class="{class}" d="M{x:.1} 70V{y:.1}h{width:.1}V70Z"/>"#
-        ));
+        shapes.push(
+            &markup!(r#"<path class="{class}" d="M{x:.1} 70V{y:.1}h{width:.1}V70Z"/>"#; class, x, y, width),
+        );
     }
-    format!(r#"<svg viewBox="0 0 280 70">{}</svg>"#, shapes.concat())
+    markup!(r#"<svg viewBox="0 0 280 70">{}</svg>"#, shapes)
 }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     live::use_live,
+    markup::{Markup, markup},
     reactive::{each_name, memo},
     words::{counted, grouped},
 };
@@ -50,7 +51,7 @@ pub(super) fn named(runs: &[&PendingRecords]) -> String {
 }
 
 /// Draws a column for each step in which a member received messages that it still holds.
-pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> String {
+pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> Markup {
     let step_of = |run: &PendingRecords| {
         (timeout_ms.saturating_sub(run.remaining_ms) * STEPS / timeout_ms.max(1)).min(STEPS - 1)
     };
@@ -61,7 +62,7 @@ pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> String {
             .map(|run| run.offsets.count())
             .sum();
         (messages > 0).then(|| {
-            format!(
+            markup!(
                 r#"<i style="left:{:.1}%;height:{:.0}%"></i>"#,
                 share(step, STEPS),
                 share(messages, count(runs))
@@ -157,7 +158,7 @@ fn row(group: Group, number: u64) -> AnyView {
             Some(most) => format!("{}; delivered up to {most} times", named(&runs)),
         }
     });
-    let columns = group.text(move |_, group| columns(&held(group, number), group.summary.ack_timeout_ms));
+    let columns = group.drawn(move |_, group| columns(&held(group, number), group.summary.ack_timeout_ms));
     let in_flight = group.text(move |_, group| {
         format!(
             "{} of {}",

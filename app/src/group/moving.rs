@@ -11,6 +11,7 @@ use super::{
     scale::Scale,
 };
 use crate::{
+    markup::Markup,
     reactive::memo,
     rest::{self, Body},
     role::{UserRole, may},
@@ -70,16 +71,17 @@ pub(super) fn consequence(topic: &TopicGroups, group: &GroupReport, typed: &str)
     .concat()
 }
 
-fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> String {
+fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> Markup {
     let scale = Scale::of(topic);
-    target(topic, typed).map_or_else(String::new, |target| {
-        scale.bar("is-skipped", group.summary.next_offset, target, "skipped")
-            + &scale.bar(
-                "is-waiting",
-                target,
-                group.undelivered_from,
-                "to be delivered again",
-            )
+    target(topic, typed).map_or_else(Markup::default, |target| {
+        let skipped = scale.bar("is-skipped", group.summary.next_offset, target, "skipped");
+        let again = scale.bar(
+            "is-waiting",
+            target,
+            group.undelivered_from,
+            "to be delivered again",
+        );
+        Markup::from_iter([skipped, again])
     })
 }
 
@@ -127,7 +129,7 @@ fn controls(group: Group, typed: RwSignal<String>) -> AnyView {
     });
     let preview = drawing(
         "lag-track",
-        group.text(move |topic, group| preview(topic, group, &typed.get())),
+        group.drawn(move |topic, group| preview(topic, group, &typed.get())),
     );
     let choice = |word: &'static str| {
         view! { <button class="word" on:click=move |_| typed.set(word.to_owned())>"the "{word}</button> }

@@ -116,7 +116,7 @@ fn pending_text(group: &GroupReport) -> String {
 
 pub(super) fn pending(group: Group) -> AnyView {
     let timeout = group.text(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
-    let columns = group.text(|_, group| {
+    let columns = group.drawn(|_, group| {
         let held: Vec<_> = group.pending.iter().filter(|run| !run.has_failed).collect();
         columns(&held, group.summary.ack_timeout_ms)
     });

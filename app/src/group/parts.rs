@@ -5,6 +5,7 @@ use leptos::prelude::*;
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
+    markup::{Markup, shown},
     reactive::memo,
     words::{duration, grouped},
 };
@@ -41,9 +42,9 @@ pub(crate) fn cell(class: &'static str, label: &'static str, text: Memo<String>)
     view! { <td class=class data-label=label data-none=move || text.get() == NONE>{text}</td> }.into_any()
 }
 
-/// A drawing of facts that are also stated in words. `html` must contain no text of users.
-pub(crate) fn drawing(class: &'static str, html: Memo<String>) -> AnyView {
-    view! { <div class=class aria-hidden="true" inner_html=move || html.get()></div> }.into_any()
+/// A drawing of facts that are also stated in words.
+pub(crate) fn drawing(class: &'static str, html: Memo<Markup>) -> AnyView {
+    view! { <div class=class aria-hidden="true" inner_html=shown(move || html.get())></div> }.into_any()
 }
 
 pub(super) fn section(

@@ -159,7 +159,7 @@ pub(super) fn row(group: Group) -> AnyView {
     view! {
         <tr>
             <th scope="row">{link("row-name", group.href(), group.name)}" "{span("small alarm nw", trouble)}</th>
-            <td class="scale-column">{drawing("lag-track", group.text(track::progress))}</td>
+            <td class="scale-column">{drawing("lag-track", group.drawn(track::progress))}</td>
             {figures}
         </tr>
     }

@@ -9,6 +9,8 @@
 
 use wiber_protocol::group_report::TopicGroups;
 
+use crate::markup::{Markup, markup};
+
 /// Returns the position of `distance` in percent: 100 for no distance, 0 for `span` and more.
 pub(crate) fn position(distance: u64, span: u64) -> f64 {
     100.0 * (1.0 - (distance.min(span) as f64).ln_1p() / (span.max(1) as f64).ln_1p())
@@ -52,11 +54,11 @@ impl Scale {
     }
 
     /// Returns the element that covers the offsets from `first` to before `end`.
-    pub(super) fn bar(self, class: &str, first: u64, end: u64, label: &str) -> String {
+    pub(super) fn bar(self, class: &str, first: u64, end: u64, label: &str) -> Markup {
         let (left, width) = (self.x(first), self.x(end) - self.x(first));
         if width <= 0.0 {
-            return String::new();
+            return Markup::default();
         }
-        format!(r#"<i class="{class}" style="left:{left:.1}%;width:{width:.1}%"><span>{label}</span></i>"#)
+        markup!(r#"<i class="{class}" style="left:{left:.1}%;width:{width:.1}%"><span>{label}</span></i>"#; class, left, width, label)
     }
 }

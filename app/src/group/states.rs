@@ -8,6 +8,7 @@ use super::{
     parts::{link, span, text_if},
 };
 use crate::{
+    markup::{Markup, markup, shown},
     reactive::{each_name, memo},
     words::counted,
 };
@@ -68,7 +69,7 @@ impl State {
         }
     }
 
-    fn square(self) -> String {
+    fn square(self) -> Markup {
         let name = match self {
             Self::Done => "done",
             Self::InFlight => "held",
@@ -78,7 +79,7 @@ impl State {
             Self::Filtered => "filtered",
             Self::Unknown => "unknown",
         };
-        format!(r#"<i class="is-{name}"></i>"#)
+        markup!(r#"<i class="is-{name}"></i>"#; name)
     }
 }
 
@@ -118,10 +119,10 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
     });
     let html = move || {
         label.track();
-        untrack(all).map(|(state, _)| state.square()).collect::<String>()
+        untrack(all).map(|(state, _)| state.square()).collect()
     };
     view! {
-        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=html></span>
+        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=shown(html)></span>
     }
     .into_any()
 }
@@ -134,7 +135,7 @@ pub fn states(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
     };
     let lines = each_name(memo(move || groups.names()), move |name| {
         let group = groups.group(name);
-        let square = group.text(move |topic, group| state(topic, group).square());
+        let square = group.drawn(move |topic, group| state(topic, group).square());
         let words = group.text(move |topic, group| {
             let words = state(topic, group).words();
             let run = group.pending.iter().find(|run| run.offsets.contains(offset));
@@ -145,7 +146,7 @@ pub fn states(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
         });
         view! {
             <div>
-                <span class="group-squares" inner_html=move || square.get()></span>
+                <span class="group-squares" inner_html=shown(move || square.get())></span>
                 {link("", group.href(), group.name)}" "{span("q", words)}
             </div>
         }

@@ -3,7 +3,10 @@
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::scale::Scale;
-use crate::words::{compact, duration, grouped};
+use crate::{
+    markup::{Markup, markup},
+    words::{compact, duration, grouped},
+};
 
 /// Minimum distance between two labels of the axis, in percent.
 const TICK_GAP: f64 = 15.0;
@@ -15,7 +18,7 @@ pub(super) fn age_of(topic: &TopicGroups, offset: u64) -> Option<String> {
     age.split(' ').next().map(str::to_owned)
 }
 
-pub(super) fn axis(topic: &TopicGroups) -> String {
+pub(super) fn axis(topic: &TopicGroups) -> Markup {
     let scale = Scale::of(topic);
     let tick = |distance: u64| {
         let offset = scale.end - distance;
@@ -25,10 +28,8 @@ pub(super) fn axis(topic: &TopicGroups) -> String {
             age_of(topic, offset)
         };
         let (x, age) = (scale.x(offset), age.unwrap_or_default());
-        format!(
-            r#"<span style="left:{x:.1}%">{age}<br>{}</span>"#,
-            compact(distance)
-        )
+        markup!(r#"<span style="left:{x:.1}%">{age}<br>{}</span>"#,
+            compact(distance); x, age)
     };
     let (mut ticks, mut last_x) = (tick(0), 100.0);
     let Some(powers) = scale.span().checked_ilog10() else {
@@ -37,11 +38,12 @@ pub(super) fn axis(topic: &TopicGroups) -> String {
     for distance in (0..=powers).map(|power| 10_u64.pow(power)) {
         let x = scale.x(scale.end - distance);
         if x >= TICK_GAP && last_x - x >= TICK_GAP {
-            ticks += &tick(distance);
+            ticks.push(&tick(distance));
             last_x = x;
         }
     }
-    ticks + &tick(scale.span())
+    ticks.push(&tick(scale.span()));
+    ticks
 }
 
 /// Returns the number of messages that were delivered and are not acknowledged.
@@ -52,7 +54,7 @@ pub(super) fn pending_count(group: &GroupReport) -> u64 {
     }
 }
 
-pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> String {
+pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> Markup {
     let (scale, next) = (Scale::of(topic), group.summary.next_offset);
     let mut marks = vec![scale.bar("is-done", scale.start, next, "done")];
     let mut label = "not delivered yet".to_owned();
@@ -84,5 +86,5 @@ pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> String {
         marks.push(scale.bar("is-dead", letter.offset, letter.offset.saturating_add(1), ""));
     }
     marks.dedup();
-    marks.concat()
+    marks.iter().collect()
 }

@@ -8,6 +8,7 @@ use super::{
     scale::share,
 };
 use crate::{
+    markup::{Markup, markup},
     reactive::memo,
     words::{duration, grouped},
 };
@@ -30,7 +31,7 @@ fn extent(samples: &[Sample]) -> Option<(u64, u64)> {
         .then_some((last.0.abs_diff(first.0), highest))
 }
 
-fn chart(samples: &[Sample]) -> String {
+fn chart(samples: &[Sample]) -> Markup {
     let line = match extent(samples) {
         Some((span_ms, highest)) => {
             let point = |(at_ms, lag): &Sample| {
@@ -45,9 +46,7 @@ fn chart(samples: &[Sample]) -> String {
         None if samples.iter().any(|sample| sample.1 > 0) => "0,50 100,50".to_owned(),
         None => "0,100 100,100".to_owned(),
     };
-    format!(
-        r#"<svg viewBox="0 0 100 100" preserveAspectRatio="none"><polygon points="0,100 {line} 100,100"/><polyline points="{line}"/></svg>"#
-    )
+    markup!(r#"<svg viewBox="0 0 100 100" preserveAspectRatio="none"><polygon points="0,100 {line} 100,100"/><polyline points="{line}"/></svg>"#; line)
 }
 
 fn caption(samples: &[Sample]) -> String {

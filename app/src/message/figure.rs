@@ -4,7 +4,7 @@ use super::{
     ink::{Ink, Point, TimeScale, lasting, ms, real},
     story::{MessageSpan, MessageStep as Step, MessageWay},
 };
-use crate::ui::escaped;
+use crate::markup::{Markup, markup};
 
 /// The height of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
@@ -14,8 +14,13 @@ const MAX_STRETCH: i64 = 4;
 const NUMBER_GAP: f64 = 2.0;
 /// The width of a letter on a wide page, in percent.
 const LETTER_WIDTH: f64 = 0.75;
-const DOT: &str = r#"<circle r="4"/>"#;
-const SQUARE: &str = r#"<path d="M-3.5 -3.5h7v7h-7z"/>"#;
+fn dot() -> Markup {
+    markup!(r#"<circle r="4"/>"#)
+}
+
+fn square() -> Markup {
+    markup!(r#"<path d="M-3.5 -3.5h7v7h-7z"/>"#)
+}
 
 struct Figure<'a> {
     way: &'a MessageWay,
@@ -25,7 +30,7 @@ struct Figure<'a> {
     numbers: Vec<Point>,
 }
 
-pub(super) fn draw(way: &MessageWay) -> String {
+pub(super) fn draw(way: &MessageWay) -> Markup {
     let mut figure = Figure {
         way,
         scale: TimeScale {
@@ -84,11 +89,10 @@ impl Figure<'_> {
     fn diagram(&mut self) {
         let way = self.way;
         let axis_y = self.lane_y(way.lanes.len()) + 40.0;
-        write!(
-            self.ink,
+        self.ink.push(&markup!(
             r#"<div class="way-lanes" aria-hidden="true"><svg height="{}">"#,
             axis_y + 24.0
-        );
+        ));
         self.ink.arrow_heads(&["strong", "qq"]);
         let nodes = way
             .lanes
@@ -123,7 +127,7 @@ impl Figure<'_> {
                 self.mark(number, span);
             }
         }
-        write!(self.ink, "</svg></div>");
+        self.ink.push(&markup!("</svg></div>"));
     }
 
     fn hop(&mut self, span: &MessageSpan) -> Option<()> {
@@ -160,7 +164,7 @@ impl Figure<'_> {
             _ => return None,
         };
         self.ink.arrow(colour(span), from, to);
-        self.ink.shape("hollow qq", client, DOT);
+        self.ink.shape("hollow qq", client, &dot());
         self.ink.text("", (client.0, client.1 - above), word);
         Some(())
     }
@@ -176,12 +180,12 @@ impl Figure<'_> {
             );
         }
         let (fill, shape) = match span.step {
-            Step::Appended | Step::Replicated => ("hollow", SQUARE),
-            Step::Flushed => ("", SQUARE),
-            Step::Committed => ("", r#"<circle r="5.5"/>"#),
-            _ => ("hollow", DOT),
+            Step::Appended | Step::Replicated => ("hollow", square()),
+            Step::Flushed => ("", square()),
+            Step::Committed => ("", markup!(r#"<circle r="5.5"/>"#)),
+            _ => ("hollow", dot()),
         };
-        self.ink.shape(&format!("{fill} {colour}"), (x, y), shape);
+        self.ink.shape(&format!("{fill} {colour}"), (x, y), &shape);
         // A number takes the side of the lane with more room, so that numbers stay apart on a narrow page, too.
         let room = |at: Point| {
             let beside = self.numbers.iter().filter(|other| (other.1 - at.1).abs() < 1.0);
@@ -198,7 +202,7 @@ impl Figure<'_> {
         self.ink.shape(
             &format!("numbered {colour}"),
             at,
-            &format!(r#"<circle r="8"/><text y="4">{number}</text>"#),
+            &markup!(r#"<circle r="8"/><text y="4">{number}</text>"#; number),
         );
         Some(())
     }
@@ -207,42 +211,38 @@ impl Figure<'_> {
         let safe = self
             .way
             .safe_us
-            .map(|us| format!(r#" is-safe" style="--safe:{:.2}%"#, self.scale.x(us)));
-        write!(
-            self.ink,
-            "<table class=\"way-steps{}\"><thead><tr><th>step</th><th class=\"way-bar\"><span class=\"vh\">what \
+            .map(|us| markup!(r#" is-safe" style="--safe:{:.2}%"#, self.scale.x(us)));
+        self.ink.push(&markup!("<table class=\"way-steps{}\"><thead><tr><th>step</th><th class=\"way-bar\"><span class=\"vh\">what \
              happened</span></th><th>at, ms</th><th>took</th><th>usual</th></tr></thead>",
-            safe.unwrap_or_default()
-        );
+            safe.unwrap_or_default()));
         for (number, spans) in steps(self.way) {
-            write!(self.ink, "<tbody>");
+            self.ink.push(&markup!("<tbody>"));
             for (place, span) in spans.iter().enumerate() {
                 let name = span.step.name();
-                write!(self.ink, r#"<tr class="{}" data-step="{name}">"#, colour(span));
+                self.ink
+                    .push(&markup!(r#"<tr class="{}" data-step="{name}">"#, colour(span); name));
                 let class = if place == 0 { "" } else { "vh" };
-                write!(
-                    self.ink,
-                    r#"<th scope="row"><span class="{class}"><b>{number}</b> {name}</span></th>"#
-                );
+                self.ink.push(&markup!(r#"<th scope="row"><span class="{class}"><b>{number}</b> {name}</span></th>"#; class, number, name));
                 self.bar(span);
                 for us in [span.end_us, span.took_us(), span.usual_us] {
-                    write!(
-                        self.ink,
+                    self.ink.push(&markup!(
                         r#"<td class="num">{}</td>"#,
                         us.map(ms).unwrap_or_default()
-                    );
+                    ));
                 }
-                write!(self.ink, "</tr>");
+                self.ink.push(&markup!("</tr>"));
             }
-            write!(self.ink, "</tbody>");
+            self.ink.push(&markup!("</tbody>"));
         }
-        write!(self.ink, "</table>");
+        self.ink.push(&markup!("</table>"));
     }
 
     fn bar(&mut self, span: &MessageSpan) {
-        let mut text = escaped(&span.text);
+        let mut text = span.text.clone();
         let Some(end_us) = span.end_us else {
-            return write!(self.ink, r#"<td class="way-bar"><em>{text}</em></td>"#);
+            return self
+                .ink
+                .push(&markup!(r#"<td class="way-bar"><em>{text}</em></td>"#; text));
         };
         let to = self.scale.x(end_us);
         let from = span.start_us.map_or(to, |us| self.scale.x(us).min(to));
@@ -259,10 +259,8 @@ impl Figure<'_> {
         } else {
             "text-below"
         };
-        write!(
-            self.ink,
-            r#"<td class="way-bar {class}{beyond}" style="--from:{from:.2}%;--to:{to:.2}%">"#
-        );
-        write!(self.ink, "<i></i><p><span>{text}</span></p></td>");
+        self.ink.push(&markup!(r#"<td class="way-bar {class}{beyond}" style="--from:{from:.2}%;--to:{to:.2}%">"#; class, beyond, from, to));
+        self.ink
+            .push(&markup!("<i></i><p><span>{text}</span></p></td>"; text));
     }
 }

@@ -1,9 +1,7 @@
 //! Writes the figures of a message and of an election as markup. Horizontal positions are percentages, so that a figure
 //! fits any width and its text keeps its size.
 
-use std::fmt::{Arguments, Write as _};
-
-use crate::ui::escaped;
+use crate::markup::{Markup, markup};
 
 use crate::words::{duration, millis};
 
@@ -11,58 +9,44 @@ use crate::words::{duration, millis};
 pub type Point = (f64, f64);
 
 #[derive(Default)]
-pub struct Ink(pub String);
+pub struct Ink(pub Markup);
 
 impl Ink {
-    /// Appends markup. Makes `write!` work without a result.
-    pub fn write_fmt(&mut self, markup: Arguments<'_>) {
-        // Writing to a string cannot fail.
-        let _ = self.0.write_fmt(markup);
+    pub fn push(&mut self, markup: &Markup) {
+        self.0.push(markup);
     }
 
     pub fn line(&mut self, class: &str, (x1, y1): Point, (x2, y2): Point) {
-        write!(
-            self,
-            r#"<line class="{class}" x1="{x1:.2}%" y1="{y1}" x2="{x2:.2}%" y2="{y2}"/>"#
-        );
+        self.push(&markup!(r#"<line class="{class}" x1="{x1:.2}%" y1="{y1}" x2="{x2:.2}%" y2="{y2}"/>"#; class, x1, y1, x2, y2));
     }
 
     /// Draws an arrow in the colour of the class `colour`, which must be among [`Self::arrow_heads`].
     pub fn arrow(&mut self, colour: &str, (x1, y1): Point, (x2, y2): Point) {
-        write!(
-            self,
-            r#"<line class="hop {colour}" x1="{x1:.2}%" y1="{y1:.1}" x2="{x2:.2}%" y2="{y2:.1}" "#
-        );
-        write!(self, r#"marker-end="url(#head-{colour})"/>"#);
+        self.push(&markup!(r#"<line class="hop {colour}" x1="{x1:.2}%" y1="{y1:.1}" x2="{x2:.2}%" y2="{y2:.1}" "#; colour, x1, y1, x2, y2));
+        self.push(&markup!(r#"marker-end="url(#head-{colour})"/>"#; colour));
     }
 
     /// Defines the heads of arrows, once for a page.
     pub fn arrow_heads(&mut self, colours: &[&str]) {
         for colour in colours {
-            write!(
-                self,
-                r#"<marker id="head-{colour}" class="{colour}" markerUnits="userSpaceOnUse" orient="auto" "#
-            );
-            write!(
-                self,
+            self.push(&markup!(r#"<marker id="head-{colour}" class="{colour}" markerUnits="userSpaceOnUse" orient="auto" "#; colour));
+            self.push(&markup!(
                 r#"markerWidth="10" markerHeight="8" refX="11" refY="4"><path d="M0 0L10 4L0 8z"/></marker>"#
-            );
+            ));
         }
     }
 
     pub fn text(&mut self, class: &str, (x, y): Point, text: &str) {
-        write!(
-            self,
-            r#"<text class="{class}" x="{x:.2}%" y="{y:.1}">{}</text>"#,
-            escaped(text)
+        self.push(
+            &markup!(r#"<text class="{class}" x="{x:.2}%" y="{y:.1}">{}</text>"#,
+            text; class, x, y),
         );
     }
 
     /// Places `markup`, whose coordinates are pixels from the point.
-    pub fn shape(&mut self, class: &str, (x, y): Point, markup: &str) {
-        write!(
-            self,
-            r#"<svg class="{class}" x="{x:.2}%" y="{y:.1}">{markup}</svg>"#
+    pub fn shape(&mut self, class: &str, (x, y): Point, markup: &Markup) {
+        self.push(
+            &markup!(r#"<svg class="{class}" x="{x:.2}%" y="{y:.1}">{markup}</svg>"#; class, x, y, markup),
         );
     }
 

@@ -1,10 +1,10 @@
-//! Draws the activity of the nodes as escaped HTML: small multiples of durations, and sparklines of rates.
+//! Draws the activity of the nodes  as markup: small multiples of durations, and sparklines of rates.
 
 use std::{fmt::Write as _, ops::RangeInclusive};
 
 use super::{ActivityReport, NodeActivity, SECONDS_KEPT, in_ms};
 use crate::{
-    ui::escaped,
+    markup::{Markup, markup},
     ui::node_state::{Colour, NodeState},
     view::NodeView,
     words::grouped,
@@ -60,7 +60,7 @@ impl Scale {
     }
 }
 
-pub(super) fn multiples(measure: Measure, panels: &[Panel], report: Option<&ActivityReport>) -> String {
+pub(super) fn multiples(measure: Measure, panels: &[Panel], report: Option<&ActivityReport>) -> Markup {
     let nodes = report.iter().flat_map(|report| &report.nodes);
     let scale = Scale::of(
         nodes
@@ -81,7 +81,7 @@ pub(super) fn multiples(measure: Measure, panels: &[Panel], report: Option<&Acti
         .collect()
 }
 
-fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &Scale) -> String {
+fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &Scale) -> Markup {
     let (series, current, idle) = match (node, measure) {
         (None, _) => (&[][..], None, "unknown"),
         (Some(node), Measure::Flush) => (&node.flush_us[..], node.current_flush_us, "idle"),
@@ -89,13 +89,13 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
     };
     let slow = panel.slow_flush_us.filter(|_| measure == Measure::Flush);
     let now = match (slow, current) {
-        _ if !panel.is_live => format!("<i>{}</i>", panel.state.word()),
-        (Some(us), _) => format!("<b>slow, <span class=\"num\">{}</span></b>", in_ms(us)),
-        (None, Some(us)) => format!("<span class=\"num\">{}</span>", in_ms(us)),
-        (None, None) => format!("<i>{idle}</i>"),
+        _ if !panel.is_live => markup!("<i>{}</i>", panel.state.word()),
+        (Some(us), _) => markup!("<b>slow, <span class=\"num\">{}</span></b>", in_ms(us)),
+        (None, Some(us)) => markup!("<span class=\"num\">{}</span>", in_ms(us)),
+        (None, None) => markup!("<i>{idle}</i>"; idle),
     };
     // Writing to a string cannot fail.
-    let (mut grid, mut dots) = (String::new(), String::new());
+    let (mut grid, mut dots) = (Markup::default(), String::new());
     for us in scale.0.clone().map(|power| 10_u32.pow(power)) {
         let label = if us < 1_000_000 {
             (f64::from(us) / 1e3).to_string()
@@ -103,10 +103,7 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
             format!("{} s", us / 1_000_000)
         };
         let y = scale.y(us);
-        let _ = write!(
-            grid,
-            r#"<line x2="100%" y1="{y:.1}%" y2="{y:.1}%"/><text x="-4" y="{y:.1}%">{label}</text>"#
-        );
+        grid.push(&markup!(r#"<line x2="100%" y1="{y:.1}%" y2="{y:.1}%"/><text x="-4" y="{y:.1}%">{label}</text>"#; y, label));
     }
     for (second, us) in measured(series) {
         let _ = write!(dots, "M{second} {:.1}h.01", scale.y(us));
@@ -123,12 +120,10 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
         panel.state.colour()
     }
     .class();
-    let (id, selected, minutes) = (escaped(&panel.id), panel.is_selected, SECONDS_KEPT / 60);
-    format!(
-        "<figure class=\"{colour}\" data-selected=\"{selected}\"><figcaption><span>{id}</span> {now}</figcaption>\
+    let (id, selected, minutes) = (&panel.id, panel.is_selected, SECONDS_KEPT / 60);
+    markup!("<figure class=\"{colour}\" data-selected=\"{selected}\"><figcaption><span>{id}</span> {now}</figcaption>\
          <svg role=\"img\" aria-label=\"{range}\">{grid}<svg viewBox=\"0 0 {SECONDS_KEPT} 100\" preserveAspectRatio=\"none\">\
-         <path d=\"{dots}\"/></svg></svg><p aria-hidden=\"true\"><span>−{minutes} min</span><span>latest</span></p></figure>"
-    )
+         <path d=\"{dots}\"/></svg></svg><p aria-hidden=\"true\"><span>−{minutes} min</span><span>latest</span></p></figure>"; colour, selected, id, now, range, grid, SECONDS_KEPT, dots, minutes)
 }
 
 fn measured(series: &[Option<u32>]) -> impl Iterator<Item = (usize, u32)> {
@@ -139,16 +134,14 @@ fn measured(series: &[Option<u32>]) -> impl Iterator<Item = (usize, u32)> {
 }
 
 /// Returns the list items with a node's rates.
-pub(super) fn rates(node: Option<&NodeActivity>) -> String {
+pub(super) fn rates(node: Option<&NodeActivity>) -> Markup {
     let item = |verb: &str, of: fn(&NodeActivity) -> &[Option<u32>], unit: &str| {
         let series = node.map(of).unwrap_or_default();
         let newest = series.iter().rev().take(BRIDGED_SECONDS + 1).flatten().next();
-        format!(
-            "<li>{verb} <svg viewBox=\"0 0 {SECONDS_KEPT} 100\" preserveAspectRatio=\"none\" aria-hidden=\"true\">\
+        markup!("<li>{verb} <svg viewBox=\"0 0 {SECONDS_KEPT} 100\" preserveAspectRatio=\"none\" aria-hidden=\"true\">\
              <path d=\"{}\"/></svg> <b class=\"num\">{}</b> {unit}</li>",
             sparkline(series),
-            newest.map_or_else(|| "?".to_owned(), |value| grouped((*value).into()))
-        )
+            newest.map_or_else(|| "?".to_owned(), |value| grouped((*value).into())); verb, SECONDS_KEPT, unit)
     };
     [
         item("takes", |node| &node.publishes_per_s, "messages/s"),
@@ -156,7 +149,8 @@ pub(super) fn rates(node: Option<&NodeActivity>) -> String {
         item("flushes", |node| &node.flushes_per_s, "times/s"),
         item("clients", |node| &node.clients, "connected"),
     ]
-    .concat()
+    .iter()
+    .collect()
 }
 
 fn sparkline(series: &[Option<u32>]) -> String {

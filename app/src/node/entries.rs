@@ -1,4 +1,4 @@
-//! Writes the rows of log entries and segments as escaped HTML.
+//! Writes the rows of log entries and segments  as markup.
 
 use wiber_protocol::{
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, SegmentSummary, around},
@@ -6,8 +6,8 @@ use wiber_protocol::{
 };
 
 use crate::{
+    markup::{Markup, markup},
     pages,
-    ui::escaped,
     words::{bytes, counted, grouped, head_and_tail},
 };
 
@@ -58,7 +58,7 @@ pub(super) fn extent(log: &LogPage, index: Option<u64>) -> String {
     }
 }
 
-pub(super) fn entry_row(id: &str, log: &LogPage, entry: &EntrySummary, selected: Option<u64>) -> String {
+pub(super) fn entry_row(id: &str, log: &LogPage, entry: &EntrySummary, selected: Option<u64>) -> Markup {
     let (colour, fill, state) = match (entry.index <= log.commit_index, entry.index <= log.flushed_index) {
         (true, true) => ("committed", "on-disk", "committed"),
         (true, false) => ("committed", "", "on other disks"),
@@ -68,55 +68,52 @@ pub(super) fn entry_row(id: &str, log: &LogPage, entry: &EntrySummary, selected:
     let kind = if entry.kind == "records" {
         counted(entry.records, "record", "records")
     } else {
-        escaped(&entry.kind)
+        entry.kind.clone()
     };
-    let topic = entry.topic.iter().map(|topic| {
-        format!(
-            "<a href=\"{}\">{}</a>",
-            escaped(&pages::topic(topic)),
-            escaped(topic)
-        )
-    });
+    let topic = entry
+        .topic
+        .iter()
+        .map(|topic| markup!("<a href=\"{}\">{}</a>", pages::topic(topic), topic));
     let message = entry
         .id
         .iter()
-        .map(|id| format!("<code title=\"{0}\">{0}</code>", escaped(id)));
+        .map(|id| markup!("<code title=\"{0}\">{0}</code>", id));
     let detail = entry
         .detail
         .iter()
-        .map(|detail| format!("<i title=\"{0}\">{0}</i>", escaped(detail)));
-    format!(
-        "<td>{}</td><td class=\"num\">{}</td><td class=\"entry-state {colour} {fill}\">{state}</td><td>{kind}</td>\
+        .map(|detail| markup!("<i title=\"{0}\">{0}</i>", detail));
+    let parts = topic.chain(message).chain(detail).enumerate();
+    let content: Markup = parts
+        .map(|(at, part)| markup!("{}{}", if at > 0 { " " } else { "" }, part))
+        .collect();
+    markup!("<td>{}</td><td class=\"num\">{}</td><td class=\"entry-state {colour} {fill}\">{state}</td><td>{kind}</td>\
          <td class=\"num\">{}</td><td>{}</td>",
         link(id, entry.index, selected == Some(entry.index)),
         entry.term,
         bytes(entry.bytes),
-        topic.chain(message).chain(detail).collect::<Vec<_>>().join(" ")
-    )
+        content; colour, fill, state, kind)
 }
 
-pub(super) fn segment_row(id: &str, segment: &SegmentSummary) -> String {
-    format!(
+pub(super) fn segment_row(id: &str, segment: &SegmentSummary) -> Markup {
+    markup!(
         "<td>{}</td><td>{}</td><td class=\"num\">{}</td>",
         link(id, segment.first_index, false),
         segment
             .last_index
-            .map_or_else(|| "<i>being written</i>".to_owned(), |last| link(id, last, false)),
+            .map_or_else(|| markup!("<i>being written</i>"), |last| link(id, last, false)),
         bytes(segment.bytes)
     )
 }
 
-fn link(id: &str, index: u64, is_current: bool) -> String {
-    let href = escaped(&pages::log_entry(id, index));
-    format!(
-        "<a class=\"entry-link\" href=\"{href}\" data-noscroll aria-current=\"{is_current}\">{}</a>",
-        position(index)
-    )
+fn link(id: &str, index: u64, is_current: bool) -> Markup {
+    let href = pages::log_entry(id, index);
+    markup!("<a class=\"entry-link\" href=\"{href}\" data-noscroll aria-current=\"{is_current}\">{}</a>",
+        position(index); href, is_current)
 }
 
-pub(super) fn position(index: u64) -> String {
+pub(super) fn position(index: u64) -> Markup {
     let (head, tail) = head_and_tail(index);
-    format!("<span class=\"num\"><span class=\"qq\">{head}</span><b>{tail}</b></span>")
+    markup!("<span class=\"num\"><span class=\"qq\">{head}</span><b>{tail}</b></span>"; head, tail)
 }
 
 #[cfg(test)]

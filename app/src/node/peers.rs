@@ -6,8 +6,8 @@ use wiber_protocol::status::{MemberList, NodeStatus, PeerStatus};
 use super::{Page, entries::position, remark, section, table};
 use crate::{
     cluster::members::Members,
+    markup::{Markup, markup},
     reactive::memo,
-    ui::escaped,
     ui::glossary::Word,
     view::{NodeView, round_trip_ms},
     words::{NBSP, address, age, count_word, grouped, list, millis},
@@ -46,7 +46,7 @@ pub(super) fn peers(page: Page) -> AnyView {
     )
 }
 
-fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
+fn row(status: &NodeStatus, peer: &PeerStatus) -> Markup {
     let (class, contact) = match (peer.last_ack_ms, peer.suspicion) {
         (Some(ms), _) if status.is_silence(ms) => ("alarm", format!("silent for {}", age(ms))),
         _ if peer.is_suspected() => ("alarm", "suspected".to_owned()),
@@ -55,7 +55,6 @@ fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
     };
     let round_trip_ms = round_trip_ms(status, peer).filter(|_| class != "alarm");
     let cells = [
-        peer.match_index.map(position),
         peer.match_index
             .map(|index| grouped(status.last_log_index.saturating_sub(index))),
         round_trip_ms.map(|ms| format!("{}{NBSP}ms", millis(ms))),
@@ -67,15 +66,14 @@ fn row(status: &NodeStatus, peer: &PeerStatus) -> String {
             }
         }),
     ];
-    let cells = cells
-        .map(|cell| format!("<td class=\"num\">{}</td>", cell.as_deref().unwrap_or("–")))
-        .concat();
+    let texts = cells.map(|text| text.map(|text| Markup::of(&text)));
+    let cells = [peer.match_index.map(position)].into_iter().chain(texts);
+    let cells: Markup = cells
+        .map(|cell| markup!("<td class=\"num\">{}</td>", cell.unwrap_or_else(|| markup!("–"))))
+        .collect();
     // The Raft id keeps the rows of two members with one name apart.
-    format!(
-        "<td title=\"Raft id {}\">{}</td>{cells}<td class=\"{class}\">{contact}</td>",
-        peer.raft_id,
-        escaped(&peer.id)
-    )
+    markup!("<td title=\"Raft id {}\">{}</td>{cells}<td class=\"{class}\">{contact}</td>",
+        peer.raft_id.to_string(), peer.id; cells, class, contact)
 }
 
 pub(super) fn membership(page: Page) -> AnyView {

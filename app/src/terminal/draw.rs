@@ -9,6 +9,7 @@ use super::{
     lines::{Frame, Lines},
     screen::Screen,
 };
+use crate::markup::{Markup, append_to, markup};
 
 /// The number of lines in a block. The browser skips the layout of blocks that are scrolled out of view.
 const BLOCK_LINES: usize = 100;
@@ -76,19 +77,18 @@ fn remove(blocks: &Element, mut count: usize) {
     }
 }
 
-fn append(blocks: &Element, mut lines: &[String]) {
-    // `sgr::html` returns only known tags and escaped text, so inserting it cannot fail.
+fn append(blocks: &Element, mut lines: &[Markup]) {
     if let Some(last) = blocks.last_element_child() {
         let fitting = BLOCK_LINES
             .saturating_sub(last.child_element_count() as usize)
             .min(lines.len());
-        let _ = last.insert_adjacent_html("beforeend", &lines[..fitting].concat());
+        append_to(&last, &lines[..fitting].iter().collect());
         lines = &lines[fitting..];
     }
     for block in lines.chunks(BLOCK_LINES) {
-        let _ = blocks.insert_adjacent_html(
-            "beforeend",
-            &format!("<div class=\"block\">{}</div>", block.concat()),
+        append_to(
+            blocks,
+            &markup!("<div class=\"block\">{}</div>", Markup::from_iter(block)),
         );
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::sgr::{folded, html, plain};
+use crate::markup::Markup;
 
 /// Maximum number of lines that are drawn in one animation frame. The others wait for the next one.
 const FRAME_LINES: usize = 600;
@@ -31,7 +32,7 @@ pub struct Frame {
     /// The number of lines to remove, starting with the oldest.
     pub remove: usize,
     /// The HTML of each line to append.
-    pub append: Vec<String>,
+    pub append: Vec<Markup>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,9 +7,7 @@
 //!
 //! Each line starts without a style. So a colour that is never reset affects only its own line.
 
-use std::fmt::Write as _;
-
-use crate::ui::escaped;
+use crate::markup::{Markup, markup};
 
 /// Maximum number of characters of a line that are shown. In a longer line, an ellipsis replaces the rest.
 pub const LINE_CHARS: usize = 4_000;
@@ -262,7 +260,7 @@ fn extended_colour(numbers: &mut impl Iterator<Item = u16>) -> Option<Colour> {
 
 /// Converts a console line to an HTML `div` that contains `span`s. Markup in the line is escaped. Each occurrence of
 /// `search`, which must be [`folded`], is marked.
-pub fn html(line: &str, search: &str) -> String {
+pub fn html(line: &str, search: &str) -> Markup {
     let mut marked = Vec::new();
     if !search.is_empty() {
         let text = folded(&plain(line));
@@ -271,28 +269,32 @@ pub fn html(line: &str, search: &str) -> String {
             marked[start..start + search.len()].fill(true);
         }
     }
-    let (mut html, mut at) = (String::from("<div>"), 0);
+    let (mut html, mut at) = (markup!("<div>"), 0);
     for Span { style, text } in parse(line) {
         let marks = marked.get(at..at + text.len());
         at += text.len();
-        let text = marks.map_or_else(|| escaped(&text), |marks| with_marks(&text, marks));
+        let text = marks.map_or_else(|| Markup::of(&text), |marks| with_marks(&text, marks));
         let classes = style.classes();
         if classes.is_empty() {
-            html.push_str(&text);
+            html.push(&text);
         } else {
-            // Writing to a string cannot fail.
-            let _ = write!(html, "<span class=\"{classes}\">{text}</span>");
+            html.push(&markup!("<span class=\"{classes}\">{text}</span>"; classes, text));
         }
     }
-    html + "</div>"
+    html.push(&markup!("</div>"));
+    html
 }
 
 /// Escapes `text`. `marks` says for each of its bytes whether it is marked.
-fn with_marks(mut text: &str, marks: &[bool]) -> String {
-    let mut html = String::new();
+fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
+    let mut html = Markup::default();
     for run in marks.chunk_by(bool::eq) {
-        let (open, close) = if run[0] { ("<mark>", "</mark>") } else { ("", "") };
-        html.extend([open, &escaped(&text[..run.len()]), close]);
+        let part = &text[..run.len()];
+        html.push(&if run[0] {
+            markup!("<mark>{}</mark>", part)
+        } else {
+            Markup::of(&part)
+        });
         text = &text[run.len()..];
     }
     html

@@ -37,7 +37,7 @@ pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> St
         items.push(text("label", x, lane.y + 16, lane.state.word()));
     }
     items.extend(scene(figure));
-    let mut body = elements(&items);
+    let mut body = elements(&items).as_str().to_owned();
     // Image editors understand `style` attributes more reliably than stylesheets.
     for class in items.iter().map(|item| item.class.as_str()).chain([NUMBER_CLASS]) {
         let attribute = format!(r#"class="{class}""#);

@@ -12,6 +12,7 @@ use super::{
     state::State,
 };
 use crate::{
+    markup::{markup, shown},
     reactive::{derived, each_name, memo},
     rest::{Refresh, load},
     ui::{
@@ -37,19 +38,19 @@ pub fn scrubber(state: State) -> AnyView {
             start_ms.get(),
         )
     });
-    let marks = derived(move || {
+    let marks = move || {
         // Leptos misses a change of `start_ms` if it first checks `won`, which depends on it and stays equal.
         let start_ms = start_ms.get();
         let left = |at_ms: i64| percent((to_px(at_ms - start_ms) * 100.0 / to_px(HISTORY_MS)).min(100.0));
         let marks = won
             .get()
             .into_iter()
-            .map(|(_, at_ms)| format!(r#"<i style="left:{}"></i>"#, left(at_ms)));
-        marks.collect::<Vec<_>>().concat()
-    });
+            .map(|(_, at_ms)| markup!(r#"<i style="left:{}"></i>"#, left(at_ms)));
+        marks.collect()
+    };
     view! {
         <div class="scrubber">
-            <div class="election-marks" inner_html=marks></div>
+            <div class="election-marks" inner_html=shown(marks)></div>
             {slider(state, start_ms)}
             <span>"10 min ago"</span>
             {links(state, won)}

@@ -9,7 +9,10 @@ use super::{
     state::State,
     svg,
 };
-use crate::reactive::{derived, memo};
+use crate::{
+    markup::{Markup, shown},
+    reactive::{derived, memo},
+};
 
 const LABEL: &str = "Space-time diagram. The arrow keys select events, Page Up and Page Down move, plus and minus zoom, End goes live.";
 
@@ -22,16 +25,16 @@ fn diagram(state: State) -> AnyView {
     let (frame, canvas) = (NodeRef::<html::Div>::new(), NodeRef::<html::Canvas>::new());
     #[cfg(feature = "hydrate")]
     super::browser::start(state, frame, canvas);
-    let image = derived(move || {
+    let image = move || {
         if state.is_on_canvas.get() {
-            String::new()
+            Markup::default()
         } else {
             svg::inline(&state.figure.read())
         }
-    });
+    };
     view! {
         <div class="diagram" tabindex="0" role="group" aria-label=LABEL node_ref=frame>
-            <div class="image" inner_html=image></div>
+            <div class="image" inner_html=shown(image)></div>
             <canvas node_ref=canvas hidden=move || !state.is_on_canvas.get()></canvas>
             {overlay(state)}
         </div>

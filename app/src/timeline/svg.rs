@@ -1,7 +1,5 @@
 //! Writes a scene as SVG: for the server's rendering, for a paused timeline and for the export. Pure.
 
-use std::fmt::Write as _;
-
 use leptos::prelude::*;
 
 use super::{
@@ -9,10 +7,11 @@ use super::{
     marks::Mark,
     scene::{Item, NUMBER_CLASS, NUMBER_GAP_PX, Shape, scene},
 };
+use crate::markup::{Markup, markup};
 
 /// Returns the diagram for the page, whose stylesheet gives it its look.
-pub fn inline(figure: &Figure) -> String {
-    format!(
+pub fn inline(figure: &Figure) -> Markup {
+    markup!(
         r#"<svg class="st" width="{}" height="{}" aria-hidden="true">{}</svg>"#,
         figure.width,
         figure.height,
@@ -21,48 +20,36 @@ pub fn inline(figure: &Figure) -> String {
 }
 
 /// Returns one SVG element for each item.
-pub fn elements(items: &[Item<'_>]) -> String {
-    let mut svg = String::new();
+pub fn elements(items: &[Item<'_>]) -> Markup {
+    let mut svg = Markup::default();
     for Item { class, shape } in items {
-        // Writing to a string cannot fail.
-        let _ = match shape {
-            Shape::Path(path) => write!(svg, r#"<path class="{class}" d="{path}"/>"#),
-            Shape::Arrow(arrow) => write!(
-                svg,
-                "<path class=\"{class}\" d=\"{}\" data-rpc-id=\"{}\" data-kind=\"{}\" data-leg=\"{}\" \
+        match shape {
+            Shape::Path(path) => svg.push(&markup!(r#"<path class="{class}" d="{path}"/>"#; class, path)),
+            Shape::Arrow(arrow) => svg.push(&markup!("<path class=\"{class}\" d=\"{}\" data-rpc-id=\"{}\" data-kind=\"{}\" data-leg=\"{}\" \
                  data-from=\"{}\" data-to=\"{}\" data-send-lamport=\"{}\" data-receive-lamport=\"{}\"/>",
                 arrow.path,
-                escaped(&arrow.rpc_id),
+                printable(&arrow.rpc_id),
                 arrow.kind,
                 arrow.leg,
-                escaped(&arrow.from),
-                escaped(&arrow.to),
+                printable(&arrow.from),
+                printable(&arrow.to),
                 arrow.send_lamport,
-                arrow.receive_lamport
-            ),
+                arrow.receive_lamport; class)),
             Shape::Text { x, y, word, number } => {
                 let number = if number.is_empty() {
-                    String::new()
-                } else {
-                    format!(
-                        r#"<tspan class="{NUMBER_CLASS}" dx="{NUMBER_GAP_PX}">{}</tspan>"#,
-                        escaped(number)
-                    )
+                    Markup::default() } else {
+                    markup!(r#"<tspan class="{NUMBER_CLASS}" dx="{NUMBER_GAP_PX}">{}</tspan>"#, printable(number); NUMBER_CLASS, NUMBER_GAP_PX)
                 };
-                write!(
-                    svg,
-                    r#"<text class="{class}" x="{x}" y="{y}">{}{number}</text>"#,
-                    escaped(word)
-                )
+                svg.push(&markup!(r#"<text class="{class}" x="{x}" y="{y}">{}{number}</text>"#, printable(word); class, x, y, number));
             }
-        };
+}
     }
     svg
 }
 
-/// Escapes a text or an attribute value. XML allows no control characters.
-fn escaped(text: &str) -> String {
-    crate::ui::escaped(text).replace(char::is_control, " ")
+/// XML allows no control characters.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }
 
 /// Renders the mark as a small image inside a line of text.
@@ -83,6 +70,10 @@ mod tests {
     fn the_text_of_an_event_stays_text() {
         let mut sample = Sample::default();
         sample.role("n1", "<b>&");
-        assert!(super::inline(&drawn(&sample.events(), &Address::default())).contains(">&lt;b&gt;&amp;<"));
+        assert!(
+            super::inline(&drawn(&sample.events(), &Address::default()))
+                .as_str()
+                .contains(">&lt;b&gt;&amp;<")
+        );
     }
 }

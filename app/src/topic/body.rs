@@ -8,6 +8,8 @@ use std::fmt::Write as _;
 use serde::de::IgnoredAny;
 use wiber_protocol::{line::RecordLine, text::controls_terminal};
 
+use crate::markup::{Markup, markup};
+
 /// Deeper levels of JSON are not indented further, which bounds the size of the output.
 const MAX_INDENT: usize = 16;
 const HEX_LINE_BYTES: usize = 16;
@@ -20,20 +22,21 @@ pub(super) fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// Escapes a text for the content of an element. Makes control characters visible, except line feeds and tabs.
-pub(super) fn escaped(text: &str) -> String {
-    let mut html = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => html.push_str("&amp;"),
-            '<' => html.push_str("&lt;"),
-            '\n' | '\t' => html.push(letter),
-            _ if controls_terminal(letter) => {
-                html.extend(["<span class=qq>", &letter.escape_default().to_string(), "</span>"]);
-            }
-            _ => html.push(letter),
-        }
+/// Makes control characters visible, except line feeds and tabs.
+pub(super) fn visible(text: &str) -> Markup {
+    let mut html = Markup::default();
+    let mut start = 0;
+    for (at, letter) in
+        text.match_indices(|letter| controls_terminal(letter) && !matches!(letter, '\n' | '\t'))
+    {
+        html.push(&markup!(
+            "{}<span class=qq>{}</span>",
+            &text[start..at],
+            letter.escape_default().to_string()
+        ));
+        start = at + letter.len();
     }
+    html.push(&&text[start..]);
     html
 }
 
@@ -61,19 +64,21 @@ fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Indents JSON, or the start of it.
-pub(super) fn indented(json: &str) -> String {
-    let (mut html, mut depth, mut previous) = (String::new(), 0_usize, "");
+pub(super) fn indented(json: &str) -> Markup {
+    let (mut html, mut depth, mut previous) = (Markup::default(), 0_usize, "");
     let mut tokens = tokens(json).peekable();
     while let Some(token) = tokens.next() {
         let (opened, closes) = (matches!(previous, "{" | "["), matches!(token, "}" | "]"));
         depth = (depth + usize::from(opened)).saturating_sub(usize::from(closes));
         if opened != closes || previous == "," {
-            html.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
+            html.push(&markup!("\n{}", "  ".repeat(depth.min(MAX_INDENT))));
         }
         match token {
-            ":" => html.push_str(": "),
-            _ if tokens.peek() == Some(&":") => html.extend(["<span class=qq>", &escaped(token), "</span>"]),
-            _ => html.push_str(&escaped(token)),
+            ":" => html.push(&": "),
+            _ if tokens.peek() == Some(&":") => {
+                html.push(&markup!("<span class=qq>{}</span>", visible(token)));
+            }
+            _ => html.push(&visible(token)),
         }
         previous = token;
     }
@@ -81,7 +86,7 @@ pub(super) fn indented(json: &str) -> String {
 }
 
 /// Shows the preview of a JSON object as names and values on one line. Returns `None` for any other text.
-pub(super) fn fields(preview: &str) -> Option<String> {
+pub(super) fn fields(preview: &str) -> Option<Markup> {
     let is_valid = match preview.strip_suffix('…') {
         Some(start) => serde_json::from_str::<IgnoredAny>(start).is_err_and(|error| error.is_eof()),
         None => is_json(preview),
@@ -90,18 +95,18 @@ pub(super) fn fields(preview: &str) -> Option<String> {
     if !is_valid || tokens.next()? != "{" || tokens.peek() == Some(&"}") {
         return None;
     }
-    let (mut html, mut depth) = (String::new(), 0);
+    let (mut html, mut depth) = (Markup::default(), 0);
     while let Some(token) = tokens.next() {
         depth += i32::from(matches!(token, "{" | "["));
         let bare = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-        let bare = escaped(
+        let bare = visible(
             bare.filter(|bare| depth == 0 && !bare.is_empty())
                 .unwrap_or(token),
         );
         match token {
-            ":" | "," | "}" if depth == 0 => html.push(' '),
-            _ if depth == 0 && tokens.peek() == Some(&":") => html.extend(["<i>", &bare, "</i>"]),
-            _ => html.push_str(&bare),
+            ":" | "," | "}" if depth == 0 => html.push(&" "),
+            _ if depth == 0 && tokens.peek() == Some(&":") => html.push(&markup!("<i>{}</i>", bare)),
+            _ => html.push(&bare),
         }
         depth -= i32::from(matches!(token, "}" | "]"));
     }
@@ -118,7 +123,7 @@ pub(super) fn hex_bytes(bytes: &[u8]) -> String {
     text
 }
 
-pub(super) fn hex_dump(bytes: &[u8]) -> String {
+pub(super) fn hex_dump(bytes: &[u8]) -> Markup {
     let letter = |&byte: &u8| {
         if matches!(byte, b' '..=b'~') {
             char::from(byte)
@@ -136,7 +141,7 @@ pub(super) fn hex_dump(bytes: &[u8]) -> String {
             hex_bytes(line)
         );
     }
-    escaped(&text)
+    visible(&text)
 }
 
 #[cfg(test)]
@@ -150,7 +155,8 @@ mod tests {
         assert_eq!(
             indented(json)
                 .replace("<span class=qq>", "")
-                .replace("</span>", ""),
+                .replace("</span>", "")
+                .replace("&quot;", "\""),
             "{\n  \"z\": 1.10,\n  \"a\": [\n    12345678901234567890123,\n    1e999,\n    {}\n  ],\n  \"z\": \"\\\", \\\\\"\n}"
         );
     }
@@ -158,7 +164,10 @@ mod tests {
     #[test]
     fn only_an_object_or_its_start_has_fields() {
         let html = fields(r#"{"a":"<b>","c":{"d":[1]},"e":"lo…"#).unwrap();
-        assert_eq!(html, r#"<i>a</i> &lt;b> <i>c</i> {"d":[1]} <i>e</i> "lo…"#);
+        assert_eq!(
+            html.replace("&quot;", "\""),
+            r#"<i>a</i> &lt;b&gt; <i>c</i> {"d":[1]} <i>e</i> "lo…"#
+        );
         for text in ["{}", "[1]", "{a}", r#"{"a":1"#, "", "…"] {
             assert_eq!(fields(text), None, "{text}");
         }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use wiber_protocol::line::RecordDetails;
 
 use super::{
-    body::{escaped, hex_bytes, hex_dump, indented, is_binary, is_json},
+    body::{hex_bytes, hex_dump, indented, is_binary, is_json, visible},
     browser,
     controls::{button, link, note, only_if, text},
     facts::facts,
@@ -18,8 +18,9 @@ use super::{
     state::Topic,
 };
 use crate::{
+    markup::shown,
     pages,
-    reactive::{derived, memo},
+    reactive::memo,
     rest::{Refresh, load},
     ui::glossary::{Word, explained},
     words::{bytes, grouped},
@@ -154,14 +155,14 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
         BASE64_STANDARD.encode(&content)
     );
     let copy = copy_button(record.clone());
-    let html = derived(move || {
+    let html = move || {
         let start = &record.text[..record.text.floor_char_boundary(limit.get())];
         match view.get() {
             "JSON" => indented(start),
             "hex" => hex_dump(&content[..size.min(limit.get())]),
-            _ => escaped(start),
+            _ => visible(start),
         }
-    });
+    };
     let rest = text(move || {
         only_if(
             size > limit.get(),
@@ -175,7 +176,7 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
             {copy}
             <a class="word" download=file_name href=file>"download"</a>
         </div>
-        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=html></div>
+        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=shown(html)></div>
         {button("word", rest, move || limit.set(usize::MAX))}
     }
     .into_any()

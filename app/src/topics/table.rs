@@ -138,7 +138,7 @@ fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
     let lags = view! {
         <td class="lags" data-none=move || row.read().groups.is_empty()>
             <div data-label="lag of" class:alarm=move || texts::lags(&row.read())>
-                {link("small", worst, text(texts::lag_label))}{drawing("lag-dots", text(texts::lag_dots))}
+                {link("small", worst, text(texts::lag_label))}{drawing("lag-dots", memo(move || texts::lag_dots(&row.read())))}
             </div>
         </td>
     };

@@ -13,6 +13,7 @@ use crate::{
         parts::{setting_ms, text_if},
         scale::position,
     },
+    markup::{Markup, markup},
     words::{bytes, compact, counted, duration, grouped, per_second},
 };
 
@@ -181,30 +182,27 @@ pub(super) fn lag_label(row: &TopicRow) -> String {
     label.unwrap_or_default()
 }
 
-pub(super) fn lag_dots(row: &TopicRow) -> String {
+pub(super) fn lag_dots(row: &TopicRow) -> Markup {
     let dots = row.groups.iter().rev().map(|group| {
         let class = match Health::of(group, row.details.records_per_s) {
             Health::Fine => "",
             Health::Behind => "is-behind",
             Health::NoMember => "is-unread",
         };
-        format!(
-            r#"<i class="{class}" style="left:{:.0}%"></i>"#,
-            position(group.lag, LAG_SPAN)
-        )
+        markup!(r#"<i class="{class}" style="left:{:.0}%"></i>"#,
+            position(group.lag, LAG_SPAN); class)
     });
-    dots.collect::<Vec<_>>().concat()
+    dots.collect()
 }
 
-pub(super) fn lag_axis() -> String {
+pub(super) fn lag_axis() -> Markup {
     [(0, "0"), (1_000, "1,000"), (LAG_SPAN, "1 M")]
+        .iter()
         .map(|(lag, label)| {
-            format!(
-                r#"<span style="left:{:.0}%">{label}</span>"#,
-                position(lag, LAG_SPAN)
-            )
+            markup!(r#"<span style="left:{:.0}%">{label}</span>"#,
+                position(*lag, LAG_SPAN); label)
         })
-        .concat()
+        .collect()
 }
 
 #[cfg(test)]

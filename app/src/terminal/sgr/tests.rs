@@ -117,7 +117,7 @@ proptest! {
 }
 
 fn html(line: &str) -> String {
-    super::html(line, "")
+    super::html(line, "").to_string()
 }
 
 #[test]

@@ -6,11 +6,11 @@ use leptos::prelude::*;
 
 use crate::{
     group,
+    markup::{Markup, markup, shown},
     reactive::derived,
     topic::{
-        body::{escaped, fields},
+        body::{fields, visible},
         calendar::Zone,
-        controls::only_if,
         preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
         state::Topic,
     },
@@ -32,7 +32,7 @@ pub(super) fn message(
                 tabindex=tab_index
                 draggable="false"
                 data-noscroll
-                inner_html=derived(move || html(&preview, &needle.read(), topic.zone.get()))
+                inner_html=shown(move || html(&preview, &needle.read(), topic.zone.get()))
             ></a>
             {group::squares(topic.groups, offset, key)}
         </li>
@@ -52,45 +52,44 @@ pub(super) fn deleted(offsets: Range<u64>) -> AnyView {
     view! { <li class="topic-gap">{format!("{which} deleted: purged, expired or replaced.")}</li> }.into_any()
 }
 
-fn html(preview: &Preview, needle: &Needle, zone: Zone) -> String {
+fn html(preview: &Preview, needle: &Needle, zone: Zone) -> Markup {
     let (head, tail) = head_and_tail(preview.offset);
     let at_ms = preview.at_us / 1_000;
     let ((day, _), time) = (zone.date(at_ms), time_of_day(at_ms, zone.0));
     let (minute, second) = time.split_at("00:00:".len());
     let key = preview.key.as_deref().unwrap_or_default();
-    let key = marked(key, needle).unwrap_or_else(|| escaped(key));
-    format!(
-        "<span class=topic-offset><span class=qq>{head}</span>{tail}</span> \
+    let key = marked(key, needle).unwrap_or_else(|| visible(key));
+    markup!("<span class=topic-offset><span class=qq>{head}</span>{tail}</span> \
          <span><span class=qq>{day} {minute}</span>{second}</span> \
          <bdi class=topic-key>{key}</bdi> <span class=topic-text>{}</span>",
-        summary(preview, needle)
-    )
+        summary(preview, needle); head, tail, day, minute, second, key)
 }
 
-fn summary(preview: &Preview, needle: &Needle) -> String {
+fn summary(preview: &Preview, needle: &Needle) -> Markup {
     let (text, size) = (&preview.text, bytes(preview.bytes));
     let kind = match preview.bytes {
-        _ if preview.ends_key => "<em>tombstone: the key has no value</em> ".to_owned(),
-        _ if preview.binary => format!("<em>binary, {size}</em> "),
-        0 => "<em>empty</em> ".to_owned(),
-        count => only_if(count > PREVIEW_BYTES as u64, &format!("<em>{size}</em> ")),
+        _ if preview.ends_key => markup!("<em>tombstone: the key has no value</em> "),
+        _ if preview.binary => markup!("<em>binary, {size}</em> "; size),
+        0 => markup!("<em>empty</em> "),
+        count if count > PREVIEW_BYTES as u64 => markup!("<em>{size}</em> "; size),
+        _ => Markup::default(),
     };
     let body = marked(text, needle)
-        .or_else(|| Some(format!("<em>header</em> {}", marked(&preview.headers, needle)?)))
+        .or_else(|| Some(markup!("<em>header</em> {}", marked(&preview.headers, needle)?)))
         .or_else(|| fields(text))
-        .unwrap_or_else(|| escaped(text));
-    kind + &body.replace('\n', "<span class=qq> ↵ </span>")
+        .unwrap_or_else(|| visible(text));
+    Markup::from_iter([kind, body.with_line_ends(&markup!("<span class=qq> ↵ </span>"))])
 }
 
 /// Returns the text around its first match, with the match marked.
-fn marked(text: &str, needle: &Needle) -> Option<String> {
+fn marked(text: &str, needle: &Needle) -> Option<Markup> {
     let found = needle.find(text).filter(|found| !found.is_empty())?;
     let text = excerpt(text, Some(found));
     let Range { start, end } = needle.find(&text)?;
-    Some(format!(
+    Some(markup!(
         "{}<mark>{}</mark>{}",
-        escaped(&text[..start]),
-        escaped(&text[start..end]),
-        escaped(&text[end..])
+        visible(&text[..start]),
+        visible(&text[start..end]),
+        visible(&text[end..])
     ))
 }

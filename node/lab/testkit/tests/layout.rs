@@ -32,12 +32,16 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 fn code(path: &Path) -> String {
     let text = fs::read_to_string(path).expect("the file can be read");
     let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let lines = product.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let lines = product
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 fn first_word(text: &str) -> &str {
-    let mut words = text.trim_start().split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let mut words = text
+        .trim_start()
+        .split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words.next().unwrap_or_default()
 }
 
@@ -72,7 +76,10 @@ fn named<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
 fn imports(source: &Path) -> Imports {
     let mut files: BTreeMap<String, Vec<(usize, String)>> = BTreeMap::new();
     for path in rust_files(source) {
-        let inner = path.strip_prefix(source).expect("a file of the crate").with_extension("");
+        let inner = path
+            .strip_prefix(source)
+            .expect("a file of the crate")
+            .with_extension("");
         let parts: Vec<_> = inner.iter().map(|part| part.to_string_lossy()).collect();
         if !parts.iter().any(|part| part.ends_with("tests") || part == "main") {
             let of_module = files.entry(parts[0].to_string()).or_default();
@@ -85,7 +92,9 @@ fn imports(source: &Path) -> Imports {
     for tree in lib.split("use ").skip(1) {
         for branch in branches(tree.trim_start_matches("crate::").trim_start_matches("self::")) {
             let module = first_word(branch);
-            let names = branch.split([',', '{', '}']).filter_map(|path| path.rsplit("::").next());
+            let names = branch
+                .split([',', '{', '}'])
+                .filter_map(|path| path.rsplit("::").next());
             for name in names.filter(|_| files.contains_key(module)) {
                 module_of.entry(name.trim()).or_insert(module);
             }
@@ -97,7 +106,11 @@ fn imports(source: &Path) -> Imports {
         for (depth, code) in files {
             let to_root = "super::".repeat(*depth);
             let names = named(code, "crate::").chain(named(code, &to_root));
-            others.extend(names.filter_map(|name| module_of.get(name)).map(ToString::to_string));
+            others.extend(
+                names
+                    .filter_map(|name| module_of.get(name))
+                    .map(ToString::to_string),
+            );
         }
         others.remove(module);
         (module.clone(), others)
@@ -142,14 +155,32 @@ fn no_crate_has_an_import_circle_between_its_top_level_modules() {
 #[test]
 fn a_circle_is_found_through_lists_exports_and_relative_paths() {
     let source = tempfile::tempdir().expect("a temporary folder");
-    let write = |name: &str, text: &str| fs::write(source.path().join(name), text).expect("the write succeeds");
+    let write =
+        |name: &str, text: &str| fs::write(source.path().join(name), text).expect("the write succeeds");
     fs::create_dir(source.path().join("c")).expect("the folder is created");
     write("lib.rs", "pub use crate::{c::{One, Two}, d::Leaf};");
     write("a.rs", "use crate::{d::{x, y}, b::z};");
     write("b.rs", "fn z() -> crate::Two {}");
-    write("c.rs", "use crate::Leaf;\n// crate::a\n#[cfg(test)]\nmod tests {\nuse crate::a;\n}");
+    write(
+        "c.rs",
+        "use crate::Leaf;\n// crate::a\n#[cfg(test)]\nmod tests {\nuse crate::a;\n}",
+    );
     write("d.rs", "");
     assert_eq!(circle(imports(source.path())), None);
     write("c/inner.rs", "use super::super::a;");
-    assert_eq!(circle(imports(source.path())).expect("a circle"), ["a", "b", "c", "a"]);
+    assert_eq!(
+        circle(imports(source.path())).expect("a circle"),
+        ["a", "b", "c", "a"]
+    );
+}
+
+#[test]
+fn markup_reaches_the_page_only_through_the_type_that_escapes() {
+    let files = rust_files(&root().join("app/src"));
+    for path in files.iter().filter(|path| !path.ends_with("markup.rs")) {
+        let code = code(path).replace("inner_html=shown(", "");
+        for way in ["inner_html", "outer_html", "adjacent_html", "from_macro"] {
+            assert!(!code.contains(way), "{} uses {way}", path.display());
+        }
+    }
 }
