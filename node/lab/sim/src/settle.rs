@@ -78,6 +78,13 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
         ));
     }
     world.count(Count::GroupsDone);
+    if timeout(CLOCKS, until(|| cluster.has_right_time())).await.is_err() {
+        return Err(format!(
+            "a node does not have the right cluster time {} s after the faults ended",
+            CLOCKS.as_secs()
+        ));
+    }
+    // This comes last, because the leader may append further entries at any time.
     if timeout(CONVERGENCE, until(|| has_converged(cluster)))
         .await
         .is_err()
@@ -85,12 +92,6 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
         return Err(format!(
             "the nodes' logs differ {} s after the faults ended",
             CONVERGENCE.as_secs()
-        ));
-    }
-    if timeout(CLOCKS, until(|| cluster.has_right_time())).await.is_err() {
-        return Err(format!(
-            "a node does not have the right cluster time {} s after the faults ended",
-            CLOCKS.as_secs()
         ));
     }
     Ok(())
@@ -127,8 +128,9 @@ fn has_converged(cluster: &Cluster) -> bool {
     let committed = cluster.world.oracle().committed();
     cluster.is_whole()
         && cluster.hosts.iter().all(|host| {
-            host.replica()
-                .is_some_and(|replica| replica.applied_index() + 1 == committed)
+            host.replica().is_some_and(|replica| {
+                replica.applied_index() + 1 == committed && !replica.state.read().is_walking()
+            })
         })
 }
 
