@@ -411,8 +411,12 @@ impl Node {
         let board = self.board.clone();
         discovery.run(move || board.touch()).await?;
         let replica = self.start_replica(fatal.clone(), ended).await?;
-        runtime::spawn(raft_events::run(replica.clone(), self.board.clone(), fatal));
-        self.start_tasks(&replica, ended);
+        runtime::spawn(raft_events::run(
+            replica.clone(),
+            self.board.clone(),
+            fatal.clone(),
+        ));
+        self.start_tasks(&replica, fatal, ended);
         let formed = self
             .local
             .identity
@@ -423,7 +427,7 @@ impl Node {
     }
 
     /// Starts the tasks that a replica needs. They end when `ended` is cancelled or the engine stops.
-    fn start_tasks(&self, replica: &Arc<Replica>, ended: &CancellationToken) {
+    fn start_tasks(&self, replica: &Arc<Replica>, fatal: mpsc::Sender<String>, ended: &CancellationToken) {
         let (replica, names) = (|| replica.clone(), || self.names.clone());
         let disk_space = self.disk_space.subscribe();
         let counters = self.local.counters.clone();
@@ -432,7 +436,10 @@ impl Node {
         spawn_until(ended, moves::run(replica(), self.local.member.clone()));
         spawn_until(ended, self.other_clusters(&replica()).run());
         spawn_until(ended, monitor::run(replica()));
-        spawn_until(ended, repair::run(replica(), self.board.repairs.clone(), names()));
+        spawn_until(
+            ended,
+            repair::run(replica(), self.board.repairs.clone(), names(), fatal),
+        );
         spawn_until(
             ended,
             scrubber::run(replica().log.log().clone(), self.board.repairs.clone()),

@@ -13,14 +13,19 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::Notify,
+    sync::{Notify, mpsc},
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::status::StorageStatus;
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::Gap;
 
-use crate::{leadership::hand_over, platform::runtime, replica::Replica, rpc::names::Names};
+use crate::{
+    leadership::{Leader, hand_over},
+    platform::runtime,
+    replica::Replica,
+    rpc::names::Names,
+};
 
 /// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -66,17 +71,50 @@ fn describe(entries: &Range<u64>) -> String {
     }
 }
 
-/// Repairs the log whenever a read or the scrubber has found damage. Runs forever.
-pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, names: Arc<Names>) {
+/// Why a gap is not filled.
+struct Unrepaired {
+    reason: String,
+    /// Whether nothing can be committed for as long as this node leads, and the others can elect a leader without it.
+    blocks_cluster: bool,
+}
+
+impl From<String> for Unrepaired {
+    fn from(reason: String) -> Self {
+        Self {
+            reason,
+            blocks_cluster: false,
+        }
+    }
+}
+
+/// Repairs the log whenever a read or the scrubber has found damage. If this node must end, sends the reason to `fatal`.
+pub(crate) async fn run(
+    replica: Arc<Replica>,
+    repairs: Arc<Repairs>,
+    names: Arc<Names>,
+    fatal: mpsc::Sender<String>,
+) {
     let (log, found) = (replica.log.log(), Arc::new(Notify::new()));
     let finding = found.clone();
     log.on_damage(Box::new(move || finding.notify_one()));
     while !mutant::is_broken(Mutant::DamageNotRepaired) {
         let (mut pause, mut handover_at) = (FIRST_PAUSE, Some(Instant::now() + HANDOVER_AFTER));
         while let Some(damage) = log.damage() {
-            let Err(reason) = repair(&replica, &repairs).await else {
+            let Err(Unrepaired {
+                reason,
+                blocks_cluster,
+            }) = repair(&replica, &repairs).await
+            else {
                 continue;
             };
+            if blocks_cluster && handover_at.is_none() {
+                // No node takes leadership from a leader with a longer log.
+                let reason = format!(
+                    "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets the \
+                     others go on. Start this node again"
+                );
+                return drop(fatal.send(reason).await);
+            }
             repairs.wait(&format!("{damage}; {reason}"));
             if handover_at.take_if(|at| *at <= Instant::now()).is_some() {
                 // After a timeout, this node goes on leading.
@@ -91,7 +129,7 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, names: Arc
 }
 
 /// Fills the first gap of each damaged segment. Fails with the reason if it fills none of them.
-async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), String> {
+async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> {
     let log = replica.log.log().clone();
     let gaps = runtime::blocking(move || log.find_gaps()).await.flatten();
     let gaps = gaps.map_err(|error| format!("it cannot be repaired: {error}; replace the disk"))?;
@@ -106,12 +144,12 @@ async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), String> {
     let has_failed = failures.len() == gaps.len();
     failures
         .into_iter()
-        .next()
+        .min_by_key(|failure| !failure.blocks_cluster)
         .filter(|_| has_failed)
         .map_or(Ok(()), Err)
 }
 
-async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), String> {
+async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unrepaired> {
     let Range { start, end } = gap.entries();
     let in_memory = replica.log.log().read_hot(start, end, usize::MAX);
     let (patch, source) = if let Some(patch) = gap.patch(&in_memory.unwrap_or_default()) {
@@ -123,16 +161,34 @@ async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Str
             .map(|(_, member)| member)
             .collect();
         let found = copies::find(&replica.links, &members, Some(gap), replica.timings).await;
-        found.map_err(|answers| answers.way_out())?
+        found.map_err(|answers| Unrepaired {
+            blocks_cluster: blocks_cluster(replica, gap, &answers.silent),
+            reason: answers.way_out(),
+        })?
     };
     match replica.log.patch(patch).await {
         Ok(true) => {
             repairs.repaired(gap, &source);
             Ok(())
         }
-        Ok(false) => {
-            Err("the repair is repeated, because the log has changed or the disk is full".to_owned())
-        }
-        Err(error) => Err(format!("the repair failed: {error}")),
+        Ok(false) => Err(
+            "the repair is repeated, because the log has changed or the disk is full"
+                .to_owned()
+                .into(),
+        ),
+        Err(error) => Err(format!("the repair failed: {error}").into()),
     }
+}
+
+/// See [`Unrepaired::blocks_cluster`]. All other members except `silent` have answered that they lack the entries.
+fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
+    let entries = gap.entries();
+    let is_stuck = replica.raft.state(|state| {
+        let others = state.voters().filter(|id| *id != replica.own);
+        let answered = others
+            .filter_map(|id| state.member(id))
+            .filter(|member| !silent.contains(&member.name));
+        answered.count() * 2 > state.voters().count() && state.commit_index() < Some(entries.start)
+    });
+    is_stuck && !entries.is_empty() && matches!(replica.leader(), Leader::Own { .. })
 }

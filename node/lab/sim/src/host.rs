@@ -3,8 +3,7 @@
 mod damage;
 mod life;
 
-pub(crate) use self::damage::Place;
-pub use self::life::LAG_RECORDS;
+pub use self::{damage::Place, life::LAG_RECORDS};
 
 use std::sync::{
     Arc,

@@ -15,7 +15,7 @@ const CONTEXT_BYTES: usize = 8;
 
 /// Where a bit is flipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     AnySegment,
     LastEntry,
     /// One of the two copies of the vote or of the log's start.
@@ -50,7 +50,7 @@ impl Host {
     }
 
     /// Flips a bit in the flushed part of the running node's log.
-    pub(crate) fn damage(&self, place: Place) {
+    pub fn damage(&self, place: Place) {
         let Some(replica) = self.replica() else { return };
         if place == Place::Slot {
             let file = self.log_file(self.dice.pick(&["vote", "start"]));

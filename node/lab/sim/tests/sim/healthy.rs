@@ -1,11 +1,19 @@
 //! Tests that need a healthy simulated cluster. With real nodes, they would take too long or could not count disk
 //! reads.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use wiber_node::{platform::runtime, replica::Replica};
 use wiber_protocol::pattern::Pattern;
-use wiber_sim::{clients::Wire, cluster::Cluster, host::Host, run::healthy};
+use wiber_sim::{
+    clients::Wire,
+    cluster::Cluster,
+    host::{End, Host, Place},
+    run::healthy,
+};
 use wiber_state::WindowLimits;
 use wiber_storage::DiskCounts;
 
@@ -50,6 +58,41 @@ fn an_expired_numbered_id_is_refused_by_every_node() {
     assert_eq!(outcome.failure, None);
 }
 
+/// The leader cannot send the entry, so nothing is committed for as long as it leads.
+#[test]
+fn a_leader_whose_only_copy_of_an_uncommitted_entry_is_damaged_makes_way() {
+    let outcome = healthy(1, 3, async |cluster| {
+        let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
+        publish(&mut wire, 3).await;
+        let (leaders, followers): (Vec<_>, Vec<_>) = cluster.hosts.iter().partition(|host| host.leads());
+        let leader = leaders[0];
+        let mut wire = Wire::connect(cluster, leader.index).expect("a node that listens");
+        // The first follower also lacks committed entries.
+        for (follower, records) in followers.iter().zip([3, 0]) {
+            follower.held_down.store(true, Relaxed);
+            follower.hurry.store(true, Relaxed);
+            follower.order(End::Kill);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            publish(&mut wire, records).await;
+        }
+        // The entry is too large to stay in the leader's memory, once the requests that contain it have timed out.
+        let sent = wire.send(&format!("PUB t {}", "x".repeat(12_000))).await;
+        sent.expect("a node that listens");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        leader.damage(Place::LastEntry);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for follower in &followers {
+            follower.release();
+        }
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(!leader.leads());
+        for host in 0..3 {
+            publish(&mut Wire::connect(cluster, host).expect("a node that listens"), 1).await;
+        }
+    });
+    assert_eq!(outcome.failure, None);
+}
+
 /// Publishes records one after the other, so that each gets its own log entry.
 async fn publish(wire: &mut Wire, records: u64) {
     for _ in 0..records {
@@ -61,7 +104,7 @@ async fn publish(wire: &mut Wire, records: u64) {
 /// Runs `what` as a task of the node's simulated process. Only such a task can read the node's disk.
 async fn inside<T: Send + 'static>(host: &Host, what: impl Future<Output = T> + Send + 'static) -> T {
     let process = host.process().expect("a running node");
-    let process: std::sync::Arc<dyn runtime::Process> = process;
+    let process: Arc<dyn runtime::Process> = process;
     runtime::spawn_in(&process, what).await.expect("it does not end")
 }
 
