@@ -40,6 +40,8 @@ impl Replica {
         match self.followed() {
             // A leader that has been silent for long may have failed, so clients are not sent to it.
             Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
+            // A leader that has completed its own removal hears of no successor.
+            Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
             leader => leader,
         }
     }
