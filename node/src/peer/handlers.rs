@@ -82,17 +82,12 @@ impl Handlers {
         }
     }
 
-    /// Answers a node that introduces itself on a new connection. Remembers the address of a member. A node
-    /// without a cluster remembers the address of every node, because it looks for the members of one.
+    /// Answers a node that introduces itself on a new connection. Remembers the address of a member.
     async fn introduce(&self, hello: Hello) -> Response {
         let own_cluster = self.local.identity.ids().0;
-        if own_cluster.is_none() {
-            self.links.addresses.announce_as(hello.raft_id, hello.member);
-            return Response::Hello(self.local.hello());
-        }
         let Some(replica) = self.replica.get() else {
             // This node is still starting and does not know the members yet. A peer says its address once per connection.
-            if hello.cluster.is_none() || hello.cluster == own_cluster {
+            if own_cluster.is_none() || hello.cluster.is_none() || hello.cluster == own_cluster {
                 self.links.addresses.note(hello.raft_id, hello.member);
             }
             return Response::Hello(self.local.hello());

@@ -39,6 +39,7 @@ impl AtStart<'_> {
     /// Repairs the first `damage` of the log, which `text` describes. Waits while a node that may help does not answer.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
+        self.links.addresses.try_noted();
         let mut others = Others::default();
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {

@@ -8,8 +8,9 @@
 //! 3. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
 //!    membership.
 //!
-//! A node whose log is not open yet cannot tell members from other nodes. As a last resort, it tries the address that any
-//! node of that name said, because it may need that node to repair its log.
+//! A node whose log is not open yet cannot tell members from other nodes. If it needs them to repair its log, it tries the
+//! address that any node of that name said, as a last resort. A blank node never does: it may be meant for a new cluster,
+//! and have the address of a member of an old one.
 //!
 //! A copy of a whole cluster has other addresses in its `cluster.yaml`, so its nodes never connect to the original.
 
@@ -34,8 +35,8 @@ pub struct Addresses {
     /// Whether this node has the address that the membership says. False until [`Self::check_own`] has found that out: a
     /// copied node must not reach the original before.
     is_at_home: AtomicBool,
-    /// Whether [`Self::admit`] was called.
-    knows_members: AtomicBool,
+    /// Whether the addresses in `waiting` are tried, too.
+    tries_noted: AtomicBool,
 }
 
 impl Addresses {
@@ -60,10 +61,10 @@ impl Addresses {
         let mut found: Vec<Member> = Vec::new();
         let announced = self.announced.lock().get(&member.name).cloned();
         let waiting = self.waiting.lock();
-        let is_opening = !self.knows_members.load(Ordering::Relaxed);
+        let tries_noted = self.tries_noted.load(Ordering::Relaxed);
         let noted = waiting
             .values()
-            .filter(|noted| is_opening && noted.name == member.name);
+            .filter(|noted| tries_noted && noted.name == member.name);
         for address in announced.iter().chain(configured).chain(stored).chain(noted) {
             if !found.contains(address) {
                 found.push(address.clone());
@@ -97,9 +98,14 @@ impl Addresses {
         waiting.insert(id, member);
     }
 
+    /// Lets [`Self::of`] return noted addresses as a last resort, until the next [`Self::admit`].
+    pub fn try_noted(&self) {
+        self.tries_noted.store(true, Ordering::Relaxed);
+    }
+
     /// Announces the nodes that have become members since they said their address.
     pub fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
-        self.knows_members.store(true, Ordering::Relaxed);
+        self.tries_noted.store(false, Ordering::Relaxed);
         let joined = {
             let mut waiting = self.waiting.lock();
             let joined = waiting.extract_if(.., |id, _| is_member(*id));
@@ -152,10 +158,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_log_is_not_open_also_tries_the_address_that_another_node_said() {
+    fn a_node_that_repairs_its_log_also_tries_the_address_that_another_node_said() {
         let addresses = Addresses::new(&[at("n2", 2)]);
         addresses.note(RaftId(7), at("n2", 22));
         addresses.note(RaftId(8), at("n3", 33));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
+        addresses.try_noted();
         assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2), at("n2", 22)]);
     }
 

@@ -165,3 +165,23 @@ pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
         }
     }
 }
+
+/// Restarts a blank node with an updated `cluster.yaml` if it finds no cluster, because the others may have moved.
+pub(crate) async fn update_blank_nodes(cluster: Cluster) {
+    let is_blank = |host: &&Arc<Host>| {
+        let has_log = || {
+            host.disk()
+                .contents()
+                .keys()
+                .any(|path| path.starts_with(format!("/{}/log", host.name)))
+        };
+        host.is_running() && host.replica().is_none() && !has_log()
+    };
+    loop {
+        sleep(2 * OPERATOR_PAUSE).await;
+        for host in cluster.hosts.iter().filter(is_blank) {
+            say!(cluster.world, "RUN", "{} gets a new cluster.yaml", host.name);
+            host.order(End::Kill);
+        }
+    }
+}

@@ -282,6 +282,7 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         }
     }
     tokio::spawn(crate::directed::give_up_torn_entries(cluster.clone()));
+    tokio::spawn(crate::directed::update_blank_nodes(cluster.clone()));
     say!(world, "RUN", "faults ended, except for node {absent:?}");
     if timeout(PROGRESS, progress(cluster, clients, absent))
         .await

@@ -71,3 +71,33 @@ fn a_copied_node_never_reaches_a_member_that_its_file_does_not_name() {
     original.start_node(0);
     assert_eq!(original.settled_history("t").len(), 1);
 }
+
+/// Regression: the old cluster called the address of its former member, and the new node joined it.
+#[test]
+fn a_new_node_at_the_address_of_a_member_waits_for_the_nodes_of_its_own_configuration() {
+    let mut cluster = Cluster::start_steady();
+    let (leader, replaced) = (cluster.wait_for_leader(), cluster.follower());
+    let console = cluster.node_folder(leader).join("logs/console.log");
+    let connections = || {
+        let text = std::fs::read_to_string(&console).expect("the leader's log");
+        text.matches(&format!("connected to n{} ", replaced + 1)).count()
+    };
+    let before = connections();
+    cluster.kill(replaced);
+    std::fs::remove_dir_all(cluster.node_folder(replaced)).expect("a data folder");
+    for other in (0..3).filter(|other| *other != replaced) {
+        cluster.move_node(other);
+    }
+    cluster.start_node(replaced);
+    wait_for("the leader calls the new node", TIMEOUT, || {
+        (connections() > before).then_some(())
+    });
+    let uptime_ms = |status: &serde_json::Value| status["uptime_ms"].as_u64();
+    let called_ms = wait_for("a status", TIMEOUT, || uptime_ms(&cluster.status(replaced)?));
+    let status = wait_for("many rounds of discovery", TIMEOUT, || {
+        cluster
+            .status(replaced)
+            .filter(|status| uptime_ms(status) > Some(called_ms + 1_500))
+    });
+    assert_eq!(status["formation"]["state"], "waiting", "{status}");
+}
