@@ -30,7 +30,7 @@ use crate::{
 /// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// A leader whose log is still damaged after this time hands leadership over, once.
+/// A node that has led with a damaged log for this time hands leadership over.
 const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// What `/status` shows about damage, repairs and scrubbing.
@@ -98,7 +98,7 @@ pub(crate) async fn run(
     let finding = found.clone();
     log.on_damage(Box::new(move || finding.notify_one()));
     while !mutant::is_broken(Mutant::DamageNotRepaired) {
-        let (mut pause, mut handover_at) = (FIRST_PAUSE, Some(Instant::now() + HANDOVER_AFTER));
+        let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_PAUSE, None, false);
         while let Some(damage) = log.damage() {
             let Err(Unrepaired {
                 reason,
@@ -107,18 +107,21 @@ pub(crate) async fn run(
             else {
                 continue;
             };
-            if blocks_cluster && handover_at.is_none() {
-                // No node takes leadership from a leader with a longer log.
-                let reason = format!(
-                    "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets the \
-                     others go on. Start this node again"
-                );
-                return drop(fatal.send(reason).await);
-            }
             repairs.wait(&format!("{damage}; {reason}"));
-            if handover_at.take_if(|at| *at <= Instant::now()).is_some() {
-                // After a timeout, this node goes on leading.
+            leads_since = leads(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
+            let is_due = leads_since.is_some_and(|since| since.elapsed() >= HANDOVER_AFTER);
+            // Nodes that all have this damage must not pass leadership around for ever.
+            if is_due && (blocks_cluster || !has_handed_over) {
+                has_handed_over = true;
+                // After a timeout, this node still leads.
                 drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
+                if blocks_cluster && leads(&replica) {
+                    let reason = format!(
+                        "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets \
+                         the others go on. Start this node again"
+                    );
+                    return drop(fatal.send(reason).await);
+                }
             }
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(2 * pause);
@@ -190,5 +193,9 @@ fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
             .filter(|member| !silent.contains(&member.name));
         answered.count() * 2 > state.voters().count() && state.commit_index() < Some(entries.start)
     });
-    is_stuck && !entries.is_empty() && matches!(replica.leader(), Leader::Own { .. })
+    is_stuck && !entries.is_empty() && leads(replica)
+}
+
+fn leads(replica: &Replica) -> bool {
+    matches!(replica.leader(), Leader::Own { .. })
 }
