@@ -179,8 +179,8 @@ impl Discovery {
                     self.refused.lock().take();
                     return JoinAnswer::Accepted(formed);
                 }
-                Ok(Response::Join(JoinReply::NotLeader(Some(leader)))) => {
-                    self.links.addresses.announce(leader.clone());
+                Ok(Response::Join(JoinReply::NotLeader(Some(leader)))) if leader.name != self.own.name => {
+                    self.links.addresses.hint(leader.clone());
                     asked = leader;
                 }
                 Ok(Response::Join(JoinReply::Refused(reason))) => {

@@ -4,8 +4,9 @@
 //! when its data folder was copied. So the addresses come from these sources, in this order:
 //!
 //! 1. what the node itself said about its address when it last connected to this node
-//! 2. this node's own `cluster.yaml`
-//! 3. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
+//! 2. where another node said that the leader is
+//! 3. this node's own `cluster.yaml`
+//! 4. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
 //!    membership.
 //!
 //! A node whose log is not open yet cannot tell members from other nodes. If it needs them to repair its log, it tries the
@@ -30,6 +31,8 @@ const MAX_ANNOUNCED: usize = 64;
 pub struct Addresses {
     configured: BTreeMap<String, Member>,
     announced: Mutex<BTreeMap<String, Member>>,
+    /// The leader's address according to another node, which may be outdated.
+    hinted: Mutex<Option<Member>>,
     /// What nodes said that are not members, as far as this node knows, but may be soon.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
     /// Whether this node has the address that the membership says. False until [`Self::check_own`] has found that out: a
@@ -60,12 +63,16 @@ impl Addresses {
         let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
         let mut found: Vec<Member> = Vec::new();
         let announced = self.announced.lock().get(&member.name).cloned();
+        let hinted = self.hinted.lock().clone();
+        let said = announced
+            .iter()
+            .chain(hinted.iter().filter(|hinted| hinted.name == member.name));
         let waiting = self.waiting.lock();
         let tries_noted = self.tries_noted.load(Ordering::Relaxed);
         let noted = waiting
             .values()
             .filter(|noted| tries_noted && noted.name == member.name);
-        for address in announced.iter().chain(configured).chain(stored).chain(noted) {
+        for address in said.chain(configured).chain(stored).chain(noted) {
             if !found.contains(address) {
                 found.push(address.clone());
             }
@@ -73,8 +80,13 @@ impl Addresses {
         found
     }
 
+    /// Remembers where another node says that the leader is.
+    pub fn hint(&self, leader: Member) {
+        *self.hinted.lock() = Some(leader);
+    }
+
     /// Remembers the address that a member of the cluster said about itself.
-    pub fn announce(&self, member: Member) {
+    fn announce(&self, member: Member) {
         let mut announced = self.announced.lock();
         if announced.len() >= MAX_ANNOUNCED && !announced.contains_key(&member.name) {
             announced.pop_first();
@@ -145,6 +157,16 @@ mod tests {
         let addresses = Addresses::new(&[at("n2", 2)]);
         addresses.announce(at("n2", 22));
         assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+    }
+
+    /// A node says its address only once per connection.
+    #[test]
+    fn an_outdated_hint_does_not_replace_what_the_node_said() {
+        let addresses = Addresses::new(&[at("n2", 2), at("n3", 3)]);
+        addresses.announce(at("n2", 42));
+        addresses.hint(at("n2", 32));
+        assert_eq!(addresses.of(&at("n2", 2)), [42, 32, 2].map(|port| at("n2", port)));
+        assert_eq!(addresses.of(&at("n3", 3)), [at("n3", 3)]);
     }
 
     #[test]
