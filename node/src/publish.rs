@@ -22,6 +22,7 @@ use wiber_protocol::{
     stream_op::{ConsumerOp, StreamOp},
     topic_op::TopicOp,
 };
+use wiber_state::Command;
 
 pub(crate) use batcher::Batcher;
 pub(crate) use forwarder::Forwarder;
@@ -44,21 +45,20 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
 pub(crate) fn weight(record: &Record) -> usize {
-    let Some(extras) = record.extras.as_deref() else {
-        return 1;
-    };
+    let extras = record.extras();
     let visits_keys = extras.stream_message.as_ref().is_some_and(|message| {
         let expected = message.expect_subject.as_ref();
         message.rollup.is_some() || expected.is_some_and(|(subjects, _)| !subjects.is_literal())
     });
-    match extras.stream_op.as_deref() {
-        Some(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
-        Some(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
-        Some(_) => 512,
-        None if visits_keys => 32,
-        None if extras.delay.is_some() || extras.releases.is_some() => 4,
-        None if extras.is_tracked() => 2,
-        None => 1,
+    match Command::of(record) {
+        Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
+        Command::Stream(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
+        Command::Stream(_) => 512,
+        Command::Release => 4,
+        _ if visits_keys => 32,
+        _ if extras.delay.is_some() => 4,
+        _ if extras.is_tracked() => 2,
+        _ => 1,
     }
 }
 
@@ -115,12 +115,10 @@ impl Submission {
 
     /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
-        self.records.iter().all(|record| {
-            let extras = record.extras();
-            !matches!(
-                extras.topic_op,
-                None | Some(TopicOp::Create { .. } | TopicOp::Cancel { .. })
-            ) || extras.stream_op.as_ref().is_some_and(|op| op.may_free_space())
+        self.records.iter().all(|record| match Command::of(record) {
+            Command::Topic(op) => !matches!(op, TopicOp::Create { .. } | TopicOp::Cancel { .. }),
+            Command::Stream(op) => op.may_free_space(),
+            _ => false,
         })
     }
 
@@ -128,8 +126,8 @@ impl Submission {
     fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         self.records.iter().all(|record| {
             let consumes = matches!(
-                record.extras().stream_op.as_deref(),
-                Some(StreamOp::Consumer(
+                Command::of(record),
+                Command::Stream(StreamOp::Consumer(
                     _,
                     ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_)
                 ))

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp};
+use wiber_state::Command;
 
 #[derive(Debug, Default)]
 pub(super) struct Named {
@@ -55,13 +56,12 @@ impl Named {
             named.ids.push_str(&record.id);
             named.ends.push(named.ids.len());
             let count = named.ends.len();
-            if let Some(op) = &record.group_op {
-                named.special.push((count - 1, Request::Group(op.clone())));
-            } else if let Some(op) = &record.extras().topic_op {
-                named.special.push((count - 1, op.into()));
-            } else if record.binary_safe {
-                named.special.push((count - 1, Request::Publish));
-            }
+            let request = match Command::of(record) {
+                Command::Group(op) => Some(Request::Group(op.clone())),
+                Command::Topic(op) => Some(op.into()),
+                _ => record.binary_safe.then_some(Request::Publish),
+            };
+            named.special.extend(request.map(|request| (count - 1, request)));
             match named.topics.last_mut() {
                 Some((topic, end)) if *topic == record.topic => *end = count,
                 _ => named.topics.push((Arc::clone(&record.topic), count)),

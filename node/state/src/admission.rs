@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{State, Topic, dedup::content, groups::dead_letter};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
+
+use super::{Command, State, Topic, dedup::content};
 
 /// What the earlier records of an atomic batch will take once they are stored.
 #[derive(Default)]
@@ -28,9 +29,7 @@ impl State {
         };
         let mut ids = BTreeSet::new();
         let refusals = records.iter().map(|record| {
-            let extras = record.extras();
-            let is_publish = record.group_op.is_none() && !extras.is_change() && extras.releases.is_none();
-            if !is_publish || extras.delay.is_some() {
+            if Command::of(record) != Command::Publish || record.extras().delay.is_some() {
                 Some(PublishOutcome::BatchRefused)
             } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
                 Some(PublishOutcome::Conflict)
@@ -52,21 +51,19 @@ impl State {
         if record.extras.is_some() && !self.is_format_2() {
             return Some(PublishOutcome::NeedsFormat2);
         }
-        // A delayed record is acknowledged already, and a refused dead letter would block its group.
-        if self.sweeps.is_deleting(&record.topic) && extras.releases.is_none() && record.group_op.is_none() {
+        if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {
             return Some(PublishOutcome::TopicBusy);
         }
         if let Some(message) = &extras.stream_message {
             return self.stream_refusal(record, message);
         }
         if let Some(origin) = extras.releases {
-            // The record was acknowledged when it was delayed, so no limit may refuse it now.
             let waiting = self.delayed.get(&record.topic, &record.id);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin)
                 .then_some(PublishOutcome::NotDelayed);
         }
-        if let Some((topic, group, offset)) = dead_letter(record)
+        if let Command::DeadLetter { topic, group, offset } = Command::of(record)
             && let Some(outcome) = self.groups.dead_letter_refusal(topic, group, offset)
         {
             return Some(outcome);
@@ -123,8 +120,7 @@ impl State {
                 return Some(PublishOutcome::TooManyTracked);
             }
         }
-        // A refused dead letter would block its consumer group.
-        let is_full = record.group_op.is_none() && !fits(record, topic?, displaced, claims);
+        let is_full = !Command::of(record).is_dead_letter() && !fits(record, topic?, displaced, claims);
         is_full.then_some(PublishOutcome::TopicFull)
     }
 }

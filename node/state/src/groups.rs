@@ -21,7 +21,6 @@ use std::{
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
-    record::Record,
     rpc::PublishOutcome,
 };
 
@@ -383,14 +382,4 @@ fn named<'a>(
     groups
         .iter()
         .map(move |(group, state)| (&**topic, &**group, &**state))
-}
-
-/// If `record` is a dead letter, returns the topic of the original record, the consumer group, and the offset of the
-/// original record.
-pub(super) fn dead_letter(record: &Record) -> Option<(&str, &str, u64)> {
-    let GroupOp { group, action } = record.group_op.as_ref()?;
-    match action {
-        GroupAction::DeadLetter { topic, offset } => Some((topic, group, *offset)),
-        _ => None,
-    }
 }

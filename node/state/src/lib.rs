@@ -7,6 +7,7 @@ mod admission;
 mod ages;
 mod checkpoint;
 mod chunks;
+mod command;
 mod committed;
 mod dedup;
 mod delayed;
@@ -56,6 +57,7 @@ use wiber_protocol::{
 pub use ages::{Age, Ages};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
+pub use command::Command;
 pub use committed::{Committed, expand, expand_each};
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
 pub use delayed::{Delayed, Due, Waiting};

@@ -3,22 +3,21 @@
 
 use std::sync::Arc;
 
-use super::{
-    Applied, Delivery, Due, Offsets, State, Topic, Waiting,
-    admission::Claims,
-    dedup::content,
-    groups::dead_letter,
-    next_lamport,
-    sweeps::work_per_entry,
-    topic::{Keys, Now, Purge, Work},
-    weight::{share, weight},
-};
 use wiber_protocol::{
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
     topic_op::{CONVERSATION_PREFIX, TopicSettings},
 };
 
+use super::{
+    Applied, Command, Delivery, Due, Offsets, State, Topic, Waiting,
+    admission::Claims,
+    dedup::content,
+    next_lamport,
+    sweeps::work_per_entry,
+    topic::{Keys, Now, Purge, Work},
+    weight::{share, weight},
+};
 use crate::mutant::{self, Mutant};
 
 /// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
@@ -127,18 +126,18 @@ impl State {
         record: &Record,
         deliveries: &mut Vec<Delivery>,
     ) -> PublishOutcome {
-        if let Some(op) = &record.extras().stream_op {
-            return self.change_stream(origin.log_index, record, op, deliveries);
+        match Command::of(record) {
+            Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
+            Command::Topic(op) => self.change_topic(origin.log_index, record, op),
+            Command::Group(op) => {
+                let stored = Offsets::of(self.topics.get(&record.topic));
+                self.groups.change(&record.topic, op, stored)
+            }
+            Command::Publish | Command::Release | Command::DeadLetter { .. } => self.admit(origin, record),
         }
-        if let Some(op) = &record.extras().topic_op {
-            return self.change_topic(origin.log_index, record, op);
-        }
-        if let Some(op) = &record.group_op
-            && !record.is_message()
-        {
-            let stored = Offsets::of(self.topics.get(&record.topic));
-            return self.groups.change(&record.topic, op, stored);
-        }
+    }
+
+    fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
             return outcome;
         }
@@ -149,7 +148,7 @@ impl State {
     }
 
     fn store(&mut self, log_index: u64, record: &Record) -> PublishOutcome {
-        if let Some((topic, group, offset)) = dead_letter(record) {
+        if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
             self.groups
                 .dead_lettered(topic, group, offset, Offsets::of(self.topics.get(topic)));
         }

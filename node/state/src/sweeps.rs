@@ -14,7 +14,7 @@ use std::{
 use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp};
 
 use super::{
-    State, Topic,
+    Command, State, Topic,
     topic::{Keys, Purge, Work},
 };
 
@@ -116,17 +116,17 @@ impl State {
 
     /// Returns whether `record` asks for a deletion that is too large for one entry.
     pub fn needs_sweep(&self, record: &Record) -> bool {
-        let (extras, name) = (record.extras(), &*record.topic);
-        let purge = match (&extras.topic_op, extras.stream_op.as_deref()) {
-            (Some(TopicOp::Delete), _) | (_, Some(StreamOp::Delete)) => {
+        let name = &*record.topic;
+        let purge = match Command::of(record) {
+            Command::Topic(TopicOp::Delete) | Command::Stream(StreamOp::Delete) => {
                 return self.delayed.count_in(name) > small_records();
             }
-            (Some(TopicOp::Purge { before, key }), _) => Purge::new(
+            Command::Topic(TopicOp::Purge { before, key }) => Purge::new(
                 key.clone().map_or(Keys::All, Keys::One),
                 before.unwrap_or(u64::MAX),
                 0,
             ),
-            (_, Some(StreamOp::Purge { filter, before, keep })) => {
+            Command::Stream(StreamOp::Purge { filter, before, keep }) => {
                 Purge::new(filter.clone().map_or(Keys::All, Keys::Matching), *before, *keep)
             }
             _ => return false,

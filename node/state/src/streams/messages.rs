@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    State, Topic,
+    Command, State, Topic,
     admission::Claims,
     topic::{Keys, Purge},
 };
@@ -96,8 +96,8 @@ impl State {
     /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
     pub(crate) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         let is_work_queue = self.streams.get(&record.topic)?.definition.is_work_queue;
-        // A refused dead letter would block its consumer group.
-        let is_refused = is_work_queue && record.extras().key.is_none() && record.group_op.is_none();
+        let is_refused =
+            is_work_queue && record.extras().key.is_none() && !Command::of(record).is_dead_letter();
         is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 

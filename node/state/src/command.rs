@@ -1,0 +1,55 @@
+//! What a record asks of the state.
+//!
+//! Messages and changes share one stored form, the [`Record`], whose optional fields tell them apart.
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    record::Record,
+    stream_op::StreamOp,
+    topic_op::TopicOp,
+};
+
+/// The meaning of a record. The first three kinds are messages: they get an offset, and readers receive them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command<'a> {
+    /// A client's message.
+    Publish,
+    /// A delayed message that is due. It was acknowledged when it was delayed, so no limit may refuse it.
+    Release,
+    /// The copy of the message at `offset` of `topic`, which `group` has given up. If it were refused, it would block
+    /// the group.
+    DeadLetter {
+        topic: &'a str,
+        group: &'a str,
+        offset: u64,
+    },
+    Group(&'a GroupOp),
+    Topic(&'a TopicOp),
+    /// A change of a stream or of one of its consumers.
+    Stream(&'a StreamOp),
+}
+
+impl<'a> Command<'a> {
+    #[inline]
+    pub fn of(record: &'a Record) -> Self {
+        let extras = record.extras();
+        match (extras.stream_op.as_deref(), &extras.topic_op, &record.group_op) {
+            (Some(op), _, _) => Self::Stream(op),
+            (_, Some(op), _) => Self::Topic(op),
+            (_, _, Some(op)) => match &op.action {
+                GroupAction::DeadLetter { topic, offset } => Self::DeadLetter {
+                    topic,
+                    group: &op.group,
+                    offset: *offset,
+                },
+                _ => Self::Group(op),
+            },
+            _ if extras.releases.is_some() => Self::Release,
+            _ => Self::Publish,
+        }
+    }
+
+    pub(crate) fn is_dead_letter(self) -> bool {
+        matches!(self, Self::DeadLetter { .. })
+    }
+}
