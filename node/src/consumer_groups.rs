@@ -41,7 +41,7 @@ use wiber_protocol::group_report::GroupReport;
 pub(crate) use self::{
     coordinator::{DeliveredRecord, MemberId, MemberLimits},
     dead_letter::dead_letter_topic,
-    opening::{NewGroup, OpenError, open},
+    opening::{NewGroup, open},
     unsent::Receipt,
 };
 use self::{report::IdleHistories, task::Task, unsent::Unsent};
@@ -76,8 +76,14 @@ pub enum MembershipEnd {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinError {
+    /// The group has the maximum number of members.
     Full,
     NotLeader,
+    TooManyGroups,
+    /// The disk is full, so the group was not created.
+    NoRoom,
+    /// The group may still be created.
+    Unknown,
 }
 
 /// The data that a member and its coordinator share.
@@ -198,7 +204,7 @@ type Key = (Arc<str>, Arc<str>);
 
 /// The coordinators that run on this node: at most one for each group.
 #[derive(Default)]
-pub struct Coordinators {
+pub(crate) struct Coordinators {
     running: Mutex<BTreeMap<Key, Running>>,
     idle: Mutex<IdleHistories>,
     /// The latest term in which this node ran a coordinator, and when the first one in that term started.
@@ -216,7 +222,7 @@ struct Running {
 
 impl Coordinators {
     /// Returns how many members a group has on this node.
-    pub fn members(&self, topic: &str, group: &str) -> usize {
+    pub(crate) fn members(&self, topic: &str, group: &str) -> usize {
         let key = (topic.into(), group.into());
         let running = self.running.lock();
         running
@@ -226,7 +232,12 @@ impl Coordinators {
 
     /// Tells a group's coordinator that acknowledgements of `offsets` are in the queue of this node, the leader of
     /// `term`. If the coordinator is too busy for this hint, it sees them when they are committed.
-    pub fn expect_acks(&self, term: u64, (topic, group): (&str, &str), offsets: Vec<RangeInclusive<u64>>) {
+    pub(crate) fn expect_acks(
+        &self,
+        term: u64,
+        (topic, group): (&str, &str),
+        offsets: Vec<RangeInclusive<u64>>,
+    ) {
         let key = (topic.into(), group.into());
         if let Some(running) = self
             .running
@@ -257,7 +268,7 @@ impl Coordinators {
     }
 
     /// Joins an existing group. This node must be the leader of `term`.
-    pub async fn join(
+    pub(crate) async fn join(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
         stamper: &Arc<Stamper>,

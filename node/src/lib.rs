@@ -6,9 +6,11 @@
 )]
 
 mod backup;
+pub mod broker;
 mod cli;
 pub mod clock;
 mod consumer_groups;
+mod consumer_summaries;
 mod deliveries;
 mod disk_space;
 mod divergence;
@@ -19,12 +21,14 @@ pub mod leadership;
 pub mod line;
 mod log_format;
 pub mod membership;
+pub mod memory_budget;
 pub mod metrics;
 pub mod nats;
 pub mod new_cluster;
-pub mod node;
+mod node;
 pub mod output_budget;
 pub mod peer;
+mod peer_port;
 pub mod platform;
 mod program;
 mod publish;
@@ -37,6 +41,7 @@ pub mod replica;
 mod rpc;
 pub mod security;
 mod shared_identity;
+pub mod socket;
 pub mod telemetry;
 mod time;
 pub mod timings;

@@ -29,8 +29,6 @@ use wiber_net::{
 };
 use wiber_protocol::{config::ConfigFile, ids::RaftId};
 
-pub(crate) use self::jetstream::summarise_consumers;
-pub use self::pipes::Pipes;
 use self::{
     jetstream::JetStream,
     outbox::Outbox,
@@ -38,12 +36,14 @@ use self::{
     standing::Standing,
 };
 use crate::{
-    line::Clients,
+    broker::Broker,
     metrics::{count, uncount},
     output_budget::OutputBudget,
     platform::runtime,
     security::Gate,
 };
+
+pub use self::pipes::Pipes;
 
 /// The version of `nats-server` that clients are told. They decide by it which features to use.
 const VERSION: &str = "2.10.29-wiber";
@@ -126,7 +126,7 @@ impl Info {
 pub struct Port {
     pub hub: Arc<Hub>,
     pub gate: Arc<Gate>,
-    pub clients: Arc<Clients>,
+    pub broker: Arc<Broker>,
     pub info: Info,
 }
 
@@ -141,12 +141,12 @@ pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
     {
         let (port, jetstream, stop) = (port.clone(), jetstream.clone(), stop.clone());
         runtime::spawn(async move {
-            let open = &port.clients.counters.nats_connections_open;
+            let open = &port.broker.counters().nats_connections_open;
             count(open);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = port.clients.replica.await_end_of_service() => {}
+                () = port.broker.await_end_of_service() => {}
                 greeted = Box::pin(port.serve_socket(stream, jetstream)) => if let Err(error) = greeted {
                     tracing::debug!(target: "nats", "cannot greet {peer}: {error}");
                 },
@@ -167,7 +167,7 @@ struct Greeted<'a> {
 impl Port {
     fn start_jetstream(&self, stop: CancellationToken) -> Arc<JetStream> {
         let standing = Standing::new(self.info.others.clone());
-        JetStream::start(self.hub.clone(), self.clients.clone(), standing, stop)
+        JetStream::start(self.hub.clone(), self.broker.clone(), standing, stop)
     }
 
     /// Sends `INFO`. If this node cannot serve clients, sends the reason instead and returns `None`. The client then
@@ -178,11 +178,7 @@ impl Port {
         address: SocketAddr,
         jetstream: &JetStream,
     ) -> io::Result<Option<Greeted<'_>>> {
-        let out_of_service = self
-            .clients
-            .replica
-            .get()
-            .and_then(|replica| replica.out_of_service());
+        let out_of_service = self.broker.replica().and_then(|replica| replica.out_of_service());
         if let Some(reason) = out_of_service.as_deref().or(jetstream.standing.refusal()) {
             socket
                 .write_all(format!("-ERR '{reason}'\r\n").as_bytes())
@@ -219,7 +215,7 @@ impl Port {
                 address,
                 &client,
                 &outbox,
-                &self.clients,
+                &self.broker,
                 jetstream,
             )
         };

@@ -15,17 +15,20 @@ use wiber_net::{
     login, open_files,
     ports::{Ports, unreachable_warning},
 };
-use wiber_protocol::lock::StartedBy;
+use wiber_protocol::{
+    config::{ConfigFile, NodeEntry},
+    lock::StartedBy,
+};
 use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
 use crate::{
+    broker::Start,
     cli::{self, Args},
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
-    line::LAG_RECORDS,
     nats, new_cluster,
-    node::{self, Start},
+    node::{self, Serving},
     platform::{
         connection_limits::ConnectionLimits,
         machine::{Machine, machine_id},
@@ -43,7 +46,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Err(code) => return code,
     };
     let open_files = open_files::raise_limit();
-    let (start, ports, security, _folder, _console) = match prepare(&args, commit) {
+    let (start, serving, _folder, _console) = match prepare(&args, commit) {
         Ok(prepared) => prepared,
         Err(error) => return cli::start_error(error),
     };
@@ -62,7 +65,7 @@ pub fn main(commit: &'static str) -> ExitCode {
     let name = start.own.name.clone();
     // `spawn` runs the node on a worker thread. On the main thread, the node would be slower, because every wake-up
     // would switch threads.
-    let ended = runtime.block_on(runtime.spawn(run(start, ports, limits, security, args.started_by)));
+    let ended = runtime.block_on(runtime.spawn(run(start, serving, limits, args.started_by)));
     match ended.map_err(anyhow::Error::from).flatten() {
         Ok(()) => {
             tracing::info!(target: "node", "{name} stopped");
@@ -82,7 +85,7 @@ fn worker_threads() -> usize {
     (processors / 2).clamp(1, 8)
 }
 
-type Prepared = (Start, Ports, Option<Arc<Security>>, DataDir, ConsoleGuard);
+type Prepared = (Start, Serving, DataDir, ConsoleGuard);
 
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
 fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
@@ -134,9 +137,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         %commit,
         "starting node {} on {}:{}", args.id, spec.host, spec.port
     );
-    let unreachable = unreachable_warning(&own_entry, &ports, &config.nodes);
-    let open = open_warning(&file, &args.id, ports.client.local_addr()?.ip());
-    let warnings: Vec<String> = unreachable.into_iter().chain(open).collect();
+    let warnings = warnings(&file, &own_entry, &ports)?;
     for warning in warnings.iter().chain(&machine.transport.warnings()) {
         tracing::warn!(target: "node", "{warning}");
     }
@@ -158,6 +159,12 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         machine: machine_id(),
         run: rng.next_u64(),
     };
+    let serving = Serving {
+        ports,
+        security,
+        host_names: vec![spec.host.clone(), own_entry.host],
+        nats: nats::Info::of(&file, &args.id, identity.raft_id),
+    };
     let start = Start {
         commit,
         machine,
@@ -165,8 +172,6 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         cluster_limits: file.limits.of_cluster(),
         timings: Timings::of(file.network),
         own: member(&spec),
-        host_names: vec![spec.host, own_entry.host],
-        nats: nats::Info::of(&file, &args.id, identity.raft_id),
         warnings,
         form_without: args.form_without.clone(),
         join_only: args.rebuild,
@@ -177,13 +182,19 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         log_options: LogOptions::new(Stamp::default()),
         index_dir: folder.index_dir(),
         state_limits: StateLimits::default(),
-        lag_records: LAG_RECORDS,
         first_log_format: args.first_log_format,
         lamport,
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
         run_seed: rng.next_u64(),
     };
-    Ok((start, ports, security, folder, console))
+    Ok((start, serving, folder, console))
+}
+
+/// Returns what is doubtful about the addresses on which the node listens.
+fn warnings(file: &ConfigFile, own: &NodeEntry, ports: &Ports) -> std::io::Result<Vec<String>> {
+    let unreachable = unreachable_warning(own, ports, &file.cluster().nodes);
+    let open = open_warning(file, &own.id, ports.client.local_addr()?.ip());
+    Ok(unreachable.into_iter().chain(open).collect())
 }
 
 /// After SIGUSR2, NATS clients have this long to move to another node.
@@ -193,9 +204,8 @@ const NOTICE_TIME: Duration = Duration::from_millis(50);
 
 async fn run(
     start: Start,
-    ports: Ports,
+    serving: Serving,
     limits: ConnectionLimits,
-    security: Option<Arc<Security>>,
     started_by: StartedBy,
 ) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
@@ -212,7 +222,7 @@ async fn run(
             hangup.recv().await;
         }
     };
-    let lame_duck = start.nats.as_ref().map(|info| info.lame_duck.clone());
+    let lame_duck = serving.nats.as_ref().map(|info| info.lame_duck.clone());
     let mut drain = signal(SignalKind::user_defined2())?;
     tokio::spawn(async move {
         let mut signalled = std::pin::pin!(async {
@@ -237,5 +247,5 @@ async fn run(
         }
         stopping.cancel();
     });
-    node::run(start, ports, limits, security, stop).await
+    node::run(start, serving, limits, stop).await
 }

@@ -137,7 +137,7 @@ impl Submission {
     }
 
     /// Sends the result to the submitter, unless the submitter has stopped waiting.
-    fn finish(self, result: PublishResult) {
+    pub(crate) fn finish(self, result: PublishResult) {
         drop(self.reply.send(result));
     }
 }

@@ -2,9 +2,16 @@
 //! node has applied all committed records.
 
 pub(crate) mod catch_up;
+pub mod cursor;
 pub mod fetch;
 pub(crate) mod live;
+pub mod own_writes;
 mod read_index;
+pub mod render;
+pub mod standing;
+pub mod start;
+mod subjects;
+mod sweeps;
+mod topics;
 
 pub use read_index::ReadIndexError;
-mod sweeps;

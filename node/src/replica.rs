@@ -6,9 +6,14 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::{sync::watch, time::Instant};
-use wiber_protocol::{ids::RaftId, line::GroupLine, membership::Member};
+use wiber_protocol::{
+    config::NodeSpec,
+    ids::RaftId,
+    line::{GroupLine, NodesLine},
+    membership::Member,
+};
 use wiber_state::State;
 
 use crate::{
@@ -84,7 +89,7 @@ pub struct OutOfService {
 
 impl OutOfService {
     /// Returns the reason that the administrator should know first. `None` while the node is in service.
-    fn reason(&self) -> Option<&String> {
+    pub(crate) fn reason(&self) -> Option<&String> {
         let reasons = [&self.two_histories, &self.other_cluster, &self.not_a_member];
         reasons.into_iter().find_map(Option::as_ref)
     }
@@ -110,19 +115,6 @@ impl ReplicaCell {
         self.0.send_replace(Some(replica));
     }
 
-    /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
-    pub async fn await_end_of_service(&self) {
-        let mut service = self.filled().await.out_of_service.subscribe();
-        // The waits cannot fail, because the sender lives as long as the cell's replica.
-        drop(service.wait_for(|out| out.reason().is_none()).await);
-        drop(service.wait_for(|out| out.reason().is_some()).await);
-    }
-
-    /// Waits until the replica exists. Returns `None` after `timeout`.
-    pub async fn wait(&self, timeout: Duration) -> Option<Arc<Replica>> {
-        tokio::time::timeout(timeout, self.filled()).await.ok()
-    }
-
     /// Waits until the replica exists.
     pub(crate) async fn filled(&self) -> Arc<Replica> {
         let mut cell = self.0.subscribe();
@@ -136,6 +128,75 @@ impl ReplicaCell {
 }
 
 impl Replica {
+    /// Locks the replicated state for reading. Applying the log waits until the guard is dropped.
+    pub fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    pub fn timings(&self) -> &'static Timings {
+        self.timings
+    }
+
+    /// Returns a receiver that is notified after each applied entry.
+    pub fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.watermarks.applied()
+    }
+
+    /// Returns a receiver that is notified when the topic changes.
+    pub fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
+        self.watermarks.topic(topic)
+    }
+
+    pub fn deliveries(&self) -> &Arc<Deliveries> {
+        &self.deliveries
+    }
+
+    /// Returns why the cluster refuses a request that needs a newer log format.
+    pub fn format_refusal(&self) -> String {
+        self.log_format.refusal()
+    }
+
+    /// Returns whether local reads may begin, see [`Self::await_caught_up`].
+    pub fn is_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
+    /// Returns the cluster's id and its members by name, at the addresses that this node knows for them.
+    pub fn nodes(&self) -> Option<NodesLine> {
+        let members: Vec<_> = self
+            .raft
+            .state(|state| state.members().map(|(_, member)| member.clone()).collect());
+        // In a copy of a cluster, the stored addresses are those of the original.
+        let current = members.iter().filter_map(|member| self.links.current(member));
+        let mut nodes: Vec<_> = current
+            .map(|Member { name: id, host, port }| NodeSpec { id, host, port })
+            .collect();
+        nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        let cluster_id = self.links.cluster_id()?.to_string();
+        Some(NodesLine { cluster_id, nodes })
+    }
+
+    /// Returns the names of the voters, and for each whether it is this node.
+    pub fn voters(&self) -> Vec<(String, bool)> {
+        let members = self.raft.state(|state| state.member_list()).into_iter();
+        members
+            .filter(|member| member.voter)
+            .map(|member| (member.id, member.raft_id == self.own))
+            .collect()
+    }
+
+    /// Waits until [`Self::other_members`] differ from `known`. Returns `None` when the node stops.
+    pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
+        let mut leadership = self.raft.watch_leadership();
+        loop {
+            let members = self.other_members();
+            if members != known {
+                return Some(members);
+            }
+            leadership.changed().await.ok()?;
+        }
+    }
+
     /// Returns why this node takes part in nothing. `None` while it takes part.
     pub fn out_of_service(&self) -> Option<String> {
         self.out_of_service.borrow().reason().cloned()

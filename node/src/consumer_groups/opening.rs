@@ -9,6 +9,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 
+use super::JoinError;
 use crate::{
     publish::{PublishResult, Stamper, Submission},
     replica::Replica,
@@ -21,7 +22,7 @@ const MAX_CHANGES: usize = 3;
 
 /// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NewGroup {
+pub struct NewGroup {
     pub ack_timeout: Option<Duration>,
     pub max_deliveries: Option<u32>,
 }
@@ -36,16 +37,6 @@ impl NewGroup {
     }
 }
 
-/// The reason why a group could not be created or changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OpenError {
-    NotLeader,
-    TooManyGroups,
-    NoRoom,
-    /// The result is unknown. The group may still be created.
-    Unknown,
-}
-
 /// Creates a group that starts at `next_offset`. If the group exists, changes its settings to `requested` instead. This
 /// node must be the leader of `term`.
 pub(crate) async fn open(
@@ -55,7 +46,7 @@ pub(crate) async fn open(
     (topic, group): (&str, &str),
     next_offset: u64,
     requested: NewGroup,
-) -> Result<(), OpenError> {
+) -> Result<(), JoinError> {
     for _ in 0..MAX_CHANGES {
         let found = replica
             .state
@@ -79,21 +70,21 @@ pub(crate) async fn open(
         };
         let record = stamper.group_op(&stamper.moment(), Arc::from(topic), op);
         let decided = timeout(COMMIT_TIMEOUT, decide(replica, term, record)).await;
-        if decided.unwrap_or(Err(OpenError::Unknown))? == PublishOutcome::TooManyGroups {
-            return Err(OpenError::TooManyGroups);
+        if decided.unwrap_or(Err(JoinError::Unknown))? == PublishOutcome::TooManyGroups {
+            return Err(JoinError::TooManyGroups);
         }
         // Another member may have changed or deleted the group, so check it again.
     }
     Ok(())
 }
 
-async fn decide(replica: &Replica, term: u64, record: Record) -> Result<PublishOutcome, OpenError> {
+async fn decide(replica: &Replica, term: u64, record: Record) -> Result<PublishOutcome, JoinError> {
     let (submission, result) = Submission::new(term, vec![record]);
     replica.publisher.lead(submission).await;
     match result.await {
-        Ok(PublishResult::Committed(outcomes)) => outcomes.first().copied().ok_or(OpenError::Unknown),
-        Ok(PublishResult::NotLeader) => Err(OpenError::NotLeader),
-        Ok(PublishResult::NoRoom) => Err(OpenError::NoRoom),
-        _ => Err(OpenError::Unknown),
+        Ok(PublishResult::Committed(outcomes)) => outcomes.first().copied().ok_or(JoinError::Unknown),
+        Ok(PublishResult::NotLeader) => Err(JoinError::NotLeader),
+        Ok(PublishResult::NoRoom) => Err(JoinError::NoRoom),
+        _ => Err(JoinError::Unknown),
     }
 }

@@ -1,6 +1,6 @@
 //! The leader that this node knows, and how the node detects that the leader is lost.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use wiber_protocol::{ids::RaftId, membership::Member};
 
@@ -43,6 +43,19 @@ impl Replica {
             // A leader that has completed its own removal hears of no successor.
             Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
             leader => leader,
+        }
+    }
+
+    /// Returns whether a leader is known, and, if that is this node, whether a majority answers it.
+    pub fn has_working_leader(&self) -> bool {
+        !self.majority_lost.load(Relaxed) && self.leader() != Leader::Unknown
+    }
+
+    pub fn leader_name(&self) -> Option<String> {
+        match self.leader() {
+            Leader::Own { .. } => Some(self.links.hello().member.name),
+            Leader::Other { member, .. } => Some(member.name),
+            Leader::Unknown => None,
         }
     }
 

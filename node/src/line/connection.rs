@@ -9,12 +9,12 @@ mod message;
 mod subjects;
 mod submitting;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::BufMut;
 use futures_util::future::BoxFuture;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -35,31 +35,15 @@ use super::{
 };
 use crate::{
     clock::Moment,
-    line::memory_budget::MemoryPermit,
+    memory_budget::MemoryPermit,
     security::{Gate, NO_TLS_ALERT, Rights, TLS_START},
+    socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 
 /// Maximum number of commands of one connection that wait in the responder's queue. A batch of publishes counts as one
 /// command. When the queue is full, the node stops reading from the connection.
 const PENDING_STEPS: usize = 256;
-/// Maximum size of the read buffer, in bytes. A line, body or batch of this size or more needs a permit from
-/// [`super::MemoryBudget`].
-pub(crate) const READ_BYTES: usize = 64 << 10;
-/// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
-/// while it reads the next ones. Smaller turns are slower, because every batch has a fixed cost.
-pub(crate) const TURN_BYTES: usize = 512 << 10;
-/// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
-pub(crate) const IDLE_READ_BYTES: usize = 512;
-/// The read buffer grows by this factor when a read fills it. It shrinks by this factor when a read fills less than a
-/// quarter of it.
-const READ_STEP: usize = 4;
-/// Timeout for a client to send the rest of a large line, body or batch. It starts with the permit.
-pub(crate) const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
-
-/// The byte streams from a client and to a client.
-pub type Input = Box<dyn AsyncRead + Send + Sync + Unpin>;
-pub type Output = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
 pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
     // Keepalive detects that a client's machine has failed. Otherwise the client's subscriptions would never end.
@@ -78,7 +62,7 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
 
 /// Serves one client that has all rights.
 ///
-/// The future is boxed for the same reason as that of [`crate::node::Node::live`].
+/// The future is boxed for the same reason as that of [`Broker::live`].
 pub fn run(read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
     Box::pin(run_with(Rights::All, None, read, write, clients))
 }
@@ -92,10 +76,10 @@ async fn run_with(
     write: Output,
     clients: Arc<Clients>,
 ) {
-    let replica = clients.replica.clone();
+    let broker = clients.broker.clone();
     tokio::select! {
         biased;
-        () = replica.await_end_of_service() => {}
+        () = broker.await_end_of_service() => {}
         () = serve(rights, address, read, write, clients) => {}
     }
 }
@@ -206,7 +190,7 @@ impl Reader {
         }
         let batch_bytes = self.batch.as_ref().map_or(0, |batch| batch.memory_bytes);
         if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
-            let Some(permit) = self.clients.memory_budget.for_large_input().await else {
+            let Some(permit) = self.clients.broker.input().for_large_input().await else {
                 return Next::Drop;
             };
             self.large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
@@ -240,38 +224,7 @@ impl Reader {
     }
 }
 
-/// Adapts the size of the read buffer to the number of bytes that the last read received.
-pub(crate) fn next_read_bytes(buffer_bytes: usize, received_bytes: usize) -> usize {
-    let buffer_bytes = if received_bytes >= buffer_bytes {
-        buffer_bytes * READ_STEP
-    } else if received_bytes < buffer_bytes / READ_STEP {
-        buffer_bytes / READ_STEP
-    } else {
-        buffer_bytes
-    };
-    buffer_bytes.clamp(IDLE_READ_BYTES, READ_BYTES)
-}
-
 /// Closes the sending side of a connection. An error is ignored, because the client may already be gone.
 pub(super) async fn close(mut write: Output) {
     drop(write.shutdown().await);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{IDLE_READ_BYTES, READ_BYTES, next_read_bytes};
-
-    #[test]
-    fn the_read_buffer_grows_and_shrinks_with_the_received_bytes() {
-        let mut buffer_bytes = IDLE_READ_BYTES;
-        for _ in 0..4 {
-            buffer_bytes = next_read_bytes(buffer_bytes, buffer_bytes);
-        }
-        assert_eq!(buffer_bytes, READ_BYTES);
-        assert_eq!(next_read_bytes(READ_BYTES, READ_BYTES / 2), READ_BYTES);
-        for _ in 0..4 {
-            buffer_bytes = next_read_bytes(buffer_bytes, 6);
-        }
-        assert_eq!(buffer_bytes, IDLE_READ_BYTES);
-    }
 }

@@ -118,7 +118,7 @@ impl Member {
 
     /// Returns the delivery of each record in `page`, or `None` for a record that is not assigned to this member now.
     fn wanted(&self, page: &[Committed], delivered: &[DeliveredRecord]) -> Vec<Option<DeliveredRecord>> {
-        let state = self.replica.state.read();
+        let state = self.replica.state();
         let group = state.groups.get(&self.key.0, &self.group);
         let of = |committed: &Committed| {
             let at = delivered
@@ -156,8 +156,8 @@ impl Member {
         let [first, last] = [&page[0], last].map(Place::of);
         drop(page);
         self.deliver(Some(lines), false, Some(receipt)).await?;
-        count_many(&self.clients.counters.delivered, count);
-        let trace = &self.clients.trace;
+        count_many(&self.clients.broker.counters().delivered, count);
+        let trace = self.clients.broker.trace();
         if trace.allow_step(
             EventKind::Deliver,
             trace.follows(&(first.log_id.index..=last.log_id.index)),

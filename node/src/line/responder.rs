@@ -2,9 +2,7 @@
 
 mod follow;
 mod groups;
-mod nodes;
 mod origin;
-mod own_writes;
 mod publishes;
 mod reads;
 mod steps;
@@ -16,22 +14,19 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
 use wiber_protocol::line::Reply;
 
-use self::own_writes::OwnWrites;
-use self::steps::{MemberStep, ReadStep, SubscribeStep};
-pub(super) use self::steps::{PublishStep, Step};
-
-use super::{
-    Clients,
-    connection::{self, Output},
-    subscription::{Cursor, Form, Subscription, SubscriptionContext, TopicCursor},
-};
+use super::{Clients, connection, subscription::Form};
 use crate::{
+    broker::NOT_LOADED,
     consumer_groups::Membership,
     output_budget::{Account, Charge, Room},
     platform::pauses::share_thread,
+    read::own_writes::OwnWrites,
     replica::Replica,
     security::Rights,
+    socket::Output,
 };
+
+pub(super) use self::steps::{PublishStep, Step};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -45,8 +40,6 @@ const PENDING_PAGES: usize = 2;
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
-/// How long a new subscription waits for this node to apply the records that are already committed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error when the connection to the client is lost.
 struct Disconnected;
@@ -67,7 +60,7 @@ pub(super) async fn run(
     address: Option<SocketAddr>,
 ) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
-    let account = Account::open(&clients.output);
+    let account = Account::open(clients.broker.output());
     let mut responder = Responder {
         write,
         out: Vec::new(),
@@ -118,13 +111,6 @@ impl Drop for Subscribed {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-/// Where a subscription to new records starts.
-struct FirstNew {
-    offset: u64,
-    /// Whether this node lacks committed entries, whose records would count as new.
-    is_behind: bool,
 }
 
 /// A page of output that a subscription sends to its connection.
@@ -182,8 +168,12 @@ impl Responder {
                     continue;
                 }
             };
-            if step.as_ref().is_some_and(Step::reads_state) {
-                self.await_own_changes().await?;
+            if self.own_writes.has_changes()
+                && step.as_ref().is_some_and(Step::reads_state)
+                && let Some(replica) = self.clients.broker.replica()
+            {
+                self.flush().await?;
+                self.own_writes.await_changes(&replica).await;
             }
             match step.map(|step| self.unless_forbidden(step)) {
                 Some(Step::Publish(publish)) => self.publish(publish, &mut deliveries).await?,
@@ -269,7 +259,7 @@ impl Responder {
     }
 
     async fn await_caught_up(&mut self, replica: &Replica) -> Result<(), Disconnected> {
-        if !*replica.caught_up.borrow() {
+        if !replica.is_caught_up() {
             self.flush().await?;
             replica.await_caught_up().await;
         }
@@ -278,7 +268,7 @@ impl Responder {
 
     /// Returns the replica. If this node does not serve clients now, answers `ERR unavailable` and returns `None`.
     fn replica(&mut self) -> Option<Arc<Replica>> {
-        let serving = self.clients.serving();
+        let serving = self.clients.broker.serving();
         serving
             .map_err(|reason| Reply::Unavailable { reason: &reason }.write(&mut self.out))
             .ok()
@@ -287,51 +277,21 @@ impl Responder {
     /// Returns the replica. Waits up to [`START_TIMEOUT`] for a node that is still starting. If it is not ready by
     /// then, answers `ERR unavailable` and returns `None`.
     async fn replica_in_time(&mut self) -> Result<Option<Arc<Replica>>, Disconnected> {
-        if self.clients.replica.get().is_none() {
+        if self.clients.broker.replica().is_none() {
             self.flush().await?;
-            self.clients.replica.wait(START_TIMEOUT).await;
+            // `replica` reports a node that is still starting.
+            drop(timeout(START_TIMEOUT, self.clients.broker.loaded()).await);
         }
         Ok(self.replica())
     }
 
-    /// Answers `SUB`: delivers new records in `MSG` lines of nine fields.
-    async fn sub(&mut self, topic: String) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica_in_time().await? else {
-            return Ok(());
-        };
-        let key = (topic, Form::Msg);
-        if !self.can_subscribe(&key) {
-            return Ok(());
+    /// Answers `NODES` from the membership that this node knows.
+    fn nodes(&mut self) {
+        match self.replica().map(|replica| replica.nodes()) {
+            Some(Some(nodes)) => nodes.write(&mut self.out),
+            Some(None) => Reply::Unavailable { reason: NOT_LOADED }.write(&mut self.out),
+            None => {}
         }
-        // The clients of `SUB` expect no refusal, so they may get older records from a node that is behind.
-        let next = self.first_new(&replica, &key.0).await?.offset;
-        let reply = Reply::Subscribed {
-            topic: &key.0,
-            next_offset: None,
-        };
-        reply.write(&mut self.out);
-        if !self.subscriptions.contains_key(&key) {
-            let cursor = TopicCursor::new(&replica, key.0.clone(), next);
-            self.start(replica, key, Cursor::Topic(cursor), None);
-        }
-        Ok(())
-    }
-
-    /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
-    /// replaces an earlier `SUBSCRIBE` of the connection to the same topic or pattern.
-    async fn subscribe(&mut self, subscribe: SubscribeStep) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica() else {
-            return Ok(());
-        };
-        let key = (subscribe.pattern, Form::Record);
-        if !self.can_subscribe(&key) {
-            return Ok(());
-        }
-        if subscribe.table {
-            return self.follow_table(replica, key.0, subscribe.start).await;
-        }
-        self.follow(replica, key.0, subscribe.start, subscribe.order, subscribe.kept)
-            .await
     }
 
     /// Answers `UNSUB`: ends the subscriptions to `pattern`, whether they were started with `SUB` or with `SUBSCRIBE`.
@@ -348,37 +308,6 @@ impl Responder {
         reply.write(&mut self.out);
     }
 
-    /// Returns the offset of the first record that is not committed yet. A subscription to new records starts there.
-    ///
-    /// If no majority answers in time, the subscription starts after the last record that this node has applied.
-    async fn first_new(&mut self, replica: &Replica, topic: &str) -> Result<FirstNew, Disconnected> {
-        self.flush().await?;
-        // Read the offset before the waits: records that are committed during the waits are new.
-        let created_index = || Some(replica.state.read().topics.get(topic)?.created_index);
-        let created_before = created_index();
-        let known = replica.state.read().topics.next_offset(topic);
-        let Some(old) = replica.start_index().await else {
-            // The earlier messages of this connection are not new, so wait until this node has applied them.
-            self.await_own_writes(replica, topic).await;
-            return Ok(FirstNew {
-                offset: replica.state.read().topics.next_offset(topic),
-                is_behind: false,
-            });
-        };
-        let applied = timeout(CATCH_UP_TIMEOUT, replica.await_applied(old.index)).await;
-        let known = if created_index() == created_before {
-            known
-        } else {
-            1
-        };
-        let next = replica.first_above(topic, known, old.index).await;
-        // Ignore a read error: the subscription will get the same error and report it.
-        Ok(FirstNew {
-            offset: next.unwrap_or(known),
-            is_behind: applied.is_err(),
-        })
-    }
-
     fn can_subscribe(&mut self, key: &(String, Form)) -> bool {
         let is_allowed = self.subscriptions.len() < MAX_SUBSCRIPTIONS || self.subscriptions.contains_key(key);
         if !is_allowed {
@@ -386,29 +315,5 @@ impl Responder {
             Reply::Refused { text: &text }.write(&mut self.out);
         }
         is_allowed
-    }
-
-    fn start(&mut self, replica: Arc<Replica>, key: (String, Form), cursor: Cursor, order: Option<Duration>) {
-        self.last_number += 1;
-        let number = self.last_number;
-        let context = SubscriptionContext {
-            replica,
-            clients: self.clients.clone(),
-            key: key.clone(),
-            number,
-            deliveries: self.pages.clone(),
-        };
-        let subscription = Subscription {
-            context,
-            cursor,
-            order,
-        };
-        let task = crate::platform::runtime::spawn(subscription.run()).abort_handle();
-        let subscribed = Subscribed {
-            number,
-            task,
-            membership: None,
-        };
-        self.subscriptions.insert(key, subscribed);
     }
 }

@@ -1,41 +1,21 @@
 //! Tests client connections over in-memory pipes, to a node that is not in a cluster yet.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex},
     time::timeout,
 };
-use wiber_folder::atomic_file::DiskFiles;
-use wiber_protocol::record::MAX_BODY_BYTES;
-use wiber_storage::MemoryDisk;
 
 use super::*;
-use crate::clock::{ClusterClock, Lamport, ManualClock};
+use crate::memory_budget::LARGE_INPUTS;
 
 /// Timeout for each step of these tests, so that a test ends if its node hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn clients() -> Arc<Clients> {
-    let clock = ClusterClock::alone(Arc::new(ManualClock::new(0)));
-    let files = DiskFiles(Arc::new(MemoryDisk::new()));
-    let lamport = Lamport::open_threadless(Path::new("/lamport"), files).expect("an empty disk");
-    let lamport = Arc::new(lamport);
-    let name = || "n1".to_owned();
-    Arc::new(Clients {
-        coordinators: Arc::default(),
-        replica: ReplicaCell::default(),
-        stamper: Arc::new(Stamper::new(name(), clock.clone(), lamport.clone(), 1)),
-        trace: Trace::new(name(), 0, clock, lamport, 1),
-        counters: Arc::default(),
-        cursors: Arc::default(),
-        lines: LineCache::default(),
-        memory_budget: MemoryBudget::new(),
-        output: Arc::default(),
-        max_message_bytes: MAX_BODY_BYTES,
-        lag_records: LAG_RECORDS,
-    })
+    Clients::new(Broker::blank(), LAG_RECORDS)
 }
 
 /// Connects a client over two pipes with the given buffer sizes. Returns the client's writer and reader.
@@ -64,7 +44,7 @@ async fn clients_that_do_not_read_their_answers_do_not_block_the_large_messages_
     const LARGE_BYTES: usize = 300_000;
     let clients = clients();
     let mut connections = Vec::new();
-    for _ in 0..memory_budget::LARGE_INPUTS {
+    for _ in 0..LARGE_INPUTS {
         let (mut writer, mut reader) = connect(&clients, 4_096, 1);
         writer.write_all(b"PING\n").await.expect("the node reads it");
         // The pipe holds only one byte. So the node cannot finish this answer until the client reads the rest.
@@ -102,12 +82,12 @@ async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used
     let clients = clients();
     let mut connections = Vec::new();
     let start = [b"BATCH 9\n".to_vec(), message(10_000).repeat(8)].concat();
-    for _ in 0..memory_budget::LARGE_INPUTS {
+    for _ in 0..LARGE_INPUTS {
         let (mut writer, reader) = connect(&clients, 4_096, 4_096);
         writer.write_all(&start).await.expect("the node reads it");
         connections.push((writer, reader));
     }
-    let is_free = || clients.memory_budget.for_large_input().now_or_never().is_some();
+    let is_free = || clients.broker.input().for_large_input().now_or_never().is_some();
     // A task that has used up its turn would get no permit either.
     tokio::task::yield_now().await;
     assert!(!is_free());

@@ -13,6 +13,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
+    config::NodeSpec,
     ids::RaftId,
     members::{Change, ChangeRequest, MemberLine, Members},
     membership::Member,
@@ -140,6 +141,16 @@ pub struct Operator {
 }
 
 impl Operator {
+    /// Returns the leader if it is another node.
+    pub fn other_leader(&self) -> Option<NodeSpec> {
+        let replica = self.replica.get()?;
+        let Leader::Other { member, .. } = replica.leader() else {
+            return None;
+        };
+        let Member { name: id, host, port } = replica.links.current(&member).unwrap_or(member);
+        Some(NodeSpec { id, host, port })
+    }
+
     /// Returns the members as this node knows them.
     pub fn members(&self) -> Members {
         let Some(replica) = self.replica.get() else {

@@ -20,10 +20,9 @@ use super::{
     subjects,
 };
 use crate::{
-    line::{
-        Clients, IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes,
-    },
+    broker::Broker,
     security::{Caller, Rights},
+    socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 
 /// The node sends `PING` at this interval, and closes the connection after [`MAX_PINGS`] without an answer.
@@ -38,7 +37,7 @@ pub(super) async fn serve(
     address: SocketAddr,
     client: &Registered<'_>,
     outbox: &Arc<Outbox>,
-    clients: &Clients,
+    broker: &Broker,
     jetstream: Arc<JetStream>,
 ) {
     let mut session = Session {
@@ -61,7 +60,7 @@ pub(super) async fn serve(
         _ = write(outbox, &mut chunk, &mut output) => false,
         // An error line would make some clients give up instead of connecting to another node.
         () = jetstream.standing.await_refusal() => true,
-        ended = session.read(&mut input, clients) => {
+        ended = session.read(&mut input, broker) => {
             if let Err(violation) = ended {
                 outbox.push(&format!("-ERR '{violation}'\r\n"));
             }
@@ -109,8 +108,8 @@ struct Session<'a> {
 
 impl Session<'_> {
     /// Handles operations until the client closes the connection or violates the protocol.
-    async fn read(&mut self, input: &mut Input, clients: &Clients) -> Result<(), Violation> {
-        let limits = Limits::of_clients(clients.max_message_bytes);
+    async fn read(&mut self, input: &mut Input, broker: &Broker) -> Result<(), Violation> {
+        let limits = Limits::of_clients(broker.max_message_bytes());
         let (mut received, mut read_bytes) = (BytesMut::new(), IDLE_READ_BYTES);
         let mut ping_at = Instant::now() + PING_INTERVAL;
         let (mut large_input, mut turn_bytes) = (None, 0);
@@ -137,7 +136,7 @@ impl Session<'_> {
             } else if received.len() >= READ_BYTES && large_input.is_none() {
                 // A stranger must not use up the permits.
                 self.rights(None)?;
-                let permit = clients.memory_budget.for_large_input().await;
+                let permit = broker.input().for_large_input().await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
             }
             received.reserve(read_bytes);

@@ -10,19 +10,14 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{SinkExt as _, StreamExt as _};
 use tokio::{
     task::yield_now,
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
-use wiber_protocol::{
-    ids::{ClusterId, RaftId},
-    membership::Member,
-    pattern::Pattern,
-    rpc::NATS_FRAMES,
-};
+use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern};
 
 use super::{
     Hub, Registered,
@@ -30,64 +25,38 @@ use super::{
     outbox::Outbox,
 };
 use crate::{
+    broker::Broker,
     platform::{
         runtime,
-        transport::{Connection, FramesIn, FramesOut, Transport},
+        transport::{Connection, FramesIn, FramesOut},
     },
-    replica::Replica,
-    rpc::link::Local,
 };
 
-/// The start of a connection's first frame. No frame of the Raft protocol begins like this.
-const MAGIC: &[u8] = b"NATS";
 /// The pause before the next attempt to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of empty frames that an idle end sends within [`crate::timings::Timings::silence`].
 const BEATS: u32 = 3;
 const REPLACED: &str = "the other node has opened a newer connection";
 
-/// Returns the sender if `frame`, the first of a connection, opens a connection for NATS messages.
-pub(crate) fn sender(frame: &[u8]) -> Option<RaftId> {
-    let id = frame.strip_prefix(MAGIC)?.last_chunk()?;
-    Some(RaftId(u64::from_le_bytes(*id)))
-}
-
-/// Returns the first frame without the sender's id, which follows it.
-fn opening(cluster: ClusterId, target: RaftId) -> BytesMut {
-    let mut frame = BytesMut::from(MAGIC);
-    frame.put_u128_le(cluster.0);
-    frame.put_u64_le(target.0);
-    frame
-}
-
 /// Keeps a connection to every other member, until the engine stops.
-pub(crate) async fn connect_all(hub: Arc<Hub>, replica: Arc<Replica>, transport: Arc<dyn Transport>) {
-    let mut leadership = replica.raft.watch_leadership();
+pub(crate) async fn connect_all(hub: Arc<Hub>, broker: Arc<Broker>) {
+    let (replica, mut members) = (broker.loaded().await, Vec::new());
     let mut tasks: Vec<((RaftId, Member), AbortOnDropHandle<()>)> = Vec::new();
-    loop {
-        let mut members = replica.other_members();
-        tasks.retain(|(member, _)| members.contains(member));
-        members.retain(|member| tasks.iter().all(|(connected, _)| connected != member));
-        for (id, member) in members {
-            let (hub, replica, transport, key) = (
-                hub.clone(),
-                replica.clone(),
-                transport.clone(),
-                (id, member.clone()),
-            );
+    while let Some(changed) = replica.await_other_members(&members).await {
+        tasks.retain(|(member, _)| changed.contains(member));
+        for key in changed.iter().filter(|member| !members.contains(member)) {
+            let (hub, broker, (id, member)) = (hub.clone(), broker.clone(), key.clone());
             let task = runtime::spawn(async move {
                 loop {
-                    if let Err(error) = connect(&hub, &replica, &*transport, id, &member).await {
+                    if let Err(error) = connect(&hub, &broker, id, &member).await {
                         tracing::debug!(target: "nats", "no connection to {}: {error:#}", member.name);
                     }
                     sleep(RETRY_PAUSE).await;
                 }
             });
-            tasks.push((key, AbortOnDropHandle::new(task)));
+            tasks.push((key.clone(), AbortOnDropHandle::new(task)));
         }
-        if leadership.changed().await.is_err() {
-            return;
-        }
+        members = changed;
     }
 }
 
@@ -101,27 +70,15 @@ impl Drop for Closing<'_> {
 }
 
 /// Sends to one member until the connection ends. Does nothing unless the member is reachable and knows these frames.
-async fn connect(
-    hub: &Hub,
-    replica: &Replica,
-    transport: &dyn Transport,
-    id: RaftId,
-    member: &Member,
-) -> anyhow::Result<()> {
-    let connected = replica.links.get(member).and_then(|link| link.connected());
-    let connected =
-        connected.filter(|connected| connected.frames() >= NATS_FRAMES && replica.out_of_service().is_none());
-    let (Some(connected), Some(cluster)) = (connected, replica.links.cluster_id()) else {
+async fn connect(hub: &Hub, broker: &Broker, id: RaftId, member: &Member) -> anyhow::Result<()> {
+    let Some(Connection {
+        mut frames_in,
+        frames_out,
+    }) = broker.connect_side(id, member).await?
+    else {
         return Ok(());
     };
-    let Connection {
-        mut frames_in,
-        mut frames_out,
-    } = timeout(replica.timings.connect, transport.connect(&connected.address)).await??;
-    let mut first = opening(cluster, id);
-    first.put_u64_le(replica.own.0);
-    frames_out.send(first.freeze()).await?;
-    let silence = replica.timings.silence;
+    let silence = broker.timings().silence;
     // The first answer says that the member has accepted the connection.
     next_frame(&mut frames_in, silence).await?;
     let outbox = hub.router.lock().open_to(id);
@@ -139,24 +96,21 @@ async fn connect(
     }
 }
 
-/// Serves a connection whose `first` frame has a [`sender`], until it ends.
+/// Serves the connection of the member `sender` until it ends. Returns the reason.
 pub(crate) async fn accept(
-    hub: &Hub,
-    local: &Local,
+    hub: Arc<Hub>,
+    silence: Duration,
     sender: RaftId,
-    first: &[u8],
     connection: Connection,
-) -> anyhow::Result<Infallible> {
-    let (cluster, own) = local.identity.ids();
-    let is_for_this_node = cluster.is_some_and(|cluster| first.starts_with(&opening(cluster, own)));
-    ensure!(is_for_this_node, "the connection is for another cluster or node");
+) -> String {
     let id = hub.router.lock().add_node(sender);
-    let (registered, silence) = (Registered { hub, id }, local.timings.silence);
-    tokio::select! {
+    let registered = Registered { hub: &hub, id };
+    let Err(error) = tokio::select! {
         biased;
         ended = send(connection.frames_out, None, silence) => ended,
         ended = receive(&registered, connection.frames_in, silence) => ended,
-    }
+    };
+    format!("{error:#}")
 }
 
 async fn next_frame(frames: &mut FramesIn, silence: Duration) -> anyhow::Result<Bytes> {

@@ -11,8 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Hub, Info, Port, VERSION, client, jetstream::JetStream};
 use crate::{
-    line::{Clients, Input, Output},
+    broker::Broker,
     security::Gate,
+    socket::{Input, Output},
 };
 
 /// Serves NATS clients on any streams of bytes.
@@ -23,12 +24,7 @@ pub struct Pipes {
 
 impl Pipes {
     /// Starts the port's tasks, which run until `stop` is cancelled. `others` are the names of the other nodes.
-    pub fn start(
-        hub: Arc<Hub>,
-        clients: Arc<Clients>,
-        others: Vec<String>,
-        stop: CancellationToken,
-    ) -> Arc<Self> {
+    pub fn start(broker: Arc<Broker>, others: Vec<String>, stop: CancellationToken) -> Arc<Self> {
         let info = Info {
             fields: json!({ "version": VERSION, "headers": true, "jetstream": true }),
             others,
@@ -36,9 +32,9 @@ impl Pipes {
         };
         let gate = Gate::new(None, usize::MAX);
         let port = Port {
-            hub,
+            hub: Hub::new(broker.output().clone()),
             gate,
-            clients,
+            broker,
             info,
         };
         let jetstream = port.start_jetstream(stop);
@@ -46,7 +42,7 @@ impl Pipes {
     }
 
     /// Serves one client until its connection ends. The future is boxed for the same reason as that of
-    /// [`crate::node::Node::live`].
+    /// [`Broker::live`].
     pub fn serve(self: Arc<Self>, input: Input, mut output: Output) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (port, address) = (&self.port, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
@@ -58,8 +54,8 @@ impl Pipes {
             let (client, outbox) = (&greeted.client, &greeted.outbox);
             tokio::select! {
                 biased;
-                () = port.clients.replica.await_end_of_service() => {}
-                () = client::serve((input, output), caller, address, client, outbox, &port.clients, jetstream) => {}
+                () = port.broker.await_end_of_service() => {}
+                () = client::serve((input, output), caller, address, client, outbox, &port.broker, jetstream) => {}
             }
         })
     }

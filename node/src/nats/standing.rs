@@ -9,27 +9,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use wiber_protocol::membership::Member;
 use wiber_state::mutant::{self, Mutant};
 
-use crate::{leadership::Leader, replica::Replica};
+use crate::{read::standing::Finding, replica::Replica};
 
 /// A successful check is valid for this multiple of [`crate::timings::Timings::read_index`]. A node that fails every
 /// check for as long sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
-
-const DISK_FULL: &str = "the disk is full, so this node does not get the newest messages";
-
-/// The result of one check.
-enum Finding {
-    /// This node has applied everything that was committed when the check began.
-    Current,
-    /// The leader works, but this node cannot follow it, for this reason.
-    Behind(Member, &'static str),
-    Undecided,
-}
 
 #[derive(Default)]
 struct Known {
@@ -81,14 +70,14 @@ impl Standing {
 
     /// Runs forever.
     pub(super) async fn keep(&self, replica: Arc<Replica>) {
-        let timings = replica.timings;
+        let timings = replica.timings();
         let valid = timings.read_index * READ_INDEX_TIMEOUTS;
         loop {
             if self.refusal.receiver_count() == 0 && !self.is_behind() {
                 self.has_client.notified().await;
             }
             let began = Instant::now();
-            let (refusal, pause) = match check(&replica).await {
+            let (refusal, pause) = match replica.check_standing().await {
                 Finding::Current => {
                     *self.known.lock() = Known {
                         current_until: Some(began + valid),
@@ -130,53 +119,10 @@ impl Standing {
 
     /// Returns whether the leader, or a node of any majority without this node, has a NATS port.
     fn is_served_elsewhere(&self, replica: &Replica, leader: &Member) -> bool {
-        let mut voters = replica.raft.state(|state| state.member_list());
-        voters.retain(|member| member.voter);
+        let voters = replica.voters();
         let without_port = voters
             .iter()
-            .filter(|voter| voter.raft_id != replica.own && !self.others.contains(&voter.id));
+            .filter(|(name, is_own)| !is_own && !self.others.contains(name));
         self.others.contains(&leader.name) || without_port.count() <= voters.len() / 2
-    }
-}
-
-async fn check(replica: &Replica) -> Finding {
-    if replica.out_of_service().is_some() {
-        return Finding::Undecided;
-    }
-    if let Leader::Own { .. } = replica.leader() {
-        return match replica.await_read_index().await {
-            Ok(()) => Finding::Current,
-            Err(_) => Finding::Undecided,
-        };
-    }
-    if let Some((read_index, id, leader)) = replica.find_read_index().await {
-        // Such a follower catches up now and then, because it takes retention's entries with all records before them.
-        if replica.disk_space.is_left_behind_by(id) {
-            return Finding::Behind(leader, DISK_FULL);
-        }
-        let applied = timeout(
-            replica.timings.read_index,
-            replica.await_applied(read_index.index),
-        )
-        .await;
-        return match applied {
-            _ if replica.leader() == Leader::Unknown => {
-                Finding::Behind(leader, "this node gets nothing from the leader")
-            }
-            Ok(()) => Finding::Current,
-            Err(_) if replica.log.log().has_disk_space() => {
-                Finding::Behind(leader, "this node does not have the newest messages")
-            }
-            Err(_) => Finding::Behind(leader, DISK_FULL),
-        };
-    }
-    let is_heard = replica
-        .leader_silence()
-        .is_some_and(|silence| silence.ran < replica.timings.lease());
-    match replica.leader() {
-        Leader::Other { id, member, .. } if is_heard && !replica.links.reaches(id, &member) => {
-            Finding::Behind(member, "this node cannot connect to the leader")
-        }
-        _ => Finding::Undecided,
     }
 }

@@ -1,19 +1,14 @@
-//! Accepts connections of other nodes and answers their requests.
+//! Answers the requests of other nodes.
 //!
 //! Appends are answered in order. Other requests are answered as soon as their results are ready.
 //!
 //! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. Peers may send
 //! such requests after this node's data folder was replaced. Clock probes and requests to join are not checked.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use futures_util::{SinkExt, StreamExt, future::BoxFuture};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::{Semaphore, mpsc},
-};
-use tokio_util::sync::CancellationToken;
-use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use futures_util::{SinkExt, StreamExt};
+use tokio::sync::{Semaphore, mpsc};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind},
     ids::RaftId,
@@ -22,12 +17,8 @@ use wiber_protocol::{
 
 use super::appends;
 use crate::{
-    nats::{Hub, mesh},
     peer::handlers,
-    platform::{
-        faults::Faults,
-        transport::{Connection, FramesIn, FramesOut, over_stream},
-    },
+    platform::transport::{Connection, FramesIn, FramesOut},
     replica::ReplicaCell,
     rpc::{
         frames,
@@ -35,7 +26,6 @@ use crate::{
         link::Local,
         names::Names,
     },
-    security::Gate,
 };
 
 /// Maximum number of answers in the queue of one connection. When the queue is full, further answers wait until there
@@ -45,10 +35,6 @@ const QUEUED_ANSWERS: usize = 1_024;
 /// not count.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// If a connection is silent for this time, the operating system sends a TCP keepalive probe. It repeats the probe at
-/// the same interval, and closes the connection after several unanswered probes.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
-
 /// What the server needs from the node.
 pub struct Server {
     pub local: Arc<Local>,
@@ -56,7 +42,6 @@ pub struct Server {
     pub inbound: Inbound,
     pub replica: ReplicaCell,
     pub handlers: handlers::Handlers,
-    pub nats: Arc<Hub>,
 }
 
 /// An answer that waits to be sent.
@@ -83,86 +68,16 @@ impl Answers {
     }
 }
 
-/// Accepts the connections that `gate` admits, until `stop` is cancelled.
-pub async fn serve(
-    listener: TcpListener,
-    gate: Arc<Gate>,
-    server: Arc<Server>,
-    faults: Option<Faults>,
-    stop: CancellationToken,
-) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
-    while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
-        let (gate, server, stop) = (gate.clone(), server.clone(), stop.clone());
-        let faults = faults.clone();
-        crate::platform::runtime::spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                reason = serve_stream(stream, &gate, server, faults) => {
-                    tracing::debug!(target: "rpc", "{peer} left: {reason}");
-                }
-            }
-            drop(slot);
-        });
-    }
-}
-
-/// Turns TCP keepalive on. Otherwise the connection of a failed machine would stay open for ever, because this node
-/// only waits for requests.
-fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
-    let keepalive = socket2::TcpKeepalive::new()
-        .with_time(KEEPALIVE_AFTER)
-        .with_interval(KEEPALIVE_AFTER);
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
-}
-
-async fn serve_stream(stream: TcpStream, gate: &Gate, server: Arc<Server>, faults: Option<Faults>) -> String {
-    if let Err(error) = keep_alive(&stream) {
-        return error.to_string();
-    }
-    let Some(mut connection) = gate.admit_node(stream).await.map(over_stream) else {
-        return "not authenticated as a node".to_owned();
-    };
-    if let Some(faults) = faults {
-        let names = server.names.clone();
-        connection = faults.accepted(connection, move |bytes| {
-            if let Some(sender) = mesh::sender(bytes) {
-                return Some(names.of(sender));
-            }
-            // `read_requests` reports an invalid frame.
-            let frame = Frame::decode(bytes.clone()).ok()?;
-            Some(match frame.body {
-                Body::Request(Request::Hello(hello)) => hello.member.name,
-                _ => names.of(frame.header.from),
-            })
-        });
-    }
-    let first = connection.frames_in.next().await;
-    if let Some(Ok(first)) = &first
-        && let Some(sender) = mesh::sender(first)
-    {
-        let Err(error) = mesh::accept(&server.nats, &server.local, sender, first, connection).await;
-        return format!("{error:#}");
-    }
-    connection.frames_in = Box::pin(futures_util::stream::iter(first).chain(connection.frames_in));
-    serve_connection(connection, server).await
-}
-
 /// Serves one peer's connection until it ends. Returns why it ended.
-///
-/// The future is boxed for the same reason as that of [`crate::node::Node::live`].
-pub fn serve_connection(connection: Connection, server: Arc<Server>) -> BoxFuture<'static, String> {
+pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
     let writer = write_answers(connection.frames_out, queue, server.clone());
     let reader = read_requests(connection.frames_in, Answers(answers), server);
-    Box::pin(async {
-        tokio::select! {
-            biased;
-            reason = reader => reason,
-            reason = writer => reason,
-        }
-    })
+    tokio::select! {
+        biased;
+        reason = reader => reason,
+        reason = writer => reason,
+    }
 }
 
 async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server>) -> String {
@@ -334,23 +249,5 @@ fn prepare(answer: Answer, server: &Server) -> Frame {
     Frame {
         header,
         body: Body::Response(response),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn keepalive_is_turned_on() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
-        let address = listener.local_addr().expect("bound");
-        let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-        let (stream, _) = accepted.expect("a peer");
-        let socket = socket2::SockRef::from(&stream);
-        assert!(!socket.keepalive().expect("a socket"));
-        keep_alive(&stream).expect("a socket");
-        assert!(socket.keepalive().expect("a socket"));
-        drop(peer);
     }
 }

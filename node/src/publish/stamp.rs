@@ -10,7 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_protocol::{group_op::GroupOp, record::Record};
+use wiber_protocol::{
+    group_op::GroupOp,
+    record::{Extras, Record},
+    stream_op::StreamOp,
+    topic_op::TopicOp,
+};
 use wiber_state::mutant::{self, Mutant};
 
 use crate::clock::{ClusterClock, Lamport, Moment};
@@ -65,6 +70,30 @@ impl Stamper {
         Record {
             group_op: Some(op),
             ..self.stamped(moment, topic)
+        }
+    }
+
+    /// Creates the record of a change to a topic. `id` is the client's id.
+    pub fn topic_op(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, op: TopicOp) -> Record {
+        let extras = Extras {
+            topic_op: Some(op),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.record(moment, topic, id, Bytes::new())
+        }
+    }
+
+    /// Creates the record of a change to a stream or a consumer.
+    pub fn stream_op(&self, stream: &str, op: StreamOp) -> Record {
+        let extras = Extras {
+            stream_op: Some(Box::new(op)),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.stamped(&self.moment(), stream.into())
         }
     }
 

@@ -23,6 +23,7 @@ use wiber_net::{
 };
 
 use super::{Rights, Security, transport::ACCEPTED};
+use crate::socket::{Input, Output};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
@@ -43,9 +44,6 @@ const NEEDS_TLS: &str =
 const NEEDS_LOGIN: &str =
     "unauthorized: this node requires a user and a password (wiber: --user, --password-file)";
 const WRONG_LOGIN: &str = "unauthorized: wrong user or password; see `users` in this node's cluster.yaml";
-
-type Input = Box<dyn tokio::io::AsyncRead + Send + Sync + Unpin>;
-type Output = Box<dyn tokio::io::AsyncWrite + Send + Sync + Unpin>;
 
 /// The checks and the limit of one port.
 pub struct Gate {

@@ -2,7 +2,10 @@
 
 mod differences;
 mod faults;
+mod source;
 mod topics;
+
+pub use self::source::{BackupParts, StatusSource};
 
 use std::{
     future::Future,
@@ -26,6 +29,7 @@ use wiber_protocol::{
     },
 };
 use wiber_state::State;
+use wiber_time::Votes;
 
 use self::topics::{all_topics, groups_by_lag, recent_topics};
 use crate::{
@@ -36,14 +40,10 @@ use crate::{
     raft::RaftState,
     replica::{Replica, ReplicaCell},
     rpc::{link::Local, links::Links, names::Names},
-    telemetry::{
-        admin::{BackupParts, StatusSource},
-        slowness,
-    },
+    telemetry::slowness,
     time::Voters,
     trace::Trace,
 };
-use wiber_time::Votes;
 
 /// If the last successful flush is older than this, `/readyz` tests the disk with a new flush.
 const FLUSH_AGE: Duration = Duration::from_mins(1);

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use wiber_protocol::upkeep::{ClusterLimits, Upkeep};
 
-use crate::{leadership::Leader, replica::Replica};
+use crate::{leadership::Leader, log_format::Switch, replica::Replica};
 
 /// How often the limits are checked.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -50,6 +50,24 @@ pub(crate) async fn run(replica: Arc<Replica>) {
                 "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \
                  records, {delayed_records} delayed records"
             );
+        }
+    }
+}
+
+impl Replica {
+    /// Switches the cluster to a log format. Returns the format before and after, or what prevents the switch. `None`
+    /// unless this node leads with a majority.
+    pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
+        let Leader::Own { term } = self.leader() else {
+            return None;
+        };
+        let (format, before) = (&self.log_format, self.log_format.current());
+        match format.switch(term, wanted).await {
+            Switch::Done => Some(Ok((before, format.current()))),
+            Switch::Blocked => Some(Err(format
+                .obstacle(wanted)
+                .unwrap_or_else(|| "try again".to_owned()))),
+            Switch::Undecided => None,
         }
     }
 }

@@ -174,6 +174,17 @@ pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>)
         .collect()
 }
 
+impl Replica {
+    /// Reads a record that waits for its time.
+    pub async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
+        let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
+        let reader = self.live_reader();
+        Ok(runtime::blocking(move || copies(&reader, origin.as_slice()))
+            .await??
+            .pop())
+    }
+}
+
 /// Reads delayed records, and returns the copies that deliver them. Blocks.
 pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();

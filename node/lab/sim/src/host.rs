@@ -5,22 +5,23 @@ mod life;
 
 pub use self::{damage::Place, life::LAG_RECORDS};
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use wiber_node::{
+    broker::Broker,
     clock::{ClusterClock, Lamport},
     leadership::Leader,
     membership::operator::Operator,
-    metrics::Counters,
     platform::runtime::Process,
-    replica::ReplicaCell,
     timings::Timings,
 };
 use wiber_protocol::config::ClusterConfig;
@@ -105,11 +106,9 @@ pub struct Host {
 #[derive(Clone)]
 struct Running {
     process: Arc<SimProcess>,
-    replica: Arc<Mutex<Option<ReplicaCell>>>,
-    operator: Arc<Mutex<Option<Arc<Operator>>>>,
+    broker: Arc<Mutex<Option<Arc<Broker>>>>,
     cluster_clock: Arc<ClusterClock>,
     lamport: Arc<Mutex<Option<Arc<Lamport>>>>,
-    counters: Arc<Mutex<Option<Arc<Counters>>>>,
     cursor: Arc<Mutex<Cursor>>,
     stop: CancellationToken,
     /// Cancelled when the task that writes the node's log has finished.
@@ -184,15 +183,15 @@ impl Host {
 
     pub fn replica(&self) -> Option<Arc<wiber_node::replica::Replica>> {
         let running = self.running.lock().clone()?;
-        let cell = running.replica.lock().clone()?;
-        cell.get()
+        let broker = running.broker.lock().clone()?;
+        broker.replica()
     }
 
     /// Returns the functions of the node's current process with which an operator changes the members.
     pub fn operator(&self) -> Option<Arc<Operator>> {
         let running = self.running.lock();
         let running = running.as_ref()?;
-        running.operator.lock().clone()
+        Some(running.broker.lock().as_ref()?.operator().clone())
     }
 
     /// Returns the cluster clock of the node's current process.
@@ -211,7 +210,7 @@ impl Host {
 
     /// Adds the number of times that this process suspected a failed leader to the simulation's counter.
     fn count_suspicions(&self, running: &Running) {
-        if let Some(counters) = &*running.counters.lock() {
+        if let Some(counters) = running.broker.lock().as_ref().map(|broker| broker.counters()) {
             let many = counters.leaders_suspected.load(Relaxed);
             self.world.counters().add_many(Count::LeaderSuspected, many);
         }
@@ -299,11 +298,9 @@ impl Host {
         self.excused.store(self.is_full.load(Relaxed), Relaxed);
         let running = Running {
             process: process.clone(),
-            replica: Arc::default(),
-            operator: Arc::default(),
+            broker: Arc::default(),
             cluster_clock: self.cluster_clock(&process),
             lamport: Arc::default(),
-            counters: Arc::default(),
             cursor: Arc::default(),
             stop: CancellationToken::new(),
             written: CancellationToken::new(),

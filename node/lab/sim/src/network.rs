@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use wiber_node::{
+    broker::Broker,
     line::{self, Clients},
     nats::Pipes,
-    peer::server::{Server, serve_connection},
     platform::{
         probe_socket::Received,
         runtime::{self, Process},
@@ -25,9 +25,10 @@ use wiber_node::{
 };
 use wiber_protocol::{config::ClusterConfig, membership::Member};
 
-pub use self::noise::Noise;
 use self::pipe::{Pipe, ReaderEnd, WriterEnd};
 use crate::{count::Count, dice::Dice, say, world::World};
+
+pub use self::noise::Noise;
 
 /// The buffer size of a connection between a client and a node.
 const CLIENT_BUFFER_BYTES: usize = 64 << 10;
@@ -78,7 +79,7 @@ struct HostState {
 #[derive(Clone)]
 pub struct Listening {
     pub process: Arc<dyn Process>,
-    pub server: Arc<Server>,
+    pub broker: Arc<Broker>,
     pub clients: Arc<Clients>,
     pub nats: Option<Arc<Pipes>>,
     pub ended: CancellationToken,
@@ -303,7 +304,7 @@ impl Network {
             tokio::select! {
                 biased;
                 () = ended.cancelled() => {}
-                _ = serve_connection(far, listening.server) => {}
+                _ = listening.broker.serve_peer(far) => {}
             }
         });
         Ok(self.ends(&back, &there))

@@ -8,7 +8,6 @@ use wiber_protocol::{
         Command, CommandError, Line, LineError, LineSplitter, PublishCommand, Reply, TopicCommand,
         looks_like_http,
     },
-    record::{Extras, Record},
 };
 
 use super::{super::responder::Step, Reader, message::Message};
@@ -65,7 +64,7 @@ impl Reader {
                 id,
                 text: message,
             } => {
-                if message.len() > self.clients.max_message_bytes {
+                if message.len() > self.clients.broker.max_message_bytes() {
                     return more(self.refuse_large().await);
                 }
                 let body = LineSplitter::body_in(&text, message.as_bytes());
@@ -108,7 +107,7 @@ impl Reader {
 
     /// Prepares to receive the body of a `PUBLISH` command. A body that is forbidden or too large is skipped.
     async fn expect_publish(&mut self, publish: PublishCommand<'_>, lines: &mut LineSplitter) -> Next {
-        let max_bytes = self.clients.max_message_bytes;
+        let max_bytes = self.clients.broker.max_message_bytes();
         let refusal = match (
             self.check_publish(&publish).await,
             usize::try_from(publish.body_bytes),
@@ -135,13 +134,8 @@ impl Reader {
     }
 
     async fn change_topic(&mut self, change: TopicCommand<'_>) -> Next {
-        let extras = Extras {
-            topic_op: Some(change.op),
-            ..Extras::default()
-        };
-        self.publish(change.topic, |stamper, moment, topic| Record {
-            extras: extras.boxed(),
-            ..stamper.record(moment, topic, change.id, Bytes::new())
+        self.publish(change.topic, |stamper, moment, topic| {
+            stamper.topic_op(moment, topic, change.id, change.op)
         });
         more(self.submit_if_full().await)
     }
@@ -158,7 +152,7 @@ impl Reader {
     }
 
     async fn refuse_large(&mut self) -> Option<()> {
-        let max_bytes = self.clients.max_message_bytes;
+        let max_bytes = self.clients.broker.max_message_bytes();
         self.refuse(LineError::TooLarge { max_bytes }).await
     }
 

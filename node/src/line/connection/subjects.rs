@@ -12,9 +12,7 @@ use wiber_protocol::{
 };
 
 use super::{PENDING_STEPS, Reader, Step};
-use crate::{
-    platform::runtime, read::ReadIndexError, replica::Replica, security::SubjectUse, upkeep::timers,
-};
+use crate::{read::ReadIndexError, replica::Replica, security::SubjectUse};
 
 /// A confirmation that this node is current holds for this long.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
@@ -65,7 +63,7 @@ impl Reader {
             return Ok(());
         }
         let replica = self.current_replica().await?;
-        let checked = self.rights.check_subjects(used, &replica.state.read().streams);
+        let checked = self.rights.check_subjects(used, &replica.state().streams);
         checked.map_err(|text| line(Reply::Refused { text: &text }))
     }
 
@@ -83,14 +81,11 @@ impl Reader {
         );
         self.confirmation.take_if(|(confirmed, _)| confirmed.is_ok());
         let replica = self.current_replica().await?;
-        let origin = (replica.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
-        let reader = replica.live_reader();
-        let read = runtime::blocking(move || timers::copies(&reader, origin.as_slice())).await;
-        let records = read.flatten().map_err(|error| {
+        let record = replica.delayed_record(topic, id).await.map_err(|error| {
             let reason = format!("cannot read the delayed record: {error}");
             line(Reply::Unavailable { reason: &reason })
         })?;
-        let Some(record) = records.first() else {
+        let Some(record) = record else {
             return Err(line(Reply::NotDelayed { id }));
         };
         let used = SubjectUse::publish(topic, record.extras().key.as_deref());
@@ -98,7 +93,11 @@ impl Reader {
     }
 
     async fn current_replica(&mut self) -> Result<Arc<Replica>, Vec<u8>> {
-        let replica = self.clients.serving().map_err(|_| line(Reply::NotLeader))?;
+        let replica = self
+            .clients
+            .broker
+            .serving()
+            .map_err(|_| line(Reply::NotLeader))?;
         let confirmed = match &self.confirmation {
             Some((confirmed, until)) if Instant::now() < *until => confirmed.clone(),
             _ => {

@@ -1,13 +1,8 @@
 //! Collects the messages that a client publishes, and submits them to the leader in batches.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::sync::Arc;
 
-use tokio::time::{Instant, timeout_at};
-use wiber_protocol::{
-    event::EventKind,
-    group_op::{GroupAction, GroupOp},
-    record::Record,
-};
+use wiber_protocol::{event::EventKind, record::Record};
 
 use super::{
     super::{
@@ -17,10 +12,9 @@ use super::{
     Reader,
 };
 use crate::{
+    broker::{Route, Write},
     clock::Moment,
-    leadership::Leader,
-    publish::{Forward, PublishResult, Stamper, Submission},
-    timings::COMMIT_TIMEOUT,
+    publish::Stamper,
 };
 
 /// A batch is submitted when it reaches this number of records or bytes.
@@ -33,11 +27,11 @@ impl Reader {
         if *self.topic != *topic {
             self.topic = topic.into();
         }
-        let stamper = &self.clients.stamper;
+        let stamper = self.clients.broker.stamper();
         let moment = self.moment.get_or_insert_with(|| stamper.moment());
         let record = make(stamper, moment, Arc::clone(&self.topic));
-        if self.clients.trace.allow_local(EventKind::Publish) {
-            self.clients.trace.local(EventKind::Publish, 0, |event| {
+        if self.clients.broker.trace().allow_local(EventKind::Publish) {
+            self.clients.broker.trace().local(EventKind::Publish, 0, |event| {
                 event.records = Some(1);
                 event.topic = Some(topic.to_owned());
                 event.detail = Some(format!("{} {}", record.topic, record.id));
@@ -68,75 +62,28 @@ impl Reader {
         }
         let bytes = std::mem::take(&mut self.waiting_bytes);
         self.moment = None;
-        let permit = self.clients.memory_budget.for_publishes(bytes).await?;
-        let records = std::mem::take(&mut self.waiting);
-        let named = Named::of(&records);
-        let replica = self.clients.serving().ok();
-        let leader = replica
-            .as_ref()
-            .map_or(Leader::Unknown, |replica| replica.leader());
-        let term = match leader {
-            Leader::Own { term } | Leader::Other { term, .. } => term,
-            Leader::Unknown => 0,
-        };
-        let (mut submission, result) = Submission::new(term, records);
-        submission.memory = Some(permit);
-        submission.is_followed = self.clients.trace.follow_submission();
-        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let broker = &self.clients.broker;
+        let memory = Some(broker.input().for_publishes(bytes).await?);
         // If the client does not read its answers, the responder's queue fills up, and the node stops reading from the
         // client.
-        let step = Step::Publish(PublishStep {
+        let place = self.steps.reserve().await.ok()?;
+        let records = std::mem::take(&mut self.waiting);
+        let (named, is_followed) = (Named::of(&records), broker.trace().follow_submission());
+        let pending = broker
+            .submit(
+                Write {
+                    records,
+                    memory,
+                    is_followed,
+                },
+                Route::Known,
+            )
+            .await;
+        place.send(Step::Publish(PublishStep {
             named,
-            result,
-            deadline,
-            is_followed: submission.is_followed,
-        });
-        self.steps.send(step).await.ok()?;
-        let Some(replica) = replica else {
-            drop(submission.reply.send(PublishResult::NotLeader));
-            return Some(());
-        };
-        // If the leader's queue stays full until the deadline, the records are dropped, and the client gets the answer
-        // `timeout_waiting_commit`.
-        let queued = async {
-            match leader {
-                Leader::Own { .. } => {
-                    let acks = acks_by_group(&submission.records);
-                    replica.publisher.lead(submission).await;
-                    for ((topic, group), offsets) in acks {
-                        self.clients
-                            .coordinators
-                            .expect_acks(term, (&topic, &group), offsets);
-                    }
-                }
-                Leader::Other { id, member, .. } => {
-                    let forward = Forward {
-                        leader: id,
-                        member,
-                        submission,
-                    };
-                    replica.publisher.forward(forward).await;
-                }
-                Leader::Unknown => drop(submission.reply.send(PublishResult::NotLeader)),
-            }
-        };
-        drop(timeout_at(deadline, queued).await);
+            pending,
+            is_followed,
+        }));
         Some(())
     }
-}
-
-/// Returns the offsets that `records` acknowledge, by topic and group.
-fn acks_by_group(records: &[Record]) -> BTreeMap<(Arc<str>, String), Vec<RangeInclusive<u64>>> {
-    let mut acks: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for record in records {
-        if let Some(GroupOp {
-            group,
-            action: GroupAction::Ack { offsets },
-        }) = &record.group_op
-        {
-            let key = (record.topic.clone(), group.clone());
-            acks.entry(key).or_default().extend(offsets.iter().cloned());
-        }
-    }
-    acks
 }

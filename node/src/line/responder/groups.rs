@@ -2,17 +2,19 @@
 //! the groups.
 
 use wiber_protocol::{
-    line::{MAX_IN_FLIGHT, Reply, SubscribeStart},
+    line::{MAX_IN_FLIGHT, Reply},
     pattern::Pattern,
 };
 use wiber_state::MAX_GROUPS;
 
-use super::{Disconnected, MemberStep, Responder, SubscribeStep, Subscribed, follow::Refusal};
+use super::{
+    Disconnected, Responder, Subscribed,
+    steps::{MemberStep, SubscribeStep},
+};
 use crate::{
-    consumer_groups::{self, JoinError, MemberLimits, NewGroup, OpenError},
-    leadership::Leader,
+    broker::{GroupRefusal, Joining},
+    consumer_groups::{JoinError, MemberLimits, NewGroup},
     line::{member::Member, subscription::Form},
-    replica::Replica,
 };
 
 /// The default for `--max-in-flight`, the maximum number of unacknowledged records that a member holds at once.
@@ -31,57 +33,38 @@ impl Responder {
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        let Some(term) = self.led_term(&replica) else {
-            return Ok(());
-        };
         self.flush().await?;
-        // Wait until this node has applied every change that earlier leaders made to the group.
-        if let Err(error) = replica.await_read_index().await {
-            let reason = error.to_string();
-            Reply::Unavailable { reason: &reason }.write(&mut self.out);
-            return Ok(());
-        }
-        let names = (key.0.as_str(), member.group.as_str());
-        let next_offset = match self.group_start(&replica, names, step.start).await? {
-            Ok(next_offset) => next_offset,
-            Err(refusal) => {
-                self.refuse_start(names.0, refusal);
-                return Ok(());
-            }
-        };
-        let settings = NewGroup {
-            ack_timeout: member.ack_timeout,
-            max_deliveries: member.max_deliveries,
-        };
-        let stamper = self.clients.stamper.clone();
-        if let Err(error) =
-            consumer_groups::open(&replica, &stamper, term, names, next_offset, settings).await
-        {
-            self.cannot_open(error);
-            return Ok(());
-        }
+        let (topic, group) = (key.0.as_str(), member.group.as_str());
         let max_in_flight = member
             .max_in_flight
             .unwrap_or(DEFAULT_IN_FLIGHT)
             .min(MAX_IN_FLIGHT);
-        let capacity = MemberLimits {
-            max_in_flight: max_in_flight as usize,
-            limit: member.limit.unwrap_or(u64::MAX),
+        let joining = Joining {
+            topic,
+            group,
+            start: step.start,
+            settings: NewGroup {
+                ack_timeout: member.ack_timeout,
+                max_deliveries: member.max_deliveries,
+            },
+            limits: MemberLimits {
+                max_in_flight: max_in_flight as usize,
+                limit: member.limit.unwrap_or(u64::MAX),
+            },
+            address: self.address,
         };
-        let coordinators = self.clients.coordinators.clone();
-        let joined = coordinators.join(&replica, &stamper, term, names, capacity, self.address);
-        let (membership, handle) = match joined.await {
+        let (membership, handle) = match self
+            .clients
+            .broker
+            .join(&replica, joining, &self.own_writes)
+            .await
+        {
             Ok(joined) => joined,
-            Err(JoinError::Full) => {
-                Reply::Unavailable { reason: FULL }.write(&mut self.out);
-                return Ok(());
-            }
-            Err(JoinError::NotLeader) => {
-                Reply::NotLeader.write(&mut self.out);
+            Err(refusal) => {
+                self.refuse_member(topic, refusal);
                 return Ok(());
             }
         };
-        let (topic, group) = names;
         Reply::Joined { topic, group }.write(&mut self.out);
         self.last_number += 1;
         let number = self.last_number;
@@ -105,42 +88,23 @@ impl Responder {
         Ok(())
     }
 
-    /// Returns the term in which this node leads. If this node is not the leader, returns `None` and answers the client
-    /// with the leader's address, or with an error if no leader is known.
-    fn led_term(&mut self, replica: &Replica) -> Option<u64> {
-        match replica.leader() {
-            Leader::Own { term } => return Some(term),
-            Leader::Other { member, .. } => {
-                let (host, port) = (member.host.as_str(), member.port);
-                Reply::Redirect { host, port }.write(&mut self.out);
-            }
-            Leader::Unknown => Reply::NotLeader.write(&mut self.out),
-        }
-        None
-    }
-
-    /// Returns the offset at which a new group starts. An existing group ignores this offset and keeps its position.
-    async fn group_start(
-        &mut self,
-        replica: &Replica,
-        (topic, group): (&str, &str),
-        start: SubscribeStart,
-    ) -> Result<Result<u64, Refusal>, Disconnected> {
-        if replica.state.read().groups.get(topic, group).is_some() {
-            return Ok(Ok(1));
-        }
-        self.clients.coordinators.forget_history(topic, group);
-        self.first_offset(replica, topic, start).await
-    }
-
-    fn cannot_open(&mut self, error: OpenError) {
-        let reply = match error {
-            OpenError::NotLeader => Reply::NotLeader,
-            OpenError::TooManyGroups => Reply::TooManyGroups {
+    fn refuse_member(&mut self, topic: &str, refusal: GroupRefusal) {
+        let reply = match refusal {
+            GroupRefusal::Start(error) => return self.refuse_start(topic, error),
+            GroupRefusal::Elsewhere(ref leader) => Reply::Redirect {
+                host: &leader.host,
+                port: leader.port,
+            },
+            GroupRefusal::Unconfirmed(error) => Reply::Unavailable {
+                reason: &error.to_string(),
+            },
+            GroupRefusal::Join(JoinError::Full) => Reply::Unavailable { reason: FULL },
+            GroupRefusal::Join(JoinError::NotLeader) => Reply::NotLeader,
+            GroupRefusal::Join(JoinError::TooManyGroups) => Reply::TooManyGroups {
                 max: MAX_GROUPS as u64,
             },
-            OpenError::NoRoom => Reply::Unavailable { reason: DISK_FULL },
-            OpenError::Unknown => Reply::TimeoutWaitingCommit,
+            GroupRefusal::Join(JoinError::NoRoom) => Reply::Unavailable { reason: DISK_FULL },
+            GroupRefusal::Join(JoinError::Unknown) => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);
     }
@@ -177,13 +141,7 @@ impl Responder {
         self.await_caught_up(&replica).await?;
         let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
         let is_requested = |topic: &str| pattern.as_ref().is_none_or(|pattern| pattern.matches(topic));
-        let mut lines = replica.state.read().group_lines(is_requested);
-        if matches!(replica.leader(), Leader::Own { .. }) {
-            for line in &mut lines {
-                let members = self.clients.coordinators.members(&line.topic, &line.group);
-                line.members = Some(members as u64);
-            }
-        }
+        let mut lines = self.clients.broker.group_lines(&replica, is_requested);
         lines.extend(replica.consumer_lines(is_requested));
         lines.retain(|line| self.rights.lists(&line.topic));
         lines.sort_by(|a, b| a.topic.cmp(&b.topic));

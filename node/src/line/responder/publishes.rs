@@ -1,8 +1,8 @@
 //! Answers publishes when their results are known.
 
-use std::ops::RangeInclusive;
+use std::{future::poll_fn, ops::RangeInclusive, task::Poll};
 
-use tokio::{sync::mpsc, time::timeout_at};
+use tokio::sync::mpsc;
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
@@ -19,7 +19,6 @@ use super::{
 use crate::{
     metrics::{count, count_many},
     publish::PublishResult,
-    timings::COMMIT_TIMEOUT,
     trace::record_lamports,
 };
 
@@ -36,22 +35,21 @@ impl Responder {
     ) -> Result<(), Disconnected> {
         let PublishStep {
             named,
-            mut result,
-            deadline,
+            pending,
             is_followed,
         } = step;
-        let mut result = loop {
-            if let Ok(result) = result.try_recv() {
+        let submitted_at = pending.submitted_at();
+        let mut waiting = std::pin::pin!(pending.result());
+        let result = loop {
+            if let Poll::Ready(result) = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await
+            {
                 break result;
             }
             // Send the answers to earlier commands now, because this commit may take long.
             self.flush().await?;
             tokio::select! {
                 biased;
-                result = timeout_at(deadline, &mut result) => match result {
-                    Ok(Ok(result)) => break result,
-                    Ok(Err(_)) | Err(_) => break PublishResult::Unknown,
-                },
+                result = &mut waiting => break result,
                 Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
             }
         };
@@ -60,26 +58,15 @@ impl Responder {
             result,
             PublishResult::Committed(_) | PublishResult::Forwarded(_) | PublishResult::Unknown
         ) {
-            let submitted_at = deadline - COMMIT_TIMEOUT;
-            let times = &self.clients.counters.publish_times;
+            let times = &self.clients.broker.counters().publish_times;
             times.record_many(submitted_at.elapsed(), named.len() as u64);
-        }
-        if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
-            && outcomes
-                .iter()
-                .any(|outcome| matches!(outcome, PublishOutcome::Sweeping { .. }))
-            && let Some(replica) = self.clients.replica.get()
-        {
-            for ((topic, _), outcome) in named.iter().zip(outcomes) {
-                *outcome = Box::pin(replica.await_sweep(topic, *outcome)).await;
-            }
         }
         self.answer_publishes(&named, result, is_followed);
         Ok(())
     }
 
     fn answer_publishes(&mut self, named: &Named, result: PublishResult, is_followed: bool) {
-        let counters = self.clients.counters.clone();
+        let counters = self.clients.broker.counters().clone();
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
             PublishResult::Forwarded(outcomes) => {
@@ -91,7 +78,7 @@ impl Responder {
                 return self.for_each(named, |_| Reply::Unavailable { reason });
             }
             PublishResult::NotLeader => {
-                let replica = self.clients.replica.get();
+                let replica = self.clients.broker.replica();
                 let reason = replica.and_then(|replica| replica.out_of_service());
                 return self.for_each(named, |_| match &reason {
                     Some(reason) => Reply::Unavailable { reason },
@@ -113,8 +100,8 @@ impl Responder {
             self.answer_publish(request, topic, id, *outcome, forwarded);
         }
         // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
-        if is_followed || self.clients.trace.allow_local(EventKind::Deliver) {
-            self.clients.trace.local(EventKind::Deliver, 0, |event| {
+        if is_followed || self.clients.broker.trace().allow_local(EventKind::Deliver) {
+            self.clients.broker.trace().local(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();
                 event.record_lamports = record_lamports(&outcomes);
                 let stored = named
@@ -144,15 +131,15 @@ impl Responder {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        let counters = &self.clients.counters;
+        let counters = self.clients.broker.counters();
         let is_new_verb = request.is_some();
         if forwarded {
             self.own_writes.remember(topic, outcome);
         }
-        let replica = || self.clients.replica.get();
+        let replica = || self.clients.broker.replica();
         let limits = || {
             replica()
-                .map(|replica| replica.state.read().cluster_limits())
+                .map(|replica| replica.state().cluster_limits())
                 .unwrap_or_default()
         };
         let reason;
@@ -200,7 +187,7 @@ impl Responder {
             },
             PublishOutcome::NeedsFormat2 => {
                 reason = replica()
-                    .map(|replica| replica.log_format.refusal())
+                    .map(|replica| replica.format_refusal())
                     .unwrap_or_default();
                 Reply::Unavailable { reason: &reason }
             }

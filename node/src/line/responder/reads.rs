@@ -7,7 +7,7 @@ use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 use wiber_state::{Committed, Filter, Query, Selection, Start};
 
 use self::newest::{newest_pages, start_of_last};
-use super::{Disconnected, FLUSH_BYTES, ReadStep, Responder};
+use super::{Disconnected, FLUSH_BYTES, Responder, steps::ReadStep};
 use crate::{
     platform::pauses::share_thread,
     read::fetch::{FetchError, PAGE_BYTES},
@@ -54,7 +54,9 @@ impl Responder {
             return Ok(());
         };
         self.await_caught_up(&replica).await?;
-        self.await_own_writes(&replica, topic).await;
+        self.own_writes
+            .await_messages(&replica, |written| written == topic)
+            .await;
         if let Err(text) = self.check_read(topic, None) {
             self.refuse_read(topic, Refusal::Forbidden(text), false);
             return Ok(());
@@ -101,7 +103,7 @@ impl Responder {
     /// writes.
     async fn read_records(&mut self, read: &ReadStep) -> Result<Result<ReadEnd, Refusal>, Disconnected> {
         let topic = read.topic.as_str();
-        let replica = match self.clients.serving() {
+        let replica = match self.clients.broker.serving() {
             Ok(replica) => replica,
             Err(reason) => return Ok(Err(Refusal::Unavailable(reason))),
         };
@@ -114,7 +116,9 @@ impl Responder {
             }
             Consistency::Local => {
                 self.await_caught_up(&replica).await?;
-                self.await_own_writes(&replica, topic).await;
+                self.own_writes
+                    .await_messages(&replica, |written| written == topic)
+                    .await;
             }
         }
         let key = match &read.select {

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use tokio::{sync::oneshot, time::Instant};
 use wiber_protocol::line::{Command, Consistency, ReadSelect, ReadStart, Reply, SubscribeStart};
 
-use crate::{line::named::Named, publish::PublishResult};
+use crate::{broker::Pending, line::named::Named};
 
 /// A command for the responder to answer.
 pub(in crate::line) enum Step {
@@ -75,8 +74,7 @@ pub(in crate::line) struct MemberStep {
 /// Publishes that were submitted together, and the channel for their result.
 pub(in crate::line) struct PublishStep {
     pub named: Named,
-    pub result: oneshot::Receiver<PublishResult>,
-    pub deadline: Instant,
+    pub pending: Pending,
     pub is_followed: bool,
 }
 

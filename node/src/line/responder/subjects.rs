@@ -14,9 +14,9 @@ impl Responder {
         if !self.rights.depends_on_streams(used) {
             return Ok(());
         }
-        let replica = self.clients.replica.get();
+        let replica = self.clients.broker.replica();
         replica.map_or(Ok(()), |replica| {
-            self.rights.check_subjects(used, &replica.state.read().streams)
+            self.rights.check_subjects(used, &replica.state().streams)
         })
     }
 

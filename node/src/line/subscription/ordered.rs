@@ -11,8 +11,14 @@ use wiber_protocol::{
 };
 use wiber_state::Committed;
 
-use super::{Cursor, PAGE_BYTES, SubscriptionContext, lag::Lag};
-use crate::{line::memory_budget::OrderPermit, read::fetch::FetchError};
+use super::{Subscription, lag::Lag};
+use crate::{
+    memory_budget::OrderPermit,
+    read::{
+        cursor::{Cursor, Next, PAGE_BYTES},
+        fetch::FetchError,
+    },
+};
 
 /// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
 const HELD_RECORDS: usize = 16_384;
@@ -27,7 +33,7 @@ struct Line {
 }
 
 struct Ordered<'a> {
-    context: &'a SubscriptionContext,
+    context: &'a Subscription,
     start: Instant,
     buffer: Buffer,
 }
@@ -75,20 +81,20 @@ impl Buffer {
     }
 }
 
-impl SubscriptionContext {
-    /// Like [`SubscriptionContext::run`], but holds each record back for up to `hold` and sorts the records by publish
+impl Subscription {
+    /// Like [`Subscription::run`], but holds each record back for up to `hold` and sorts the records by publish
     /// time.
     pub(super) async fn run_ordered(&self, mut cursor: Cursor, hold: Duration) -> Option<()> {
         let mut ordered = Ordered {
             context: self,
             start: Instant::now(),
-            buffer: Buffer::new(hold, self.clients.memory_budget.for_order()),
+            buffer: Buffer::new(hold, self.clients.broker.input().for_order()),
         };
         let mut lag = Lag::new(self.clients.lag_records);
         loop {
             cursor.mark_unchanged();
             let room = self.deliveries.room().await;
-            let records = cursor.records(self).await;
+            let records = cursor.records().await;
             drop(room);
             let records = match records {
                 Ok(records) => records,
@@ -114,7 +120,7 @@ impl SubscriptionContext {
             ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
             if is_at_end {
                 ordered.wait(&mut cursor).await?;
-                if matches!(cursor, Cursor::Pattern(_)) {
+                if matches!(cursor.next(), Next::After(_)) {
                     self.pause().await;
                 }
             }
@@ -195,7 +201,7 @@ fn micros(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::line::memory_budget::OrderMemory;
+    use crate::memory_budget::OrderMemory;
 
     const LINE_BYTES: usize = 1_000;
 

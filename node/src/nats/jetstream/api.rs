@@ -238,9 +238,7 @@ impl Api<'_> {
 
     /// Fails if the client's rights limit it to other subjects of the stream.
     fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), ApiError> {
-        let checked = self
-            .rights
-            .check_subjects(used, &self.replica.state.read().streams);
+        let checked = self.rights.check_subjects(used, &self.replica.state().streams);
         checked.map_err(ApiError::forbidden)
     }
 
@@ -254,7 +252,7 @@ impl Api<'_> {
     }
 
     fn now(&self) -> String {
-        time_text(Some(self.jetstream.clients.stamper.moment().corrected_us))
+        time_text(Some(self.jetstream.broker.stamper().moment().corrected_us))
     }
 }
 

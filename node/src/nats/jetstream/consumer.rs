@@ -26,13 +26,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
-
-use self::pulls::{Pull, Pulls};
-pub(super) use self::request::PullRequest;
 use wiber_state::Consumer;
 
+use self::pulls::{Pull, Pulls};
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
 use crate::{platform::runtime, replica::Replica, security::Rights};
+
+pub(super) use self::request::PullRequest;
 
 /// Maximum number of consumers with a task on this node. Further local consumers are refused.
 const MAX_TASKS: usize = 10_000;
@@ -131,8 +131,8 @@ impl JetStream {
             Some(deleted) => deleted.end(),
             None => {}
         }
-        let replica = self.clients.replica.get()?;
-        let id = replica.state.read().streams.consumer(stream, name)?.id;
+        let replica = self.broker.replica()?;
+        let id = replica.state().streams.consumer(stream, name)?.id;
         Some(self.serve(&replica, (stream, name), id, None))
     }
 
@@ -151,17 +151,11 @@ impl JetStream {
             served.wake();
             return Ok(());
         }
-        let id = replica
-            .state
-            .read()
-            .streams
-            .get(stream)
-            .ok_or(ApiError::NO_STREAM)?
-            .id;
+        let id = replica.state().streams.get(stream).ok_or(ApiError::NO_STREAM)?.id;
         if self.consumers.served.lock().len() >= MAX_TASKS {
             return Err(ApiError::TOO_MANY_CONSUMERS);
         }
-        let created_us = self.clients.stamper.moment().corrected_us;
+        let created_us = self.broker.stamper().moment().corrected_us;
         self.serve(
             replica,
             (stream, name),
@@ -216,7 +210,7 @@ impl JetStream {
             }
         }
         let pushing: Vec<Key> = {
-            let state = replica.state.read();
+            let state = replica.state();
             let all = state
                 .streams
                 .iter()
@@ -239,10 +233,10 @@ impl JetStream {
     }
 
     async fn review_at_changes(self: &Arc<Self>) {
-        let replica = self.clients.replica.filled().await;
-        let (mut applied, mut reviewed) = (replica.watermarks.applied(), 0);
+        let replica = self.broker.loaded().await;
+        let (mut applied, mut reviewed) = (replica.watch_applied(), 0);
         loop {
-            let revision = replica.state.read().streams.consumers_revision;
+            let revision = replica.state().streams.consumers_revision;
             if std::mem::replace(&mut reviewed, revision) != revision {
                 self.review_consumers(&replica);
             }
@@ -309,7 +303,7 @@ impl Served {
     }
 
     fn look<T>(&self, inner: &Inner, look: impl FnOnce(&Consumer, &wiber_state::State) -> T) -> Option<T> {
-        let state = self.replica.state.read();
+        let state = self.replica.state();
         let stream = state
             .streams
             .get(&self.key.0)

@@ -6,8 +6,8 @@ use serde::Serialize;
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
 use wiber_state::{MAX_STREAM_SUBJECTS, MAX_STREAMS};
 
-use super::{JetStream, NO_LEADER};
-use crate::{publish::PublishResult, read::fetch::FetchError};
+use super::JetStream;
+use crate::{broker::NO_LEADER, publish::PublishResult, read::fetch::FetchError};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct ApiError {
@@ -106,7 +106,7 @@ impl From<FetchError> for ApiError {
 impl JetStream {
     /// Returns the error for a message or a change that the log has refused.
     pub(super) fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
-        let replica = self.clients.replica.get();
+        let replica = self.broker.replica();
         match outcome {
             PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
             PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
@@ -129,11 +129,11 @@ impl JetStream {
             ),
             PublishOutcome::NeedsFormat2 => ApiError::unavailable(
                 &replica
-                    .map(|replica| replica.log_format.refusal())
+                    .map(|replica| replica.format_refusal())
                     .unwrap_or_default(),
             ),
             PublishOutcome::Stream(refusal) => stream_refusal(refusal, || {
-                Some(replica?.state.read().streams.get(stream)?.last_id.clone())
+                Some(replica?.state().streams.get(stream)?.last_id.clone())
             }),
             other => ApiError::new(500, 10051, format!("unexpected result: {other:?}")),
         }

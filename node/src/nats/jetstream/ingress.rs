@@ -57,16 +57,15 @@ impl Routes {
 
 impl JetStream {
     fn has_stream(&self, name: &str) -> bool {
-        self.clients
-            .replica
-            .get()
-            .is_some_and(|replica| replica.state.read().streams.get(name).is_some())
+        self.broker
+            .replica()
+            .is_some_and(|replica| replica.state().streams.get(name).is_some())
     }
 
     fn routes(&self) -> Arc<Routes> {
         let mut routes = self.routes.lock();
-        if let Some(replica) = self.clients.replica.get() {
-            let streams = &replica.state.read().streams;
+        if let Some(replica) = self.broker.replica() {
+            let streams = &replica.state().streams;
             if streams.streams_revision != routes.revision {
                 *routes = Arc::new(Routes::of(streams));
             }
@@ -157,7 +156,7 @@ impl Ingress {
         let Some(target) = routes.targets.matching(message.subject).flatten().next() else {
             return false;
         };
-        let stamper = &self.jetstream.clients.stamper;
+        let stamper = self.jetstream.broker.stamper();
         let reply = if target.config.no_ack { "" } else { message.reply };
         let (block, body) = message.body.split_at(message.header_bytes);
         let moment = moment.get_or_insert_with(|| stamper.moment());
@@ -172,10 +171,6 @@ impl Ingress {
             Ok(record) => {
                 self.batch.bytes += record.size_bytes();
                 self.messages += crate::publish::weight(&record);
-                let message = record.extras().stream_message.as_ref();
-                if message.is_some_and(|message| message.rollup.is_some()) {
-                    self.batch.rolled_up.push(record.topic.clone());
-                }
                 self.batch.records.push(record);
                 self.batch.answer_last(reply, Answer::Stored(target.clone()));
             }
@@ -222,7 +217,7 @@ impl Ingress {
             _ => {
                 let op =
                     StreamOp::Consumer(consumer.to_owned(), ConsumerOp::Acknowledge(vec![(offset, ack)]));
-                let record = self.jetstream.change(stream, op);
+                let record = self.jetstream.broker.stamper().stream_op(stream, op);
                 self.batch.bytes += size_of_val(&record) + record.size_bytes();
                 self.batch.records.push(record);
             }
@@ -244,7 +239,7 @@ impl Ingress {
             .into_iter()
             .chain(self.call.take().map(Step::Call))
         {
-            step.reserve(&self.jetstream.clients.memory_budget).await;
+            step.reserve(self.jetstream.broker.input()).await;
             let steps = self
                 .steps
                 .get_or_insert_with(|| pipeline::start(self.jetstream.clone()));

@@ -8,16 +8,18 @@ use std::{ops::Range, sync::Arc};
 
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
-    time::{Instant, timeout_at},
+    time::Instant,
 };
 use wiber_protocol::{record::Record, rpc::PublishOutcome};
 
-use super::{
-    JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target, working_leader,
-};
+use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
 use crate::{
-    line::MemoryBudget, metrics::count, nats::op::Message, platform::runtime, publish::PublishResult,
-    timings::COMMIT_TIMEOUT,
+    broker::{Pending, Route, Write},
+    memory_budget::MemoryBudget,
+    metrics::count,
+    nats::op::Message,
+    platform::runtime,
+    publish::PublishResult,
 };
 
 /// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
@@ -35,8 +37,6 @@ pub(super) struct Batch {
     pub records: Vec<Record>,
     /// The approximate memory use.
     pub bytes: usize,
-    /// The stream of each rollup.
-    pub rolled_up: Vec<Arc<str>>,
     /// The position of each answered record, and the place of its reply subject in `replies`.
     answers: Vec<(usize, Range<usize>, Answer)>,
     replies: String,
@@ -70,7 +70,7 @@ impl Step {
 
 /// A step that waits for its answer.
 enum Started {
-    Batch(Batch, oneshot::Receiver<PublishResult>, Instant),
+    Batch(Batch, Pending),
     /// The sender is dropped when the call is answered. Later steps wait for that.
     Call(Call, Option<oneshot::Sender<()>>),
 }
@@ -96,14 +96,14 @@ async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, sta
             Step::Batch(mut batch) => {
                 let records = std::mem::take(&mut batch.records);
                 let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
-                let result = jetstream
-                    .submit(working_leader, records, batch.memory.take(), until)
-                    .await;
+                let write = Write {
+                    records,
+                    memory: batch.memory.take(),
+                    is_followed: false,
+                };
+                let pending = jetstream.broker.submit(write, Route::Working(until)).await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
-                (
-                    Some(Started::Batch(batch, result, Instant::now() + COMMIT_TIMEOUT)),
-                    None,
-                )
+                (Some(Started::Batch(batch, pending)), None)
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
             Step::Call(call) if call.try_pull_early(jetstream) => (None, None),
@@ -130,25 +130,14 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
     let mut current_at = None;
     while let Some(step) = waiting.recv().await {
         match step {
-            Started::Batch(batch, result, deadline) => {
-                let result = timeout_at(deadline, result).await.ok().and_then(Result::ok);
-                if let Some(PublishResult::Committed(_) | PublishResult::Forwarded(_)) = result
-                    && let Some(replica) = jetstream
-                        .clients
-                        .replica
-                        .get()
-                        .filter(|_| !batch.rolled_up.is_empty())
-                {
-                    Box::pin(replica.await_rollups(&batch.rolled_up)).await;
-                }
-                answer_batch(jetstream, &batch, result.unwrap_or(PublishResult::Unknown));
+            Started::Batch(batch, pending) => {
+                answer_batch(jetstream, &batch, pending.result().await);
                 current_at = None;
             }
             Started::Call(call, _done) => {
                 let known = jetstream
-                    .clients
-                    .replica
-                    .get()
+                    .broker
+                    .replica()
                     .filter(|_| current_at > Some(call.received));
                 let replica = if let Some(replica) = known {
                     Ok(replica)
@@ -169,7 +158,7 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
     if result == PublishResult::Unknown {
         return;
     }
-    let (outcomes, counters) = (ApiError::unless_committed(result), &jetstream.clients.counters);
+    let (outcomes, counters) = (ApiError::unless_committed(result), jetstream.broker.counters());
     let mut body = Vec::new();
     for (at, reply, answer) in &batch.answers {
         let outcome = outcomes.as_ref().map(|outcomes| outcomes[*at]);

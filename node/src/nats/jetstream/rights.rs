@@ -11,12 +11,12 @@ impl JetStream {
         if !rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return Ok(());
         }
-        let Some(replica) = self.clients.replica.get() else {
+        let Some(replica) = self.broker.replica() else {
             return Ok(());
         };
         let local = self.consumers.local(stream, name);
         let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
-        let streams = &replica.state.read().streams;
+        let streams = &replica.state().streams;
         let definition = local.or_else(|| Some(streams.consumer(stream, name)?.definition.clone()));
         let filters = definition
             .as_ref()

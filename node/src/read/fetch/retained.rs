@@ -1,10 +1,8 @@
 //! Decides whether the cluster's `retention` has deleted records that the reader of a pattern needs. Such a reader skips
 //! all other deleted records silently, because the settings of one topic must not end a subscription to many.
 
-use std::ops::Bound;
-
 use wiber_protocol::pattern::Pattern;
-use wiber_state::{Age, MAX_CANDIDATES, Topic};
+use wiber_state::{Age, Topic};
 
 use super::{FetchError, LogPlace};
 use crate::replica::Replica;
@@ -44,28 +42,11 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns whether a matching topic satisfies `condition`. Releases the lock after every [`MAX_CANDIDATES`] topics.
+    /// Returns whether a matching topic satisfies `condition`.
     pub(super) async fn any_topic(&self, pattern: &Pattern, condition: impl Fn(&Topic) -> bool) -> bool {
-        let prefix = pattern.prefix();
-        let mut next = prefix.to_owned();
-        loop {
-            {
-                let state = self.state.read();
-                let topics = state.topics.starting_at(Bound::Included(&next));
-                let mut topics = topics.take_while(|(name, _)| name.starts_with(prefix)).fuse();
-                if topics
-                    .by_ref()
-                    .take(MAX_CANDIDATES)
-                    .any(|(name, topic)| condition(topic) && pattern.matches(name))
-                {
-                    return true;
-                }
-                let Some((name, _)) = topics.next() else {
-                    return false;
-                };
-                next = name.to_string();
-            }
-            tokio::task::yield_now().await;
-        }
+        self.find_topic(pattern.prefix(), None, |_, name, topic| {
+            condition(topic) && pattern.matches(name)
+        })
+        .await
     }
 }

@@ -18,14 +18,10 @@ use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,
     members::{ChangeRequest, Members},
-    membership::Member,
 };
 
 use super::{Admin, post::json_body};
-use crate::{
-    leadership::Leader,
-    membership::operator::{ChangeError, Operator},
-};
+use crate::membership::operator::{ChangeError, Operator};
 
 const EXAMPLE: &str = r#"send JSON such as {"action": "add", "id": "n4"}"#;
 const LOCAL: &str = "local";
@@ -66,7 +62,12 @@ fn is_local(query: Option<&str>) -> bool {
 }
 
 pub(super) async fn get(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    if let Some(leader) = other_leader(&admin.operator).filter(|_| !is_local(query.as_deref())) {
+    if let Some(leader) = admin
+        .broker
+        .operator()
+        .other_leader()
+        .filter(|_| !is_local(query.as_deref()))
+    {
         let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
         // The leader may run an older version, or no longer lead.
         if let Ok((StatusCode::OK, body)) = answer
@@ -76,7 +77,7 @@ pub(super) async fn get(State(admin): State<Admin>, RawQuery(query): RawQuery) -
             return Json(members).into_response();
         }
     }
-    Json(admin.operator.members()).into_response()
+    Json(admin.broker.operator().members()).into_response()
 }
 
 pub(super) async fn post(
@@ -93,19 +94,22 @@ pub(super) async fn post(
         Ok(request) => request,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error}: {EXAMPLE}")),
     };
-    let replica = admin.operator.replica.get();
-    if let Some(reason) = replica.and_then(|replica| replica.out_of_service()) {
+    if let Some(reason) = admin
+        .broker
+        .replica()
+        .and_then(|replica| replica.out_of_service())
+    {
         let reason = format!("{reason}; ask a member to change the members");
         return refuse(StatusCode::SERVICE_UNAVAILABLE, &reason);
     }
-    let operator = &admin.operator;
+    let operator = admin.broker.operator();
     if is_local(query.as_deref()) {
         let changed = operator.change(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);
         return answer(operator, changed)
             .unwrap_or_else(|| unavailable(&why_unavailable(operator), unchanged));
     }
-    change(operator, request, LEADER_TIMEOUT, || other_leader(operator)).await
+    change(operator, request, LEADER_TIMEOUT, || operator.other_leader()).await
 }
 
 /// Returns why no leader can do a change.
@@ -235,14 +239,4 @@ async fn pass_on(
             Passed::Answered((status, json, body).into_response())
         }
     }
-}
-
-/// Returns the leader if it is another node.
-fn other_leader(operator: &Operator) -> Option<NodeSpec> {
-    let replica = operator.replica.get()?;
-    let Leader::Other { member, .. } = replica.leader() else {
-        return None;
-    };
-    let Member { name: id, host, port } = replica.links.current(&member).unwrap_or(member);
-    Some(NodeSpec { id, host, port })
 }

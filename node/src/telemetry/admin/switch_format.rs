@@ -12,7 +12,6 @@ use serde_json::json;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
 use super::{Admin, members::refuse, post::json_body};
-use crate::{leadership::Leader, log_format::Switch};
 
 const EXAMPLE: &str = r#"send JSON such as {"log_format": 3}"#;
 
@@ -37,24 +36,14 @@ async fn switch(admin: &Admin, headers: &HeaderMap, body: Body) -> Result<(u32, 
         let reason = format!("this node knows the log formats 1 to {NEWEST_LOG_FORMAT}");
         return Err((StatusCode::BAD_REQUEST, reason));
     }
-    let no_leader = || {
-        let reason = "this node does not lead with a majority: ask the leader that /members names";
-        (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+    let switched = match admin.broker.replica() {
+        Some(replica) => replica.switch_format(log_format).await,
+        None => None,
     };
-    let replica = admin.operator.replica.get().ok_or_else(no_leader)?;
-    let Leader::Own { term } = replica.leader() else {
-        return Err(no_leader());
-    };
-    let (format, before) = (&replica.log_format, replica.log_format.current());
-    match format.switch(term, log_format).await {
-        Switch::Done => Ok((before, format.current())),
-        Switch::Blocked => {
-            let obstacle = format
-                .obstacle(log_format)
-                .unwrap_or_else(|| "try again".to_owned());
-            let reason = format!("not every member is known to read log format {log_format}: {obstacle}");
-            Err((StatusCode::CONFLICT, reason))
-        }
-        Switch::Undecided => Err(no_leader()),
-    }
+    let reason = "this node does not lead with a majority: ask the leader that /members names";
+    let switched = switched.ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))?;
+    switched.map_err(|obstacle| {
+        let reason = format!("not every member is known to read log format {log_format}: {obstacle}");
+        (StatusCode::CONFLICT, reason)
+    })
 }

@@ -1,11 +1,12 @@
 //! Tests of the admin port with raw HTTP over a socket.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{pin::Pin, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines},
     net::TcpStream,
+    sync::watch,
     task::JoinHandle,
     time::Instant,
 };
@@ -13,14 +14,14 @@ use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::{
     config::NodeSpec,
     event::{EventKind, TraceBatch},
+    status::{ClockFault, InjectedFault},
 };
 
 use super::*;
 use crate::{
-    clock::{ClusterClock, FalseClock, Lamport, SystemClock},
-    membership::operator::CurrentRequest,
-    replica::ReplicaCell,
-    trace::RING_EVENTS,
+    clock::{ClusterClock, FalseClock, FaultError, Lamport, SystemClock},
+    metrics::Counters,
+    trace::{RING_EVENTS, Trace},
 };
 
 struct Node {
@@ -80,15 +81,6 @@ fn false_clock(faults_allowed: bool) -> ClusterClock {
     ClusterClock::new(clock.clone(), own).with_faults(clock, faults_allowed)
 }
 
-/// Returns the operator of a node that is not in a cluster.
-fn operator() -> Operator {
-    Operator {
-        replica: ReplicaCell::default(),
-        names: Arc::default(),
-        requested: CurrentRequest::default(),
-    }
-}
-
 struct Served {
     node: Arc<Node>,
     address: std::net::SocketAddr,
@@ -126,14 +118,12 @@ impl Served {
         let address = listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
         let source = Arc::clone(&node) as Arc<dyn StatusSource>;
-        let operator = Arc::new(operator());
         let task = tokio::spawn(serve(
             listener,
             Gate::new(None, 2 * events::MAX_LISTENERS),
             vec!["box7".into()],
             source,
-            operator,
-            Arc::default(),
+            Broker::blank(),
             shutdown.clone(),
         ));
         Self {
@@ -493,7 +483,7 @@ async fn a_change_fails_if_the_leader_does_not_answer_on_its_admin_port() {
     drop(listener);
     let add = serde_json::from_str(r#"{"action": "add", "id": "n4"}"#).unwrap();
     let longest = Duration::from_millis(10);
-    let answer = members::change(&operator(), add, longest, || Some(leader.clone())).await;
+    let answer = members::change(Broker::blank().operator(), add, longest, || Some(leader.clone())).await;
     assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
     let body = axum::body::to_bytes(answer.into_body(), 1_000).await.unwrap();
     let text = String::from_utf8_lossy(&body);

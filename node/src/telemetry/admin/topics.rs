@@ -1,6 +1,6 @@
 //! `/topics` and `/groups`: an overview of all topics, and the details of one topic's consumer groups.
 
-use std::{ops::Bound, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -9,82 +9,20 @@ use axum::{
 };
 use serde::Deserialize;
 use wiber_protocol::{
-    group_report::{RecordTime, TopicGroups, keep_most_lagging},
-    line::GroupLine,
-    overview::{Overview, OverviewQuery, Scan, TopicFacts},
+    group_report::TopicGroups,
+    overview::{Overview, OverviewQuery},
 };
-use wiber_state::Topic;
 
 use super::Admin;
-use crate::{consumer_groups::dead_letter_topic, leadership::Leader, replica::Replica};
-
-/// A scan releases the state's lock and yields after this many names, so that it does not delay commits.
-const NAMES_PER_LOCK: usize = 1_024;
-/// Maximum number of records that a report reads for their times. Further times stay unknown.
-const MAX_TIMES: usize = 16;
+use crate::replica::Replica;
 
 type Refusal = (StatusCode, &'static str);
 
 fn serving(admin: &Admin) -> Result<Arc<Replica>, Refusal> {
-    (admin.operator.replica.get())
-        .filter(|replica| replica.out_of_service().is_none())
-        .ok_or((StatusCode::SERVICE_UNAVAILABLE, "this node is not in service\n"))
-}
-
-pub(super) async fn overview(
-    State(admin): State<Admin>,
-    Query(query): Query<OverviewQuery>,
-) -> Result<Json<Overview>, Refusal> {
-    let replica = serving(&admin)?;
-    let leads = matches!(replica.leader(), Leader::Own { .. });
-    let mut groups = replica.state.read().group_lines(|_| true);
-    for line in &mut groups {
-        line.members = leads.then(|| admin.coordinators.members(&line.topic, &line.group) as u64);
-        // Dead letters that were deleted need no attention.
-        let dead_topic = dead_letter_topic(&line.topic, &line.group);
-        let stored = replica
-            .state
-            .read()
-            .topics
-            .get(&dead_topic)
-            .map_or(0, Topic::records);
-        line.dead_letters = line.dead_letters.min(stored);
-    }
-    let consumers = replica.consumer_lines(|_| true).into_iter();
-    // Nobody can purge the dead letters of a NATS consumer, so the overview would list it as trouble for ever.
-    groups.extend(consumers.map(|line| GroupLine {
-        dead_letters: 0,
-        ..line
-    }));
-    let (mut scan, mut after) = (Scan::new(query, groups), None);
-    while let Some(last) = scan_some(&replica, &mut scan, after.as_deref()) {
-        after = Some(last);
-        tokio::task::yield_now().await;
-    }
-    Ok(Json(Overview {
-        max_topics: Some(replica.log_format.limits().topics.max),
-        ..scan.finish()
-    }))
-}
-
-/// Scans the next names. Returns the last of them, or `None` at the end.
-fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<Arc<str>> {
-    let state = replica.state.read();
-    let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-    let topics: Vec<_> = state.topics.starting_at(start).take(NAMES_PER_LOCK).collect();
-    let rates = replica.rates.of(topics.iter().map(|&(name, _)| &**name));
-    for (&(name, topic), rate) in topics.iter().zip(rates).filter(|((_, topic), _)| topic.exists()) {
-        let facts = TopicFacts {
-            name,
-            records: topic.records(),
-            bytes: topic.bytes(),
-            records_per_s: rate.records_per_s,
-            last_log_index: topic.last_log_index,
-            settings: topic.settings(),
-        };
-        scan.add(facts, &|| state.topic_details(name, topic, rate));
-    }
-    topics.last().map(|&(name, _)| name.clone())
+    admin
+        .broker
+        .serving()
+        .map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "this node is not in service\n"))
 }
 
 #[derive(Default, Deserialize)]
@@ -95,80 +33,23 @@ pub(super) struct GroupsQuery {
     group: Option<String>,
 }
 
+pub(super) async fn overview(
+    State(admin): State<Admin>,
+    Query(query): Query<OverviewQuery>,
+) -> Result<Json<Overview>, Refusal> {
+    let replica = serving(&admin)?;
+    Ok(Json(admin.broker.overview(&replica, query).await))
+}
+
 pub(super) async fn groups(
     State(admin): State<Admin>,
     Query(GroupsQuery { topic, group }): Query<GroupsQuery>,
 ) -> Result<Json<TopicGroups>, Refusal> {
     let replica = serving(&admin)?;
-    let mut lines = replica.state.read().group_lines(|name| name == topic);
-    lines.extend(replica.consumer_lines(|name| name == topic));
-    let group_count = lines.len() as u64;
-    lines.retain(|line| group.as_ref().is_none_or(|name| *name == line.group));
-    keep_most_lagging(&mut lines);
-    let mut groups = Vec::new();
-    for line in lines {
-        if let Some(report) = replica.consumer_report(&topic, &line.group) {
-            groups.push(report);
-        } else if let Some(mut report) = admin.coordinators.report(&replica, &topic, &line.group).await {
-            if group.is_none() {
-                (report.members, report.events) = (Vec::new(), Vec::new());
-            }
-            groups.push(report);
-        }
-    }
-    let (log_start_offset, high_watermark, nats_subjects) = {
-        let state = replica.state.read();
-        let offsets = state.offsets(&topic);
-        let subjects = state
-            .streams
-            .get(&topic)
-            .map(|stream| &stream.definition.subjects);
-        let subjects = subjects.map(|all| all.iter().map(ToString::to_string).collect());
-        (offsets.log_start_offset, offsets.high_watermark, subjects)
-    };
-    let mut report = TopicGroups {
-        at_ms: replica.cluster_clock.moment().corrected_us / 1_000,
-        is_detailed: true,
-        log_start_offset,
-        high_watermark,
-        records_per_s: replica.rates.of([topic.as_str()])[0].records_per_s,
-        nats_subjects,
-        times: Vec::new(),
-        group_count,
-        groups,
-    };
-    for offset in dated_offsets(&report) {
-        match replica.fetch(&topic, offset, 1, 1).await {
-            Ok(page) => report.times.extend(page.first().map(|found| RecordTime {
-                offset,
-                at_ms: found.record.corrected_us / 1_000,
-            })),
-            Err(error) => {
-                tracing::debug!(target: "admin", "cannot read the time of offset {offset} of {topic}: {error}");
-            }
-        }
-    }
-    Ok(Json(report))
-}
-
-/// Returns the offsets for [`TopicGroups::times`].
-fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
-    if report.groups.is_empty() {
-        return Vec::new();
-    }
-    let (start, end) = (report.log_start_offset, report.high_watermark + 1);
-    let round = (0..=end.ilog10()).map(|power| end - 10_u64.pow(power));
-    let mut open: Vec<_> = report
-        .groups
-        .iter()
-        .map(|group| group.summary.next_offset)
-        .collect();
-    open.sort_unstable();
-    open.dedup();
-    round
-        .chain([start])
-        .chain(open)
-        .filter(|offset| (start..end).contains(offset))
-        .take(MAX_TIMES)
-        .collect()
+    Ok(Json(
+        admin
+            .broker
+            .topic_groups(&replica, &topic, group.as_deref())
+            .await,
+    ))
 }

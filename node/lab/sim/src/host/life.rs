@@ -13,9 +13,10 @@ use wiber_folder::{
     identity::{Identity, member},
 };
 use wiber_node::{
+    broker::{Broker, Start},
     clock::Lamport,
+    line::Clients,
     nats::Pipes,
-    node::{Node, Start},
     platform::{
         machine::Machine,
         runtime::{self, Process},
@@ -88,13 +89,10 @@ impl Host {
             self.world.count(Count::Moved);
         }
         self.network.update_ports(&mut config);
-        let node = Node::new(Start {
+        let broker = Arc::new(Broker::new(Start {
             commit: "simulated",
             machine,
             own: member(&config.nodes[self.index]),
-            host_names: Vec::new(),
-            // The port is started below, without the connections for core messages between the nodes.
-            nats: None,
             warnings: Vec::new(),
             config,
             timings: self.timings,
@@ -109,31 +107,28 @@ impl Host {
                 window: self.window,
                 ..STATE_LIMITS
             },
-            lag_records: LAG_RECORDS,
             first_log_format: self.first_log_format.load(Relaxed),
             cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
             log_options: self.log_options(),
             lamport,
             clock: running.cluster_clock.clone(),
             run_seed: running.process.random_u64(),
-        });
-        *running.replica.lock() = Some(node.replica());
-        *running.operator.lock() = Some(node.operator());
-        *running.counters.lock() = Some(node.clients().counters.clone());
+        }));
+        *running.broker.lock() = Some(broker.clone());
         let ended = CancellationToken::new();
         let _ends_with_this = ended.clone().drop_guard();
         self.network.listen(
             self.index,
             Listening {
                 process: running.process.clone(),
-                server: node.server(),
-                clients: node.clients(),
-                nats: self.start_nats(&node, &ended),
+                broker: broker.clone(),
+                clients: Clients::new(broker.clone(), LAG_RECORDS),
+                nats: self.start_nats(&broker, &ended),
                 ended: ended.clone(),
             },
         );
         self.world.count(Count::Recovered);
-        node.live(&running.stop, &ended).await
+        broker.live(&running.stop, &ended).await
     }
 
     fn log_options(&self) -> LogOptions {
@@ -149,16 +144,12 @@ impl Host {
         options
     }
 
-    fn start_nats(&self, node: &Node, ended: &CancellationToken) -> Option<Arc<Pipes>> {
+    /// Starts the NATS port, without the connections for core messages between the nodes.
+    fn start_nats(&self, broker: &Arc<Broker>, ended: &CancellationToken) -> Option<Arc<Pipes>> {
         self.world.settings().nats?;
         let names = self.config.nodes.iter().map(|node| node.id.clone());
         let others = names.filter(|name| *name != self.name).collect();
-        Some(Pipes::start(
-            node.server().nats.clone(),
-            node.clients(),
-            others,
-            ended.clone(),
-        ))
+        Some(Pipes::start(broker.clone(), others, ended.clone()))
     }
 
     /// Returns a function that runs the log's writer as a simulated task. The task sleeps before each write, like a

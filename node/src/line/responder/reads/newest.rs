@@ -18,7 +18,7 @@ const BACK_STEP: u64 = 1_024;
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
     while count > selection_steps() {
-        match replica.state.read().topics.get(topic) {
+        match replica.state().topics.get(topic) {
             Some(topic) if count < topic.records() => {
                 before = topic.offset_back(before, selection_steps(), Filter::All);
             }

@@ -82,7 +82,7 @@ impl Api<'_> {
         if let Some(local) = self.jetstream.consumers.local(stream, name) {
             return local.with_state(look).ok_or(ApiError::NO_CONSUMER);
         }
-        let state = self.replica.state.read();
+        let state = self.replica.state();
         let stream = state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
         stream
             .consumers
@@ -123,8 +123,7 @@ impl Api<'_> {
             })
             .ok();
         let definition = config.definition();
-        let checked =
-            (self.rights).check_filters(stream, &definition.filters, &self.replica.state.read().streams);
+        let checked = (self.rights).check_filters(stream, &definition.filters, &self.replica.state().streams);
         checked.map_err(ApiError::forbidden)?;
         if old.is_some() {
             self.require_consumer(stream, name)?;
@@ -166,7 +165,7 @@ impl Api<'_> {
         definition: &ConsumerDefinition,
     ) -> Result<ConsumerStart, ApiError> {
         let (first, end) = {
-            let state = self.replica.state.read();
+            let state = self.replica.state();
             let (_, topic) = state.stream(stream).ok_or(ApiError::NO_STREAM)?;
             (
                 topic.next_stored(0).unwrap_or(topic.high_watermark + 1),
@@ -268,8 +267,7 @@ impl Api<'_> {
         let mut names = self.jetstream.consumers.local_names(stream);
         names.extend(
             self.replica
-                .state
-                .read()
+                .state()
                 .streams
                 .get(stream)
                 .ok_or(ApiError::NO_STREAM)?

@@ -9,7 +9,6 @@ use wiber_state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic};
 
 use super::{Answered, Api, page, page_size};
 use crate::{
-    leadership::Leader,
     nats::jetstream::{
         config::{self, StreamConfig},
         error::{ApiError, require},
@@ -39,7 +38,7 @@ struct ListRequest {
 impl Api<'_> {
     /// Returns the configuration and the revision of a stream.
     pub(super) fn stream_config(&self, name: &str) -> Result<(StreamConfig, u64), ApiError> {
-        let state = self.replica.state.read();
+        let state = self.replica.state();
         let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;
         let settings = topic.settings().cloned().unwrap_or_default();
         Ok((
@@ -49,7 +48,7 @@ impl Api<'_> {
     }
 
     pub(super) fn account_info(&self) -> Value {
-        let state = self.replica.state.read();
+        let state = self.replica.state();
         let names = state.streams.iter().filter(|(name, _)| self.rights.lists(name));
         let streams: Vec<_> = names.filter_map(|(name, _)| state.stream(name)).collect();
         json!({
@@ -138,7 +137,7 @@ impl Api<'_> {
         let (config, _) = self.stream_config(name)?;
         let local_consumers = self.jetstream.consumers.local_names(name).len();
         let (mut info, first) = {
-            let state = self.replica.state.read();
+            let state = self.replica.state();
             let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;
             let mut facts = facts(topic);
             facts["last_ts"] = json!(time_text(stream.last_us));
@@ -182,28 +181,20 @@ impl Api<'_> {
             info["state"]["subjects"] = subjects.into();
         }
         if request.deleted_details && info["state"]["num_deleted"].is_number() {
-            info["state"]["deleted"] = json!(self.replica.state.read().topics.get(name).map(deleted));
+            info["state"]["deleted"] = json!(self.replica.state().topics.get(name).map(deleted));
         }
         info["total"] = json!(total);
         info["offset"] = json!(request.offset);
         info["limit"] = json!(filter.map_or(0, |_| DETAILS));
-        info["cluster"] = json!({ "leader": self.leader_name() });
+        info["cluster"] = json!({ "leader": self.replica.leader_name().unwrap_or_default() });
         Ok(info)
-    }
-
-    fn leader_name(&self) -> String {
-        match self.replica.leader() {
-            Leader::Own { .. } => self.jetstream.clients.stamper.node().to_owned(),
-            Leader::Other { member, .. } => member.name,
-            Leader::Unknown => String::new(),
-        }
     }
 
     pub(super) async fn list_streams(&self, is_full: bool) -> Answered {
         let request: ListRequest = config::parse(self.body)?;
         let wanted = config::pattern(&request.subject);
         let names: Vec<Arc<str>> = {
-            let state = self.replica.state.read();
+            let state = self.replica.state();
             let listed = state.streams.iter().filter(|(name, stream)| {
                 let mut subjects = stream.definition.subjects.iter();
                 let overlaps = wanted

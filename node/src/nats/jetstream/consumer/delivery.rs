@@ -119,7 +119,7 @@ impl Courier<'_> {
         }
         let served = self.served;
         let subscribed = served.jetstream.hub.subscribed.notified();
-        let mut changed = served.replica.watermarks.topic(&served.key.0);
+        let mut changed = served.replica.watch_topic(&served.key.0);
         let demand = match served.demand()? {
             (Demand::Messages(demand), _) => demand,
             (Demand::Congested, _) => return self.wait(sleep(CONGESTION_PAUSE)).await,
@@ -167,8 +167,8 @@ impl Courier<'_> {
         let inner = served.inner.lock();
         served.look(&inner, |consumer, state| {
             let (now_ms, node) = (
-                served.replica.deliveries.clock_ms(state.clock_ms),
-                served.jetstream.clients.stamper.node(),
+                served.replica.deliveries().clock_ms(state.clock_ms),
+                served.jetstream.broker.stamper().node(),
             );
             let skip_to = if self.searched.0 == consumer.revision {
                 self.searched.1
@@ -212,7 +212,7 @@ impl Courier<'_> {
         if nodes > 1 && ((round.grants.len() as u64) < demand || round.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 sleep(
-                    served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT
+                    served.replica.timings().heartbeat / TURNS_PER_HEARTBEAT
                         * u32::try_from(ahead).unwrap_or(1),
                 )
                 .await;
@@ -276,7 +276,7 @@ impl Courier<'_> {
         };
         let (now, now_us) = (
             Instant::now(),
-            served.jetstream.clients.stamper.moment().corrected_us,
+            served.jetstream.broker.stamper().moment().corrected_us,
         );
         for (at, planned) in round.grants.iter().enumerate() {
             let sequence = consumer.delivered.0 + 1;
@@ -289,7 +289,7 @@ impl Courier<'_> {
             }
             consumer.grant(planned.offset, 0);
             consumer.delivered_us = Some(now_us);
-            count(&served.jetstream.clients.counters.nats_deliveries);
+            count(&served.jetstream.broker.counters().nats_deliveries);
         }
         (round.grants.len(), pulls.added)
     }
@@ -328,7 +328,7 @@ impl Courier<'_> {
                     .get(&grant.offset)
                     .map(|record| Outgoing::new(served, record, grant, remaining + new as u64, headers_only));
                 if outgoing.is_some_and(|outgoing| pulls.send(&mut router, &outgoing.message(), now)) {
-                    count(&served.jetstream.clients.counters.nats_deliveries);
+                    count(&served.jetstream.broker.counters().nats_deliveries);
                 } else {
                     self.grants.give_back([grant]);
                 }

@@ -4,14 +4,11 @@
 //! request. So a task has one open request at a time. If the result is overdue, the task asks the leader for the grants,
 //! returns them unsent, and requests no more until this node has caught up.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::sleep;
-use wiber_protocol::{
-    rpc::{GRANTS_FRAMES, Request, Response},
-    stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
-};
+use wiber_protocol::stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp};
 use wiber_state::{
     Delivery, Grant,
     mutant::{self, Mutant},
@@ -19,8 +16,8 @@ use wiber_state::{
 
 use super::Served;
 use crate::{
+    broker::Route,
     deliveries::Mailbox,
-    leadership::Leader,
     nats::jetstream::{error::ApiError, time_text},
     replica::Replica,
 };
@@ -55,7 +52,7 @@ impl<'a> Grants<'a> {
     pub(super) fn new(served: &'a Served) -> Self {
         Self {
             served,
-            mailbox: served.replica.deliveries.mailbox(),
+            mailbox: served.replica.deliveries().mailbox(),
             open: None,
             fetched: None,
             must_catch_up: false,
@@ -75,7 +72,11 @@ impl<'a> Grants<'a> {
         }
         let (stream, name) = &self.served.key;
         let op = StreamOp::Consumer(name.to_string(), ConsumerOp::Acknowledge(self.unsent.clone()));
-        let returned = self.served.jetstream.commit_to(followed, stream, op).await;
+        let returned = self
+            .served
+            .jetstream
+            .commit_to(Route::Reachable, stream, op)
+            .await;
         // If the result is unknown, a repetition could return an attempt that another node has sent in the meantime.
         if !returned.as_ref().is_err_and(ApiError::is_worth_repeating) {
             self.unsent.clear();
@@ -166,7 +167,7 @@ impl<'a> Grants<'a> {
             if mutant::is_broken(Mutant::BehindNodePulls) {
                 return Ok(None);
             }
-            match ask_leader(&served.replica, receiver).await {
+            match served.replica.leaders_grants(receiver).await {
                 Some(grants) => Ok(Some(grants)),
                 // If this node catches up without the result, the request was lost, or a snapshot has replaced it.
                 None => await_current(&served.replica).await.map(|()| None),
@@ -195,7 +196,7 @@ impl<'a> Grants<'a> {
             let advisory = json!({
                 "type": "io.nats.jetstream.advisory.v1.max_deliver",
                 "id": format!("{}-{offset}", self.served.id),
-                "timestamp": time_text(Some(jetstream.clients.stamper.moment().corrected_us)),
+                "timestamp": time_text(Some(jetstream.broker.stamper().moment().corrected_us)),
                 "stream": **stream,
                 "consumer": **name,
                 "stream_seq": offset,
@@ -217,7 +218,7 @@ impl Served {
                 .max_deliveries
                 .and(definition.ack_timeouts_ms.iter().copied().min())
         });
-        let timings = self.replica.timings;
+        let timings = self.replica.timings();
         let half = timeout_ms
             .flatten()
             .map_or(Duration::MAX, |ms| Duration::from_millis(ms / 2));
@@ -228,34 +229,4 @@ impl Served {
 async fn await_current(replica: &Replica) -> Result<(), ApiError> {
     let current = replica.await_read_index().await;
     current.map_err(|error| ApiError::unavailable(&error.to_string()))
-}
-
-/// Returns the leader even if it is silent: a node that gets nothing from the leader may still reach it.
-fn followed(replica: &Replica) -> Leader {
-    if replica.majority_lost.load(Relaxed) {
-        Leader::Unknown
-    } else {
-        replica.followed()
-    }
-}
-
-/// Returns the offset and the attempt of each grant of a request, if the leader knows them.
-async fn ask_leader(replica: &Replica, receiver: u64) -> Option<Vec<(u64, u64)>> {
-    let Leader::Other { id, member, .. } = replica.followed() else {
-        return None;
-    };
-    let link = replica.links.get(&member)?;
-    if link.connected()?.frames() < GRANTS_FRAMES {
-        return None;
-    }
-    match link
-        .call(Request::Grants { receiver }, Some(id), replica.timings.comparison)
-        .await
-    {
-        Ok(Response::Grants(grants)) => grants,
-        other => {
-            tracing::debug!(target: "nats", "the leader did not name the grants of a request: {other:?}");
-            None
-        }
-    }
 }

@@ -7,7 +7,7 @@ use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 use wiber_state::mutant::{self, Mutant};
 
 use super::{Inner, Served};
-use crate::{leadership::Leader, nats::jetstream::working_leader, platform::runtime};
+use crate::platform::runtime;
 
 /// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
 const CHECKS: u32 = 4;
@@ -28,7 +28,7 @@ impl Served {
     /// Returns whether this node knows that its clients have missed nothing, which is what a heartbeat says. The
     /// messages of a replicated consumer may go to other nodes, so only a local one must be able to deliver.
     fn is_informed(&self) -> bool {
-        working_leader(&self.replica) != Leader::Unknown
+        self.replica.has_working_leader()
             && (self.jetstream.standing.is_current() || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
             && !(self.is_local && self.is_failing.load(Relaxed))
     }

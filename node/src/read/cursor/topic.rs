@@ -1,19 +1,20 @@
 //! Reads one topic for a subscription: waits for new records and fetches them by offset.
 
-use std::sync::Arc;
-
 use tokio::sync::watch;
 use wiber_state::{Committed, Found, Position, Query, Selection, Start};
 
-use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext, TableRest};
-use crate::{line::lines::Lines, read::fetch::FetchError, replica::Replica};
+use super::{Next, PAGE_BYTES, PAGE_RECORDS, Page, TableRest};
+use crate::{
+    read::{fetch::FetchError, render::Renderer},
+    replica::Replica,
+};
 
 /// How many log entries are looked up in the index at once.
 const HOT_ENTRIES: usize = 32;
 
 /// The position of a subscription to a topic.
-pub(in crate::line) struct TopicCursor {
-    topic: String,
+pub(in crate::read) struct TopicCursor {
+    pub(super) topic: String,
     /// The next offset to deliver.
     next: u64,
     /// Whether the next read begins at the topic's start if that has passed `next`.
@@ -22,11 +23,11 @@ pub(in crate::line) struct TopicCursor {
     created_index: Option<u64>,
     /// The table to deliver first, for `SUBSCRIBE --table`.
     pub table: Option<TableRest>,
-    changed: watch::Receiver<u64>,
+    pub(super) changed: watch::Receiver<u64>,
 }
 
 impl TopicCursor {
-    pub(in crate::line) fn new(replica: &Replica, topic: String, next: u64) -> Self {
+    pub(in crate::read) fn new(replica: &Replica, topic: String, next: u64) -> Self {
         let changed = replica.watermarks.topic(&topic);
         let state = replica.state.read();
         let known = state.topics.get(&topic).filter(|_| state.has_all_records());
@@ -41,18 +42,16 @@ impl TopicCursor {
     }
 
     /// Lets the first read succeed even if the oldest records are deleted before it.
-    pub(in crate::line) fn follow_start(&mut self) {
+    pub(in crate::read) fn follow_start(&mut self) {
         self.follows_start = true;
     }
 
-    /// Marks the current high watermark as seen, so that [`Self::changed`] waits for the next change.
-    pub(super) fn mark_unchanged(&mut self) {
-        self.changed.mark_unchanged();
-    }
-
-    /// Waits for new records. Returns `None` if the node stops.
-    pub(super) async fn changed(&mut self) -> Option<()> {
-        self.changed.changed().await.ok()
+    pub(super) fn next(&self) -> Next {
+        let table = self.table.as_ref();
+        table.map_or(Next::Offset(self.next), |table| Next::Table {
+            first: table.first,
+            last: table.last,
+        })
     }
 
     /// Returns the number of records from the cursor to the end of the topic.
@@ -68,28 +67,28 @@ impl TopicCursor {
         format!("{} up to offset {}", self.topic, self.next - 1)
     }
 
-    /// Returns the last offset that the cursor has passed.
-    pub(super) fn passed(&self) -> u64 {
-        self.next - 1
-    }
-
     /// Returns the next records and moves the cursor past them. Returns no records at the end of the topic.
-    pub(super) async fn records(
-        &mut self,
-        context: &SubscriptionContext,
-    ) -> Result<Vec<Committed>, FetchError> {
-        let (records, unread) = context.replica.query(&self.query(), PAGE_BYTES).await?;
+    pub(super) async fn records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
+        let (records, unread) = replica.query(&self.query(), PAGE_BYTES).await?;
         self.move_to(&unread);
         Ok(records)
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` at the end of the topic.
-    pub(super) async fn page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        if let Some(page) = self.hot_page(context)? {
+    pub(super) async fn page(
+        &mut self,
+        replica: &Replica,
+        renderer: &Renderer,
+    ) -> Result<Option<Page>, FetchError> {
+        if self.table.is_some() {
+            // The box keeps this future out of the memory of every subscription.
+            return Ok(Page::of(&Box::pin(self.table_records(replica)).await?, renderer));
+        }
+        if let Some(page) = self.hot_page(replica, renderer)? {
             return Ok(Some(page));
         }
-        let records = self.records(context).await?;
-        Ok(Page::of(&records, context.key.1))
+        let records = self.records(replica).await?;
+        Ok(Page::of(&records, renderer))
     }
 
     /// Returns the query for the next page.
@@ -114,13 +113,14 @@ impl TopicCursor {
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` if their records are not in memory.
-    fn hot_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let Some((mut unread, positions)) = self.next_entries(&context.replica) else {
+    fn hot_page(&mut self, replica: &Replica, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+        let Some((mut unread, positions)) = self.next_entries(replica) else {
             return Ok(None);
         };
         let mut page = Page::default();
         for position in positions {
-            let Some(lines) = self.hot_lines(context, &position)? else {
+            let read = || replica.hot_records(&position, &self.topic);
+            let Some(lines) = renderer.lines(position.note.log_index, &self.topic, read)? else {
                 break;
             };
             let in_entry = position.base_offset..position.base_offset + lines.records.len() as u64;
@@ -154,16 +154,5 @@ impl TopicCursor {
             Found::Positions(positions) => Some((unread, positions)),
             Found::InFile(_) => None,
         }
-    }
-
-    /// Returns the lines of a log entry, or `None` if the entry is not in memory. Caches the lines for other subscribers.
-    fn hot_lines(
-        &self,
-        context: &SubscriptionContext,
-        position: &Position,
-    ) -> Result<Option<Arc<Lines>>, FetchError> {
-        context.cached_lines(position.note.log_index, || {
-            context.replica.hot_records(position, &self.topic)
-        })
     }
 }

@@ -10,7 +10,7 @@ use wiber_protocol::status::Formation;
 use wiber_state::State;
 use wiber_storage::LostTail;
 
-use super::{Node, flushes::FlushObserver, spawn_until};
+use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
     clock::RunningTime,
     deliveries::Deliveries,
@@ -40,7 +40,7 @@ struct Files {
     flushed: watch::Receiver<Option<u64>>,
 }
 
-impl Node {
+impl Broker {
     /// Opens the log and its index. Logs every torn log tail and damaged index segment that was found.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
         let identity = &self.local.identity;

@@ -12,11 +12,12 @@ use tokio::{
 use wiber_protocol::{
     group_report::{GroupReport, NatsConsumer, nats_consumer, nats_group},
     line::GroupLine,
+    rpc::{GRANTS_FRAMES, Request, Response},
     stream_op::AckPolicy,
 };
 use wiber_state::{Consumer, Selector, Topic};
 
-use crate::replica::Replica;
+use crate::{leadership::Leader, replica::Replica};
 
 /// The shortest pause between two summaries.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
@@ -43,7 +44,7 @@ struct Backlog {
 }
 
 /// Keeps [`Replica::nats_consumers`] up to date. Runs forever.
-pub(crate) async fn summarise_consumers(replica: Arc<Replica>) {
+pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut applied, mut backlogs) = (replica.watermarks.applied(), BTreeMap::new());
     loop {
         applied.mark_unchanged();
@@ -139,6 +140,27 @@ fn line_of((stream, name): &Key, consumer: &Consumer) -> GroupLine {
 }
 
 impl Replica {
+    /// Returns the offset and the attempt of each grant of a request, if the leader knows them.
+    pub async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let Leader::Other { id, member, .. } = self.followed() else {
+            return None;
+        };
+        let link = self.links.get(&member)?;
+        if link.connected()?.frames() < GRANTS_FRAMES {
+            return None;
+        }
+        match link
+            .call(Request::Grants { receiver }, Some(id), self.timings.comparison)
+            .await
+        {
+            Ok(Response::Grants(grants)) => grants,
+            other => {
+                tracing::debug!(target: "nats", "the leader did not name the grants of a request: {other:?}");
+                None
+            }
+        }
+    }
+
     /// Returns the lines of the consumers whose streams are requested.
     pub(crate) fn consumer_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
         let all = self.nats_consumers.lock();

@@ -9,11 +9,13 @@ use tokio::sync::watch;
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{Committed, Matched, State, Topic};
 
-use super::{PAGE_BYTES, PAGE_RECORDS, Page, SubscriptionContext};
+use super::{PAGE_BYTES, PAGE_RECORDS, Page};
 use crate::{
-    line::lines::Lines,
     platform::pauses::share_thread,
-    read::fetch::{FetchError, LogPlace},
+    read::{
+        fetch::{FetchError, LogPlace},
+        render::{Lines, Renderer},
+    },
     replica::Replica,
 };
 
@@ -26,7 +28,7 @@ const PLACES: usize = 4_096;
 const COLD_ENTRIES: usize = 32;
 
 /// The position of a subscription to a pattern.
-pub(in crate::line) struct PatternCursor {
+pub(in crate::read) struct PatternCursor {
     pattern: Pattern,
     place: LogPlace,
     /// The log entries that the last lookup found and that are not delivered yet.
@@ -39,11 +41,11 @@ pub(in crate::line) struct PatternCursor {
     progress: Option<(u64, u64, u64)>,
     /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
-    changed: watch::Receiver<u64>,
+    pub(super) changed: watch::Receiver<u64>,
 }
 
 impl PatternCursor {
-    pub(in crate::line) fn new(replica: &Replica, pattern: Pattern, place: LogPlace) -> Self {
+    pub(in crate::read) fn new(replica: &Replica, pattern: Pattern, place: LogPlace) -> Self {
         Self {
             pattern,
             place,
@@ -56,14 +58,8 @@ impl PatternCursor {
         }
     }
 
-    /// Marks all applied entries as seen, so that [`Self::changed`] waits for the next one.
-    pub(super) fn mark_unchanged(&mut self) {
-        self.changed.mark_unchanged();
-    }
-
-    /// Waits until an entry is applied. Returns `None` if the node stops.
-    pub(super) async fn changed(&mut self) -> Option<()> {
-        self.changed.changed().await.ok()
+    pub(super) fn lamport(&self) -> u64 {
+        self.place.lamport
     }
 
     /// Returns whether more matching records may be available.
@@ -89,16 +85,13 @@ impl PatternCursor {
     }
 
     /// Returns the next records and moves the cursor past them. Returns no records at the end of the log.
-    pub(super) async fn records(
-        &mut self,
-        context: &SubscriptionContext,
-    ) -> Result<Vec<Committed>, FetchError> {
+    pub(super) async fn records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         loop {
-            let mut records = self.look_up(&context.replica).await?;
+            let mut records = self.look_up(replica).await?;
             if self.found.is_empty() {
                 return Ok(records);
             }
-            records = self.read_found(&context.replica).await?;
+            records = self.read_found(replica).await?;
             if !records.is_empty() {
                 return Ok(records);
             }
@@ -106,15 +99,18 @@ impl PatternCursor {
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` at the end of the log.
-    pub(super) async fn page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let (replica, form) = (&context.replica, context.key.1);
+    pub(super) async fn page(
+        &mut self,
+        replica: &Replica,
+        renderer: &Renderer,
+    ) -> Result<Option<Page>, FetchError> {
         let page = loop {
             let records = self.look_up(replica).await?;
             if self.found.is_empty() {
-                break Page::of(&records, form);
+                break Page::of(&records, renderer);
             }
-            let page = match self.hot_page(context)? {
-                None => Page::of(&self.read_found(replica).await?, form),
+            let page = match self.hot_page(replica, renderer)? {
+                None => Page::of(&self.read_found(replica).await?, renderer),
                 hot => hot,
             };
             if page.is_some() {
@@ -158,12 +154,13 @@ impl PatternCursor {
     }
 
     /// Returns the lines of the next entries of `found`, as far as these are in memory.
-    fn hot_page(&mut self, context: &SubscriptionContext) -> Result<Option<Page>, FetchError> {
-        let (replica, mut page) = (&context.replica, Page::default());
+    fn hot_page(&mut self, replica: &Replica, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+        let mut page = Page::default();
         while !page.is_full
             && let Some(matched) = self.found.front()
-            && let Some(lines) =
-                context.cached_lines(matched.note.log_index, || replica.hot_matched(matched))?
+            && let Some(lines) = renderer.lines(matched.note.log_index, self.pattern.as_str(), || {
+                replica.hot_matched(matched)
+            })?
         {
             let state = replica.state.read();
             if self.place.is_checked(&state) {

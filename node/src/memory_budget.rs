@@ -18,13 +18,13 @@ const PUBLISH_BYTES: usize = 256 << 20;
 /// Reservations for publishes are rounded up to a multiple of this size, in bytes.
 const UNIT_BYTES: usize = 1 << 10;
 /// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait.
-pub(super) const LARGE_INPUTS: usize = 128;
+pub(crate) const LARGE_INPUTS: usize = 128;
 /// Maximum total size of all order buffers, in bytes. In these buffers, subscriptions with `--order` hold records back
 /// to sort them. Above this limit, the earliest records are delivered before their holding time ends.
 const ORDER_BYTES: usize = 256 << 20;
 
 /// A reservation from the memory budget. Dropping it releases the reserved memory.
-pub(super) type MemoryPermit = OwnedSemaphorePermit;
+pub(crate) type MemoryPermit = OwnedSemaphorePermit;
 
 /// The memory budget that all client connections share.
 pub struct MemoryBudget {
@@ -56,7 +56,7 @@ impl MemoryBudget {
     }
 
     /// Returns a counter for the memory of a subscription's order buffer.
-    pub(super) fn for_order(&self) -> OrderPermit {
+    pub(crate) fn for_order(&self) -> OrderPermit {
         self.orders.permit()
     }
 }
@@ -68,20 +68,20 @@ impl Default for MemoryBudget {
 }
 
 /// The total memory of the order buffers of all subscriptions.
-pub(super) struct OrderMemory {
+pub(crate) struct OrderMemory {
     held_bytes: Arc<AtomicUsize>,
     max_bytes: usize,
 }
 
 impl OrderMemory {
-    pub(super) fn new(max_bytes: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         Self {
             held_bytes: Arc::default(),
             max_bytes,
         }
     }
 
-    pub(super) fn permit(&self) -> OrderPermit {
+    pub(crate) fn permit(&self) -> OrderPermit {
         OrderPermit {
             all: self.held_bytes.clone(),
             max_bytes: self.max_bytes,
@@ -91,7 +91,7 @@ impl OrderMemory {
 }
 
 /// Counts the memory of one order buffer. Dropping the counter subtracts this memory from the total.
-pub(super) struct OrderPermit {
+pub(crate) struct OrderPermit {
     all: Arc<AtomicUsize>,
     max_bytes: usize,
     own_bytes: usize,
@@ -99,7 +99,7 @@ pub(super) struct OrderPermit {
 
 impl OrderPermit {
     /// Sets the current size of the buffer, in bytes.
-    pub(super) fn set(&mut self, bytes: usize) {
+    pub(crate) fn set(&mut self, bytes: usize) {
         // Add the new size before subtracting the old one, so that other tasks never see a total that is too low.
         self.all.fetch_add(bytes, Ordering::Relaxed);
         self.all.fetch_sub(self.own_bytes, Ordering::Relaxed);
@@ -107,7 +107,7 @@ impl OrderPermit {
     }
 
     /// Returns whether all order buffers together exceed their limit.
-    pub(super) fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.all.load(Ordering::Relaxed) > self.max_bytes
     }
 }

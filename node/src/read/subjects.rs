@@ -14,7 +14,8 @@ const STEP: usize = 4_096;
 
 impl Replica {
     /// Calls `visit` with each key that the selector's filters match. Returns the number of steps.
-    pub(super) async fn visit_subjects(
+    #[expect(clippy::missing_panics_doc, reason = "the pattern is a valid constant")]
+    pub async fn visit_subjects(
         &self,
         selector: Selector<'_>,
         mut visit: impl FnMut(&Arc<str>, &Versions),
@@ -50,7 +51,7 @@ impl Replica {
     }
 
     /// Counts the wanted messages from the offset `from` on. Also returns whether that took several steps.
-    pub(super) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
+    pub async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
         let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
             let stored = topic.count(from..u64::MAX);
             if selector.wants_all_from(from) {
@@ -86,7 +87,7 @@ impl Replica {
     }
 
     /// Returns whether one step finds a wanted message from the offset `from` on.
-    pub(super) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
+    pub fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.in_topic(selector.stream, |topic| {
             selector
                 .scan(topic, from)
@@ -96,7 +97,7 @@ impl Replica {
     }
 
     /// Returns the offset of the newest wanted message.
-    pub(super) async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
+    pub async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
         if selector.filters.is_empty() {
             return self.in_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
         }
@@ -109,7 +110,7 @@ impl Replica {
     }
 
     /// Returns the offset of the first wanted message from the offset `from` on.
-    pub(super) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
+    pub async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
         loop {
             let (offset, size) = self.in_topic(selector.stream, |topic| {
                 let mut visited = selector.scan(topic, from).enumerate();
@@ -126,7 +127,7 @@ impl Replica {
     }
 
     /// Reads the records with these offsets. Leaves out those that are deleted.
-    pub(super) async fn read_offsets(
+    pub async fn read_offsets(
         &self,
         stream: &str,
         mut offsets: Vec<u64>,
@@ -149,7 +150,7 @@ impl Replica {
         Ok(records)
     }
 
-    pub(super) async fn read_offset(&self, stream: &str, offset: u64) -> Result<Option<Record>, FetchError> {
+    pub async fn read_offset(&self, stream: &str, offset: u64) -> Result<Option<Record>, FetchError> {
         Ok(self.read_offsets(stream, vec![offset]).await?.remove(&offset))
     }
 

@@ -1,6 +1,6 @@
-//! Caches the output lines of committed records, for all subscribers of a topic or pattern.
+//! Turns committed records into the bytes that a port sends, once for all subscribers of a topic or pattern.
 //!
-//! Subscribers of a busy topic need the same lines at about the same time. Without the cache, the node would read and
+//! Subscribers of a busy topic need the same lines at about the same time. Without a cache, the node would read and
 //! format each entry separately for every subscriber. A hundred subscribers would then use most of a CPU core.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
 use wiber_state::Committed;
 
-use super::subscription::Form;
+use super::fetch::FetchError;
 
 /// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
 /// first. A thousand subscribers are several hundred entries apart on a busy node.
@@ -38,10 +38,10 @@ pub(super) struct Formatted {
 
 impl Lines {
     /// Formats the records of one log entry. Returns `None` if there are no records.
-    pub(super) fn of(records: &[Committed], form: Form) -> Option<Self> {
+    pub(super) fn of(records: &[Committed], write: WriteRecord) -> Option<Self> {
         let mut out = Vec::new();
         let format = |committed: &Committed| {
-            form.write(committed, &mut out);
+            write(committed, &mut out);
             Formatted {
                 topic: committed.record.topic.clone(),
                 offset: committed.offset,
@@ -68,29 +68,56 @@ impl Lines {
     }
 }
 
-/// A cache of the newest output lines.
-#[derive(Debug, Default)]
-pub struct LineCache(Mutex<CachedLines>);
+/// Appends a record in the form of a port.
+pub type WriteRecord = fn(&Committed, &mut Vec<u8>);
+
+/// One output form of records, with a cache of its newest lines.
+pub struct Renderer {
+    pub(super) write: WriteRecord,
+    cache: Mutex<CachedLines>,
+}
 
 #[derive(Debug, Default)]
 struct CachedLines {
-    /// The lines by log index and format, and then by topic or pattern. The format also distinguishes a topic from a
-    /// pattern with the same text.
-    lines: BTreeMap<(u64, Form), BTreeMap<String, Arc<Lines>>>,
+    /// The lines by log index, and then by topic or pattern.
+    lines: BTreeMap<u64, BTreeMap<String, Arc<Lines>>>,
     count: usize,
     bytes: usize,
 }
 
-impl LineCache {
-    pub(super) fn get(&self, log_index: u64, form: Form, topic: &str) -> Option<Arc<Lines>> {
-        self.0.lock().lines.get(&(log_index, form))?.get(topic).cloned()
+impl Renderer {
+    pub fn new(write: WriteRecord) -> Self {
+        Self {
+            write,
+            cache: Mutex::default(),
+        }
     }
 
-    pub(super) fn put(&self, form: Form, topic: &str, lines: Arc<Lines>) {
-        let kept = &mut *self.0.lock();
+    /// Returns the lines of a log entry for a topic or pattern. If they are not cached, formats what `read` returns.
+    pub(super) fn lines(
+        &self,
+        log_index: u64,
+        topic: &str,
+        read: impl FnOnce() -> Result<Option<Vec<Committed>>, FetchError>,
+    ) -> Result<Option<Arc<Lines>>, FetchError> {
+        if let Some(lines) = self.get(log_index, topic) {
+            return Ok(Some(lines));
+        }
+        let lines = read()?
+            .and_then(|records| Lines::of(&records, self.write))
+            .map(Arc::new);
+        Ok(lines.inspect(|lines| self.put(topic, lines.clone())))
+    }
+
+    fn get(&self, log_index: u64, topic: &str) -> Option<Arc<Lines>> {
+        self.cache.lock().lines.get(&log_index)?.get(topic).cloned()
+    }
+
+    fn put(&self, topic: &str, lines: Arc<Lines>) {
+        let kept = &mut *self.cache.lock();
         kept.count += 1;
         kept.bytes += lines.bytes.len();
-        let of_entry = kept.lines.entry((lines.log_id.index, form)).or_default();
+        let of_entry = kept.lines.entry(lines.log_id.index).or_default();
         if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
             kept.forget(&replaced);
         }
@@ -116,6 +143,8 @@ mod tests {
     use wiber_protocol::record::Record;
 
     use super::*;
+
+    const MSG: WriteRecord = |committed, out| committed.view().write_msg(out);
 
     fn records(first_offset: u64, count: u64, body_len: usize) -> Vec<Committed> {
         (first_offset..first_offset + count)
@@ -146,7 +175,7 @@ mod tests {
 
     #[test]
     fn lines_are_returned_for_any_range() {
-        let lines = Lines::of(&records(5, 3, 1), Form::Msg).expect("there are records");
+        let lines = Lines::of(&records(5, 3, 1), MSG).expect("there are records");
         let ids = |range| -> Vec<String> {
             let (text, count) = lines.text(range, usize::MAX);
             let text = std::str::from_utf8(text).expect("UTF-8");
@@ -157,12 +186,12 @@ mod tests {
         assert_eq!(ids(0..3), ["id5", "id6", "id7"]);
         assert_eq!(ids(1..2), ["id6"]);
         assert_eq!(ids(2..3), ["id7"]);
-        assert!(Lines::of(&[], Form::Msg).is_none());
+        assert!(Lines::of(&[], MSG).is_none());
     }
 
     #[test]
     fn lines_stop_at_the_byte_limit_but_there_is_at_least_one() {
-        let lines = Lines::of(&records(5, 3, 100), Form::Msg).expect("there are records");
+        let lines = Lines::of(&records(5, 3, 100), MSG).expect("there are records");
         let line = lines.bytes.len() / 3;
         for (first, max_bytes, count) in [(0, 0, 1), (0, 2 * line, 2), (1, 3 * line, 2)] {
             let expected = &lines.bytes[first * line..][..count * line];
@@ -171,24 +200,20 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_drops_the_oldest_lines_and_distinguishes_formats_and_topics() {
-        let cache = LineCache::default();
-        let cached =
-            |first: u64, len| Arc::new(Lines::of(&records(first, 1, len), Form::Msg).expect("a record"));
-        cache.put(Form::Msg, "t", cached(1, 10));
-        assert!(cache.get(1, Form::Msg, "t").is_some());
-        assert!(cache.get(1, Form::Record, "t").is_none() && cache.get(1, Form::Msg, "u").is_none());
+    fn the_cache_drops_the_oldest_lines_and_distinguishes_topics() {
+        let cache = Renderer::new(MSG);
+        let cached = |first: u64, len| Arc::new(Lines::of(&records(first, 1, len), MSG).expect("a record"));
+        cache.put("t", cached(1, 10));
+        assert!(cache.get(1, "t").is_some());
+        assert!(cache.get(1, "u").is_none());
         let after = MAX_CACHED as u64 + 2;
         for index in 2..after {
-            cache.put(Form::Msg, "t", cached(index, 10));
+            cache.put("t", cached(index, 10));
         }
-        assert!(
-            cache.get(1, Form::Msg, "t").is_none(),
-            "the cache is one over its limit"
-        );
+        assert!(cache.get(1, "t").is_none(), "the cache is one over its limit");
         for index in after..after + 2 {
-            cache.put(Form::Msg, "t", cached(index, 10 << 20));
+            cache.put("t", cached(index, 10 << 20));
         }
-        assert!(cache.get(after, Form::Msg, "t").is_none() && cache.get(after + 1, Form::Msg, "t").is_some());
+        assert!(cache.get(after, "t").is_none() && cache.get(after + 1, "t").is_some());
     }
 }

@@ -7,10 +7,10 @@ use wiber_folder::data_dir::REBUILD;
 use wiber_protocol::ids::ClusterId;
 use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
 
-use super::Node;
+use super::Broker;
 use crate::{platform::runtime, raft::term_of_vote, repair::at_start::AtStart};
 
-impl Node {
+impl Broker {
     pub(super) async fn open_log(
         &self,
         observer: Arc<dyn Observer>,

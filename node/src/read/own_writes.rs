@@ -6,7 +6,6 @@
 use tokio::time::timeout;
 use wiber_protocol::rpc::PublishOutcome;
 
-use super::{Disconnected, Responder};
 use crate::replica::Replica;
 
 /// Maximum number of topics for which a connection remembers its newest message. The first one is forgotten first.
@@ -14,14 +13,14 @@ const MAX_TOPICS: usize = 64;
 
 /// The writes that a connection made through the leader of this node.
 #[derive(Default)]
-pub(super) struct OwnWrites {
+pub struct OwnWrites {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
     needs_read_index: bool,
 }
 
 impl OwnWrites {
-    pub(super) fn remember(&mut self, topic: &str, outcome: PublishOutcome) {
+    pub fn remember(&mut self, topic: &str, outcome: PublishOutcome) {
         match outcome {
             PublishOutcome::Published { lamport, .. } => self.remember_message(topic, lamport),
             PublishOutcome::Duplicate { .. }
@@ -43,36 +42,23 @@ impl OwnWrites {
         }
         self.messages.push((topic.to_owned(), lamport));
     }
-}
 
-impl Responder {
-    /// Waits until this node has applied the connection's writes whose place in the log is unknown.
-    pub(super) async fn await_own_changes(&mut self) -> Result<(), Disconnected> {
-        if std::mem::take(&mut self.own_writes.needs_read_index)
-            && let Some(replica) = self.clients.replica.get()
-        {
-            self.flush().await?;
-            // Local reads must work without a leader, too.
-            drop(timeout(replica.timings.read_index, replica.await_read_index()).await);
-        }
-        Ok(())
+    /// Returns whether the next local read must call [`Self::await_changes`].
+    pub fn has_changes(&self) -> bool {
+        self.needs_read_index
     }
 
-    /// Waits until this node has applied the connection's messages to `topic`.
-    pub(super) async fn await_own_writes(&self, replica: &Replica, topic: &str) {
-        self.await_all_own_writes(replica, |written| written == topic)
-            .await;
+    /// Waits until this node has applied the writes whose place in the log is unknown.
+    pub async fn await_changes(&mut self, replica: &Replica) {
+        self.needs_read_index = false;
+        // Local reads must work without a leader, too.
+        drop(replica.await_read_index().await);
     }
 
-    /// Like [`Self::await_own_writes`], but waits for all topics that `is_requested` selects.
-    pub(super) async fn await_all_own_writes(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
-        let newest = self
-            .own_writes
-            .messages
-            .iter()
-            .filter_map(|(topic, lamport)| is_requested(topic).then_some(*lamport))
-            .max();
-        if let Some(lamport) = newest {
+    /// Waits until this node has applied the messages to the requested topics.
+    pub async fn await_messages(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
+        let requested = self.messages.iter().filter(|(topic, _)| is_requested(topic));
+        if let Some(lamport) = requested.map(|(_, lamport)| *lamport).max() {
             drop(timeout(replica.timings.read_index, replica.await_lamport(lamport)).await);
         }
     }

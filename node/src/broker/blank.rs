@@ -1,0 +1,65 @@
+//! A broker for the tests of the ports.
+
+use std::{path::Path, sync::Arc};
+
+use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
+use wiber_protocol::{
+    config::{ClusterConfig, Limits, NetworkKind, Retention},
+    membership::Member,
+    upkeep::ClusterLimits,
+};
+use wiber_state::StateLimits;
+use wiber_storage::{LogOptions, MemoryDisk, Stamp};
+
+use super::{Broker, Start};
+use crate::{
+    clock::{ClusterClock, Lamport, SystemClock},
+    platform::machine::Machine,
+    timings::Timings,
+};
+
+impl Broker {
+    /// Returns the broker of the node n1, which has no cluster and never runs.
+    ///
+    /// # Panics
+    /// Never: its disk is in memory.
+    pub fn blank() -> Arc<Self> {
+        let disk = Arc::new(MemoryDisk::new());
+        let (files, root) = (DiskFiles(disk.clone()), Path::new("/"));
+        let identity = Identity::load_or_create(&root.join("identity"), "n1", &mut rand::rng(), &files);
+        let lamport = Lamport::open_threadless(&root.join("lamport"), files);
+        Arc::new(Self::new(Start {
+            commit: "blank",
+            machine: Machine {
+                disk,
+                ..Machine::real()
+            },
+            config: ClusterConfig {
+                nodes: Vec::new(),
+                retention: Retention::default(),
+                limits: Limits::default(),
+            },
+            cluster_limits: ClusterLimits::default(),
+            first_log_format: 1,
+            timings: Timings::of(NetworkKind::Lan),
+            own: Member {
+                name: "n1".into(),
+                host: "127.0.0.1".into(),
+                port: 9101,
+            },
+            warnings: Vec::new(),
+            form_without: Vec::new(),
+            join_only: false,
+            given_up_entry: None,
+            identity: identity.expect("an empty disk"),
+            identity_path: root.join("identity"),
+            log_dir: root.join("log"),
+            log_options: LogOptions::new(Stamp::default()),
+            index_dir: root.join("index"),
+            state_limits: StateLimits::default(),
+            lamport: Arc::new(lamport.expect("an empty disk")),
+            clock: ClusterClock::alone(Arc::new(SystemClock::new())),
+            run_seed: 1,
+        }))
+    }
+}

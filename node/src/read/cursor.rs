@@ -1,0 +1,147 @@
+//! Follows a topic or a pattern: a position that waits for new records, and reads them page by page.
+
+mod pattern;
+mod table;
+mod topic;
+
+use std::{ops::Range, sync::Arc};
+
+use tokio::sync::watch;
+use wiber_protocol::ids::LogId;
+use wiber_state::Committed;
+
+use super::{
+    fetch::FetchError,
+    render::{Lines, Renderer},
+};
+use crate::replica::Replica;
+
+pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCursor};
+
+/// Limits of a page: the number of records, and the total size of their bodies or lines in bytes.
+const PAGE_RECORDS: usize = 1_024;
+pub const PAGE_BYTES: usize = 64 << 10;
+/// The position of a subscription. `read/start.rs` makes one.
+pub struct Cursor {
+    pub(super) replica: Arc<Replica>,
+    pub(super) of: Followed,
+}
+
+pub(super) enum Followed {
+    Topic(TopicCursor),
+    Pattern(PatternCursor),
+}
+
+/// What a cursor reads next.
+pub enum Next {
+    /// The records of a topic from this offset on.
+    Offset(u64),
+    /// The table of a topic, which lies between these offsets.
+    Table { first: u64, last: u64 },
+    /// The records of a pattern after this Lamport time.
+    After(u64),
+}
+
+impl Cursor {
+    pub fn next(&self) -> Next {
+        match &self.of {
+            Followed::Topic(cursor) => cursor.next(),
+            Followed::Pattern(cursor) => Next::After(cursor.lamport()),
+        }
+    }
+
+    /// Marks all applied entries as seen. Call it before a read, so that [`Self::changed`] notices a record that
+    /// arrives during the read.
+    pub fn mark_unchanged(&mut self) {
+        self.changes().mark_unchanged();
+    }
+
+    /// Waits until there may be new records. Returns `None` if the node stops.
+    pub async fn changed(&mut self) -> Option<()> {
+        self.changes().changed().await.ok()
+    }
+
+    fn changes(&mut self) -> &mut watch::Receiver<u64> {
+        match &mut self.of {
+            Followed::Topic(cursor) => &mut cursor.changed,
+            Followed::Pattern(cursor) => &mut cursor.changed,
+        }
+    }
+
+    /// Returns whether more records may be available. This check is cheap, because it does not search the index.
+    pub fn has_more(&self) -> bool {
+        match &self.of {
+            Followed::Topic(cursor) => cursor.behind(&self.replica) > 0,
+            Followed::Pattern(cursor) => cursor.has_more(),
+        }
+    }
+
+    /// Returns the number of unread records. For a pattern, it may be an estimate.
+    pub fn behind(&self) -> u64 {
+        match &self.of {
+            Followed::Topic(cursor) => cursor.behind(&self.replica),
+            Followed::Pattern(cursor) => cursor.behind(&self.replica),
+        }
+    }
+
+    /// Describes the position, for logs and traces.
+    pub fn place(&self) -> String {
+        match &self.of {
+            Followed::Topic(cursor) => cursor.place(),
+            Followed::Pattern(cursor) => cursor.place(),
+        }
+    }
+
+    /// Returns the next records and moves past them. Returns no records at the end.
+    pub async fn records(&mut self) -> Result<Vec<Committed>, FetchError> {
+        match &mut self.of {
+            Followed::Topic(cursor) => cursor.records(&self.replica).await,
+            Followed::Pattern(cursor) => cursor.records(&self.replica).await,
+        }
+    }
+
+    /// Returns the next lines and moves past them. Returns `None` at the end. That includes the end of a table, once.
+    pub async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+        match &mut self.of {
+            Followed::Topic(cursor) => cursor.page(&self.replica, renderer).await,
+            Followed::Pattern(cursor) => cursor.page(&self.replica, renderer).await,
+        }
+    }
+}
+
+/// A page: output lines that are sent to the client together.
+#[derive(Default)]
+pub struct Page {
+    pub lines: Vec<u8>,
+    pub count: usize,
+    pub last: LogId,
+    /// Whether more records may be available. Then the next page follows without a pause.
+    pub is_full: bool,
+}
+
+impl Page {
+    /// Formats records. Returns `None` if there are no records.
+    fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
+        let last = records.last()?.log_id;
+        let mut lines = Vec::new();
+        for committed in records {
+            (renderer.write)(committed, &mut lines);
+        }
+        Some(Self {
+            is_full: lines.len() >= PAGE_BYTES,
+            count: records.len(),
+            last,
+            lines,
+        })
+    }
+
+    /// Adds a range of lines until the page is full. Returns the number of added lines, which is at least one.
+    fn add(&mut self, lines: &Lines, range: Range<usize>) -> usize {
+        let (text, count) = lines.text(range.clone(), PAGE_BYTES.saturating_sub(self.lines.len()));
+        self.lines.extend_from_slice(text);
+        self.count += count;
+        self.last = lines.log_id;
+        self.is_full = count < range.len() || self.lines.len() >= PAGE_BYTES;
+        count
+    }
+}

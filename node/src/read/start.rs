@@ -1,0 +1,210 @@
+//! Finds the position at which a subscription starts.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use wiber_protocol::{line::SubscribeStart, pattern::Pattern};
+
+use super::{
+    cursor::{Cursor, Followed, PatternCursor, TableRest, TopicCursor},
+    fetch::{FetchError, LogPlace, may_have_expired},
+    own_writes::OwnWrites,
+};
+use crate::replica::Replica;
+
+/// How long a new subscription waits for this node to apply the records that are already committed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a subscription cannot start at the requested position.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    /// The client wants to continue after this Lamport time.
+    #[error("this node has not reached logical time {0} yet")]
+    Behind(u64),
+}
+
+/// Where a subscription to new records starts.
+struct FirstNew {
+    offset: u64,
+    /// Whether this node lacks committed entries, whose records would count as new.
+    is_behind: bool,
+}
+
+impl Replica {
+    /// Starts to follow one topic, or all topics that match a pattern. With `kept`, a pattern's start may lie before what
+    /// retention has deleted. `own` are the client's earlier writes, which do not count as new.
+    pub async fn follow(
+        self: &Arc<Self>,
+        name: &str,
+        start: SubscribeStart,
+        kept: bool,
+        own: &OwnWrites,
+    ) -> Result<Cursor, StartError> {
+        if matches!(start, SubscribeStart::Since(_)) && self.is_behind().await {
+            // The search would end at this node's newest record, and the older ones that follow would be delivered.
+            return Err(FetchError::Incomplete.into());
+        }
+        let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
+            let mut cursor =
+                TopicCursor::new(self, name.to_owned(), self.first_offset(name, start, own).await?);
+            if matches!(start, SubscribeStart::Beginning | SubscribeStart::Since(_)) {
+                cursor.follow_start();
+            }
+            return Ok(self.cursor(Followed::Topic(cursor)));
+        };
+        let place = match start {
+            SubscribeStart::New => self.newest_place(&pattern, own).await,
+            // An offset is only valid for a single topic.
+            SubscribeStart::Beginning | SubscribeStart::From(_) => self.place_of_start(&pattern).await,
+            SubscribeStart::Since(corrected_us) => self.place_since(&pattern, corrected_us).await,
+            SubscribeStart::After(lamport) if kept => self.place_of_kept(&pattern, lamport).await,
+            SubscribeStart::After(lamport) => self.place_after(&pattern, lamport).await,
+        };
+        Ok(self.cursor(Followed::Pattern(PatternCursor::new(self, pattern, place?))))
+    }
+
+    /// Starts with the topic's table, or resumes it at the offset `from`, and then follows the topic.
+    pub async fn follow_table(
+        self: &Arc<Self>,
+        topic: &str,
+        from: Option<u64>,
+        own: &OwnWrites,
+    ) -> Result<Cursor, StartError> {
+        // The table must contain the records that a subscription to new records would leave out, so wait for them, too.
+        self.await_caught_up().await;
+        self.first_offset(topic, SubscribeStart::New, own).await?;
+        let table = TableRest::select(self, topic, from).await?;
+        let cursor = TopicCursor::new(self, topic.to_owned(), table.first).with_table(table);
+        Ok(self.cursor(Followed::Topic(cursor)))
+    }
+
+    /// Follows the new records of a topic, for clients that expect no refusal. On a node that is behind, they may get
+    /// older records.
+    pub async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
+        let next = self.first_new(topic, own).await.offset;
+        self.cursor(Followed::Topic(TopicCursor::new(self, topic.to_owned(), next)))
+    }
+
+    fn cursor(self: &Arc<Self>, of: Followed) -> Cursor {
+        Cursor {
+            replica: self.clone(),
+            of,
+        }
+    }
+
+    /// Waits a moment for the committed entries, and returns whether this node still lacks some. Without an answer of a
+    /// majority, it knows of none.
+    async fn is_behind(&self) -> bool {
+        self.await_caught_up().await;
+        match self.start_index().await {
+            Some(committed) => self.lacks(committed.index).await,
+            None => false,
+        }
+    }
+
+    /// Waits a moment for a log entry, and returns whether this node has still not applied it.
+    async fn lacks(&self, index: u64) -> bool {
+        timeout(CATCH_UP_TIMEOUT, self.await_applied(index))
+            .await
+            .is_err()
+    }
+
+    /// Returns the log position after the last committed entry, where a subscription to new records starts. If no
+    /// majority answers in time, returns the position after the last entry that this node has applied.
+    async fn newest_place(&self, pattern: &Pattern, own: &OwnWrites) -> Result<LogPlace, FetchError> {
+        let next_index = || self.state.read().next_index();
+        // Read this before the waits below, so that entries that are committed during the waits are not skipped.
+        let known = next_index();
+        let Some(old) = self.start_index().await else {
+            own.await_messages(self, |topic| pattern.matches(topic)).await;
+            return self.place_before(next_index()).await;
+        };
+        // The records that this node still lacks would count as new.
+        if self.lacks(old.index).await {
+            return Err(FetchError::Incomplete);
+        }
+        self.place_before(next_index().min(old.index + 1).max(known))
+            .await
+    }
+
+    /// Like [`Self::newest_place`], for one topic.
+    async fn first_new(&self, topic: &str, own: &OwnWrites) -> FirstNew {
+        let created_index = || Some(self.state.read().topics.get(topic)?.created_index);
+        let next_offset = || self.state.read().topics.next_offset(topic);
+        let (created_before, known) = (created_index(), next_offset());
+        let Some(old) = self.start_index().await else {
+            own.await_messages(self, |written| written == topic).await;
+            return FirstNew {
+                offset: next_offset(),
+                is_behind: false,
+            };
+        };
+        let is_behind = self.lacks(old.index).await;
+        let known = if created_index() == created_before {
+            known
+        } else {
+            1
+        };
+        // The subscription will get the same read error, and report it.
+        let offset = self.first_above(topic, known, old.index).await.unwrap_or(known);
+        FirstNew { offset, is_behind }
+    }
+
+    /// Returns the first offset to deliver to a reader of `topic` that requests `start`.
+    pub(crate) async fn first_offset(
+        &self,
+        topic: &str,
+        start: SubscribeStart,
+        own: &OwnWrites,
+    ) -> Result<u64, StartError> {
+        let next = match start {
+            SubscribeStart::New => match self.first_new(topic, own).await {
+                FirstNew { is_behind: true, .. } => return Err(FetchError::Incomplete.into()),
+                FirstNew { offset, .. } => offset,
+            },
+            SubscribeStart::Beginning => 0,
+            SubscribeStart::From(from) => from.max(1),
+            SubscribeStart::Since(corrected_us) => self.first_since(topic, corrected_us).await?,
+            SubscribeStart::After(lamport) => first_after(self, topic, lamport).await?,
+        };
+        let state = self.state.read();
+        let log_start = state.topics.log_start_offset(topic);
+        if next < log_start && matches!(start, SubscribeStart::From(_) | SubscribeStart::After(_)) {
+            let end = state.topics.high_watermark(topic);
+            return Err(FetchError::OutOfRange {
+                start: log_start,
+                end,
+            }
+            .into());
+        }
+        Ok(next.max(log_start))
+    }
+}
+
+/// Returns the offset of the first record of `topic` after the Lamport time `lamport`.
+///
+/// Waits until this node has applied all records up to that time. Fails with [`StartError::Behind`] if this takes longer
+/// than [`CATCH_UP_TIMEOUT`].
+async fn first_after(replica: &Replica, topic: &str, lamport: u64) -> Result<u64, StartError> {
+    let reached = timeout(CATCH_UP_TIMEOUT, replica.await_lamport(lamport)).await;
+    if reached.is_err() {
+        return Err(StartError::Behind(lamport));
+    }
+    let next = replica.first_after(topic, lamport).await?;
+    let state = replica.state.read();
+    // Return an error if retention may have deleted records that the client has not received yet.
+    if let Some((topic, expired)) = state.topics.get(topic).zip(state.ages.expired)
+        && next == topic.log_start_offset
+        && lamport < expired.lamport
+        && may_have_expired(topic, expired)
+    {
+        return Err(FetchError::OutOfRange {
+            start: next,
+            end: topic.high_watermark,
+        }
+        .into());
+    }
+    Ok(next)
+}

@@ -1,0 +1,69 @@
+//! Visits the topics by name.
+
+use std::{ops::Bound, sync::Arc};
+
+use wiber_protocol::{line::TopicDetails, pattern::Pattern};
+use wiber_state::{MAX_CANDIDATES, Rate, State, Topic};
+
+use crate::replica::Replica;
+
+impl Replica {
+    /// Describes up to `limit` requested topics whose names sort after `after`. `pattern` shortens the search.
+    pub async fn topics(
+        &self,
+        pattern: Option<&Pattern>,
+        after: Option<&str>,
+        limit: u64,
+        is_requested: impl Fn(&str) -> bool,
+    ) -> Vec<TopicDetails> {
+        let (mut found, is_one_topic) = (Vec::new(), pattern.is_some_and(Pattern::is_literal));
+        let visit = |state: &State, name: &Arc<str>, topic: &Topic| {
+            if topic.exists() && is_requested(name) {
+                found.push(state.topic_details(name, topic, Rate::default()));
+            }
+            is_one_topic || found.len() as u64 >= limit
+        };
+        self.find_topic(pattern.map_or("", Pattern::prefix), after, visit)
+            .await;
+        let rates = self
+            .rates
+            .of(found.iter().map(|details| details.line.topic.as_str()));
+        for (details, rate) in found.iter_mut().zip(rates) {
+            (details.line.records_per_s, details.line.bytes_per_s) = (rate.records_per_s, rate.bytes_per_s);
+        }
+        found
+    }
+
+    /// Visits the topics that begin with `prefix` and sort after `after`, until `is_it` returns `true`. Returns whether
+    /// it did. Releases the lock after every [`MAX_CANDIDATES`] topics, so that a search among millions delays no commit.
+    pub(super) async fn find_topic(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        mut is_it: impl FnMut(&State, &Arc<str>, &Topic) -> bool,
+    ) -> bool {
+        let mut after: Option<Arc<str>> = after.filter(|after| *after >= prefix).map(Arc::from);
+        loop {
+            after = {
+                let state = self.state.read();
+                let start = after.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
+                let mut topics = state
+                    .topics
+                    .starting_at(start)
+                    .take_while(|(name, _)| name.starts_with(prefix));
+                let mut last = None;
+                for _ in 0..MAX_CANDIDATES {
+                    let Some((name, topic)) = topics.next() else {
+                        return false;
+                    };
+                    if is_it(&state, name, topic) {
+                        return true;
+                    }
+                    last = Some(name);
+                }
+                last.cloned()
+            };
+            tokio::task::yield_now().await;
+        }
+    }
+}

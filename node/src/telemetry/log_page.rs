@@ -1,0 +1,143 @@
+//! Describes the log entries and segments around an index.
+
+use std::{io, sync::Arc};
+
+use wiber_protocol::{
+    codec::DecodeError,
+    entry::{Cut, Entry, EntryKind},
+    log_page::{EntrySummary, LogPage, PAGE_ENTRIES, PAGE_SEGMENTS, SegmentSummary, around},
+    membership::Membership,
+    record::Batch,
+    upkeep::Upkeep,
+};
+use wiber_state::Command;
+
+use crate::{platform::runtime, replica::Replica};
+
+impl Replica {
+    /// Describes the log around the entry `index`, without message bodies.
+    pub async fn log_page(self: Arc<Self>, index: u64) -> io::Result<LogPage> {
+        runtime::blocking(move || read(&self, index)).await?
+    }
+}
+
+fn read(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
+    let log = replica.log.log();
+    let mut page = LogPage {
+        commit_index: replica.log.committed().map_or(0, |at| at.index),
+        flushed_index: log.flushed_index().unwrap_or(0),
+        first_index: log.purged().map_or(0, |(_, index)| index + 1),
+        last_index: log.last().map_or(0, |(_, index)| index),
+        entries: Vec::new(),
+        segments: segments_around(wanted, &log.segments()),
+    };
+    // An entry can have megabytes, so only one is held at a time.
+    for index in around(wanted, page.first_index..=page.last_index, PAGE_ENTRIES) {
+        for stored in log.read(index, index + 1, usize::MAX)? {
+            let summary = Entry::decode(stored.bytes).and_then(|entry| summary(&entry));
+            page.entries.push(summary.map_err(io::Error::other)?);
+        }
+    }
+    Ok(page)
+}
+
+fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {
+    let holder = all
+        .partition_point(|(first, _)| *first <= index)
+        .saturating_sub(1);
+    let places = around(
+        holder as u64,
+        0..=all.len().saturating_sub(1) as u64,
+        PAGE_SEGMENTS,
+    );
+    let shown = all
+        .iter()
+        .enumerate()
+        .filter(|(place, _)| places.contains(&(*place as u64)));
+    shown
+        .map(|(place, &(first_index, bytes))| SegmentSummary {
+            first_index,
+            last_index: all.get(place + 1).map(|(next, _)| next.saturating_sub(1)),
+            bytes,
+        })
+        .collect()
+}
+
+fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
+    let mut summary = EntrySummary {
+        index: entry.log_id.index,
+        term: entry.log_id.term,
+        bytes: entry.bytes().len() as u64,
+        ..EntrySummary::default()
+    };
+    let payload = entry.payload();
+    let cut = |last_index| ("cut", Some(format!("deletes the log up to entry {last_index}")));
+    let (kind, detail) = match entry.kind {
+        EntryKind::Blank => ("blank", Some("a new leader begins its term".to_owned())),
+        EntryKind::Records => {
+            summary.records = Batch::count(payload.clone())?;
+            let first = Batch::decode_some(payload, |ordinal| ordinal == 0)?.records.pop();
+            summary.topic = first.as_ref().map(|record| record.topic.to_string());
+            let detail = match first {
+                None => Some("advances the replicated clock".to_owned()),
+                Some(record) => match Command::of(&record) {
+                    Command::Group(op) => Some(format!("updates the group {}", op.group)),
+                    Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),
+                    Command::Publish | Command::Release | Command::DeadLetter { .. } => {
+                        summary.id = Some(record.id);
+                        None
+                    }
+                },
+            };
+            ("records", detail)
+        }
+        EntryKind::Membership => {
+            let members = Membership::decode(payload)?.members.into_values();
+            let mut names: Vec<String> = members.map(|member| member.name).collect();
+            names.sort();
+            (
+                "membership",
+                Some(format!("the members are {}", names.join(", "))),
+            )
+        }
+        EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
+        EntryKind::Upkeep => match Upkeep::decode(payload)? {
+            Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
+            Upkeep::Format3(_) => (
+                "limits",
+                Some("switches to log format 3 and sets the limits".to_owned()),
+            ),
+            Upkeep::Expire { last_index } => (
+                "expire",
+                Some(format!("retention deletes records up to entry {last_index}")),
+            ),
+            Upkeep::Chunk(chunk) => {
+                summary.records = chunk.records.len() as u64;
+                let (first, last) = (chunk.first_index, chunk.last_index);
+                (
+                    "chunk",
+                    Some(format!("copies the live records of entries {first} to {last}")),
+                )
+            }
+            Upkeep::Cut { last_index } => cut(last_index),
+        },
+    };
+    Ok(EntrySummary {
+        kind: kind.to_owned(),
+        detail,
+        ..summary
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_listed_segments_surround_the_entry_and_only_the_newest_is_open() {
+        let all: Vec<(u64, u64)> = (0..20).map(|place| (place * 100, 1)).collect();
+        let middle = &segments_around(799, &all)[2];
+        assert_eq!((middle.first_index, middle.last_index), (700, Some(799)));
+        assert_eq!(segments_around(u64::MAX, &all)[4].last_index, None);
+    }
+}
