@@ -13,9 +13,10 @@ use std::sync::{Arc, atomic::AtomicUsize};
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{Broker, read::render::Renderer};
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 
-use crate::{broker::Broker, read::render::Renderer, security::Gate};
+use crate::security::Gate;
 
 pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
@@ -48,16 +49,16 @@ pub async fn serve(listener: TcpListener, gate: Arc<Gate>, clients: Arc<Clients>
     let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
-        crate::platform::runtime::spawn(async move {
+        wiber_broker::platform::runtime::spawn(async move {
             let counters = clients.broker.counters().clone();
-            crate::metrics::count(&counters.connections_total);
-            crate::metrics::count(&counters.connections_open);
+            wiber_broker::observe::counters::count(&counters.connections_total);
+            wiber_broker::observe::counters::count(&counters.connections_open);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
                 () = connection::over_tcp(stream, &gate, clients) => {}
             }
-            crate::metrics::uncount(&counters.connections_open);
+            wiber_broker::observe::counters::uncount(&counters.connections_open);
             drop(slot);
         });
     }

@@ -23,6 +23,12 @@ use tokio::{
     sync::Notify,
 };
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{
+    Broker,
+    budget::output::OutputBudget,
+    observe::counters::{count, uncount},
+    platform::runtime,
+};
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     tls::Stream,
@@ -35,13 +41,7 @@ use self::{
     router::{ConnectionId, Router},
     standing::Standing,
 };
-use crate::{
-    broker::Broker,
-    metrics::{count, uncount},
-    output_budget::OutputBudget,
-    platform::runtime,
-    security::Gate,
-};
+use crate::security::Gate;
 
 pub use self::pipes::Pipes;
 

@@ -1,20 +1,24 @@
 //! A complete node: the broker, and the ports that serve it.
 
+pub(crate) mod connection_limits;
+
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{
+    Broker, Start,
+    platform::{faults::FaultyProbes, probe_socket::ProbeSocket, runtime},
+};
 use wiber_net::ports::Ports;
 
 use crate::{
-    broker::{Broker, Start},
+    admin,
     line::{self, Clients, LAG_RECORDS},
-    nats, peer_port,
-    platform::{
-        connection_limits::ConnectionLimits, faults::FaultyProbes, probe_socket::ProbeSocket, runtime,
-    },
+    nats,
+    node::connection_limits::ConnectionLimits,
+    peer,
     security::{Gate, Security, SignedProbes},
-    telemetry::admin,
     time::{self, UdpProbes},
 };
 
@@ -70,11 +74,11 @@ pub(crate) async fn run(
         let mesh = nats::mesh::connect_all(hub.clone(), broker.clone());
         runtime::spawn(ended.clone().run_until_cancelled_owned(mesh));
     }
-    let side: peer_port::Side = Arc::new(move |member, connection| {
+    let side: peer::Side = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });
     let listener = TcpListener::from_std(ports.rpc)?;
-    runtime::spawn(peer_port::serve(
+    runtime::spawn(peer::serve(
         listener,
         gate(limits.peers),
         broker.clone(),

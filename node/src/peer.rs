@@ -1,6 +1,87 @@
-//! The server for other nodes: accepts their connections and answers their requests.
+//! The node-to-node port: admits other nodes, and hands their connections to the broker.
 
-pub mod appends;
-mod full_disk;
-pub mod handlers;
-pub mod server;
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+use wiber_broker::{
+    Broker, Peer,
+    platform::transport::{Connection, over_stream},
+};
+use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_protocol::ids::RaftId;
+
+use crate::security::Gate;
+
+/// Serves a member's side connection until it ends, and returns the reason.
+pub(crate) type Side = Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
+
+/// If a connection is silent for this time, the operating system sends a TCP keepalive probe. It repeats the probe at
+/// the same interval, and closes the connection after several unanswered probes.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
+
+/// Accepts the connections that `gate` admits, until `stop` is cancelled.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    broker: Arc<Broker>,
+    side: Side,
+    stop: CancellationToken,
+) {
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
+    while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
+        let (gate, broker, stop) = (gate.clone(), broker.clone(), stop.clone());
+        let side = side.clone();
+        wiber_broker::platform::runtime::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                reason = serve_stream(stream, &gate, &broker, side) => {
+                    tracing::debug!(target: "rpc", "{peer} left: {reason}");
+                }
+            }
+            drop(slot);
+        });
+    }
+}
+
+/// Turns TCP keepalive on. Otherwise the connection of a failed machine would stay open for ever, because this node
+/// only waits for requests.
+fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(KEEPALIVE_AFTER)
+        .with_interval(KEEPALIVE_AFTER);
+    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
+async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Side) -> String {
+    if let Err(error) = keep_alive(&stream) {
+        return error.to_string();
+    }
+    let Some(connection) = gate.admit_node(stream).await.map(over_stream) else {
+        return "not authenticated as a node".to_owned();
+    };
+    match broker.serve_peer(connection).await {
+        Peer::Ended(reason) => reason,
+        Peer::Side(member, connection) => side(member, connection).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keepalive_is_turned_on() {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
+        let (stream, _) = accepted.expect("a peer");
+        let socket = socket2::SockRef::from(&stream);
+        assert!(!socket.keepalive().expect("a socket"));
+        keep_alive(&stream).expect("a socket");
+        assert!(socket.keepalive().expect("a socket"));
+        drop(peer);
+    }
+}

@@ -1,10 +1,19 @@
 //! The program `wiber-node`: prepares a node on the real machine, and runs it until a signal stops it.
 
+mod cli;
+mod rebuild;
+
 use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc, time::Duration};
 
 use rand::Rng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{
+    Start, Timings,
+    clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
+    new_cluster,
+    platform::machine::{Machine, machine_id},
+};
 use wiber_folder::{
     atomic_file::OsFiles,
     data_dir::{self, DataDir},
@@ -24,19 +33,11 @@ use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
 use crate::{
-    broker::Start,
-    cli::{self, Args},
-    clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
-    nats, new_cluster,
-    node::{self, Serving},
-    platform::{
-        connection_limits::ConnectionLimits,
-        machine::{Machine, machine_id},
-    },
-    rebuild,
+    logging::{self, ConsoleGuard},
+    nats,
+    node::{self, Serving, connection_limits::ConnectionLimits},
+    program::cli::Args,
     security::{Security, TlsTransport, open_warning},
-    telemetry::logging::{self, ConsoleGuard},
-    timings::Timings,
 };
 
 /// Runs the program, which was built from `commit`.

@@ -5,21 +5,19 @@
 
 mod gate;
 mod probes;
-mod rights;
 mod transport;
 
 use std::{net::IpAddr, path::Path, sync::Arc};
 
 use anyhow::{anyhow, ensure};
+use wiber_broker::rights::{Rights, User};
 use wiber_net::tls::{Connector, Credentials, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
-use self::rights::User;
-pub use self::{gate::Gate, transport::TlsTransport};
+pub(crate) use self::{gate::Gate, transport::TlsTransport};
 pub(crate) use self::{
     gate::{Caller, NO_TLS_ALERT, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
-    rights::{ClusterRight, Rights, SubjectUse, TopicRight},
 };
 
 const MIN_TIME_KEY_BYTES: usize = 32;
@@ -100,7 +98,7 @@ impl Security {
 }
 
 /// Returns a warning if strangers can use the node `id`, which listens on `address`.
-pub fn open_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
+pub(crate) fn open_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
     if file.insecure || address.to_canonical().is_loopback() {
         return None;
     }

@@ -19,6 +19,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
 };
+use wiber_broker::{budget::input::MemoryPermit, clock::Moment, rights::Rights};
 use wiber_protocol::{
     line::{Line, LineSplitter, MAX_LINE_BYTES, Reply},
     record::Record,
@@ -34,9 +35,7 @@ use super::{
     responder::{self, Step},
 };
 use crate::{
-    clock::Moment,
-    memory_budget::MemoryPermit,
-    security::{Gate, NO_TLS_ALERT, Rights, TLS_START},
+    security::{Gate, NO_TLS_ALERT, TLS_START},
     socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 

@@ -5,6 +5,12 @@
 
 use std::sync::Arc;
 
+use wiber_broker::{
+    Replica,
+    delivery::consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
+    observe::counters::count_many,
+    read::fetch::FetchError,
+};
 use wiber_protocol::{
     event::EventKind,
     ids::LogId,
@@ -19,12 +25,6 @@ use super::{
     Clients,
     responder::{Delivery, Pages},
     subscription::Form,
-};
-use crate::{
-    consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
-    metrics::count_many,
-    read::fetch::FetchError,
-    replica::Replica,
 };
 
 /// Maximum size of a page, in bytes of record bodies.

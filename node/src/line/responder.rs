@@ -12,19 +12,18 @@ mod topics;
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
+use wiber_broker::{
+    NOT_LOADED, Replica,
+    budget::output::{Account, Charge, Room},
+    delivery::consumer_groups::Membership,
+    platform::pauses::share_thread,
+    read::own_writes::OwnWrites,
+    rights::Rights,
+};
 use wiber_protocol::line::Reply;
 
 use super::{Clients, connection, subscription::Form};
-use crate::{
-    broker::NOT_LOADED,
-    consumer_groups::Membership,
-    output_budget::{Account, Charge, Room},
-    platform::pauses::share_thread,
-    read::own_writes::OwnWrites,
-    replica::Replica,
-    security::Rights,
-    socket::Output,
-};
+use crate::socket::Output;
 
 pub(super) use self::steps::{PublishStep, Step};
 
@@ -122,7 +121,7 @@ pub(super) struct Delivery {
     /// Whether the subscription ends with this page.
     pub last: bool,
     /// Present if the page has records of a consumer group.
-    pub receipt: Option<crate::consumer_groups::Receipt>,
+    pub receipt: Option<wiber_broker::delivery::consumer_groups::Receipt>,
 }
 
 /// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.

@@ -15,6 +15,13 @@ use std::{
 };
 
 use tokio::time::Instant;
+use wiber_broker::{
+    observe::counters::count_many,
+    read::{
+        cursor::{Cursor, Next},
+        fetch::FetchError,
+    },
+};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     ids::LogId,
@@ -25,13 +32,6 @@ use self::lag::Lag;
 use super::{
     Clients,
     responder::{Delivery, Pages},
-};
-use crate::{
-    metrics::count_many,
-    read::{
-        cursor::{Cursor, Next},
-        fetch::FetchError,
-    },
 };
 
 pub use self::lag::LAG_RECORDS;

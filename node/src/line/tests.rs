@@ -7,9 +7,9 @@ use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex},
     time::timeout,
 };
+use wiber_broker::budget::input::LARGE_INPUTS;
 
 use super::*;
-use crate::memory_budget::LARGE_INPUTS;
 
 /// Timeout for each step of these tests, so that a test ends if its node hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);

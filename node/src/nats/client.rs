@@ -8,6 +8,7 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
+use wiber_broker::{Broker, rights::Rights};
 use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
 
@@ -20,8 +21,7 @@ use super::{
     subjects,
 };
 use crate::{
-    broker::Broker,
-    security::{Caller, Rights},
+    security::Caller,
     socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 

@@ -19,15 +19,11 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{Broker, Replica, Route, Write, platform::runtime};
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamOp};
 
 use self::{consumer::Consumers, error::ApiError, ingress::Routes};
 use super::{Hub, op::Message, standing::Standing};
-use crate::{
-    broker::{Broker, Route, Write},
-    platform::runtime,
-    replica::Replica,
-};
 
 pub(super) use self::ingress::Ingress;
 

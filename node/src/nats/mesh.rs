@@ -17,6 +17,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
+use wiber_broker::{
+    Broker,
+    platform::{
+        runtime,
+        transport::{Connection, FramesIn, FramesOut},
+    },
+};
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern};
 
 use super::{
@@ -24,17 +31,10 @@ use super::{
     op::{self, Limits, Op},
     outbox::Outbox,
 };
-use crate::{
-    broker::Broker,
-    platform::{
-        runtime,
-        transport::{Connection, FramesIn, FramesOut},
-    },
-};
 
 /// The pause before the next attempt to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The number of empty frames that an idle end sends within [`crate::timings::Timings::silence`].
+/// The number of empty frames that an idle end sends within [`wiber_broker::Timings::silence`].
 const BEATS: u32 = 3;
 const REPLACED: &str = "the other node has opened a newer connection";
 

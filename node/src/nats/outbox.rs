@@ -6,12 +6,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{
+    budget::output::{Holder, OutputBudget},
+    observe::counters::{Counters, count},
+};
 
 use super::op::Message;
-use crate::{
-    metrics::{Counters, count},
-    output_budget::{Holder, OutputBudget},
-};
 
 /// Small writes are collected into chunks of about this size.
 const CHUNK_BYTES: usize = 32 << 10;

@@ -8,10 +8,10 @@ use std::{
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
+use wiber_broker::Broker;
 
 use super::{Hub, Info, Port, VERSION, client, jetstream::JetStream};
 use crate::{
-    broker::Broker,
     security::Gate,
     socket::{Input, Output},
 };

@@ -13,13 +13,13 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
+use wiber_broker::{budget::output::OutputBudget, observe::counters::Counters};
 use wiber_protocol::{ids::RaftId, pattern::Pattern};
 
 use super::{
     outbox::{Memory, Outbox},
     subjects::Patterns,
 };
-use crate::{metrics::Counters, output_budget::OutputBudget};
 
 /// Maximum number of subscriptions of this node's clients, and the maximum total size of their subjects, queue groups
 /// and ids. Further subscriptions are refused.

@@ -11,12 +11,11 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
+use wiber_broker::{Replica, read::standing::Finding};
 use wiber_protocol::membership::Member;
 use wiber_state::mutant::{self, Mutant};
 
-use crate::{read::standing::Finding, replica::Replica};
-
-/// A successful check is valid for this multiple of [`crate::timings::Timings::read_index`]. A node that fails every
+/// A successful check is valid for this multiple of [`wiber_broker::Timings::read_index`]. A node that fails every
 /// check for as long sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
 

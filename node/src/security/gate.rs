@@ -16,13 +16,14 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
+use wiber_broker::rights::Rights;
 use wiber_net::{
     accept::LogInterval,
     pending::{LOGIN_TIMEOUT, Pending},
     tls::{Credentials, Stream},
 };
 
-use super::{Rights, Security, transport::ACCEPTED};
+use super::{Security, transport::ACCEPTED};
 use crate::socket::{Input, Output};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).

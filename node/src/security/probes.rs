@@ -8,11 +8,11 @@ use std::{net::SocketAddr, pin::Pin, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use wiber_broker::platform::probe_socket::{ProbeSocket, Received};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
 
 use super::Security;
-use crate::platform::probe_socket::{ProbeSocket, Received};
 
 pub(crate) const SIGNATURE_BYTES: usize = blake3::OUT_LEN;
 

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{io::AsyncReadExt as _, time::Instant};
+use wiber_broker::platform::transport::{Connecting, Transport, over_stream};
 use wiber_net::tls::{self, Stream};
 use wiber_protocol::{config::RPC_PORT_OFFSET, membership::Member};
 
 use super::Security;
-use crate::platform::transport::{Connecting, Transport, over_stream};
 
 /// The byte that a node sends when it has accepted the other node's certificate. In TLS 1.3, the client's handshake ends
 /// before the server has checked the client.
@@ -17,14 +17,14 @@ pub(super) const ACCEPTED: u8 = 1;
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Frames over TLS.
-pub struct TlsTransport {
+pub(crate) struct TlsTransport {
     security: Arc<Security>,
     /// The last refusal of a certificate and its time, by the other node's name.
     failures: Mutex<BTreeMap<String, (String, Instant)>>,
 }
 
 impl TlsTransport {
-    pub fn new(security: Arc<Security>) -> Self {
+    pub(crate) fn new(security: Arc<Security>) -> Self {
         Self {
             security,
             failures: Mutex::default(),

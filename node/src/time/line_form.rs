@@ -13,10 +13,11 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{clock::ClusterClock, platform::runtime};
 use wiber_net::accept::{Accepted, Acceptor, AtLimit};
 use wiber_protocol::line::{Line, LineSplitter, looks_like_http};
 
-use crate::{clock::ClusterClock, platform::runtime, security::Gate};
+use crate::security::Gate;
 
 /// Maximum length of a line. A longer line ends the connection.
 const MAX_PROBE_BYTES: usize = 256;

@@ -17,13 +17,13 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
-use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
-
-use crate::{
+use wiber_broker::{
     clock::{Clock, SystemClock},
     platform::probe_socket::{ProbeSocket, Received},
-    security::SIGNATURE_BYTES,
 };
+use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
+
+use crate::security::SIGNATURE_BYTES;
 
 /// The time after which the address of a host is looked up again.
 const LOOKUP_NS: i64 = 30 * wiber_time::SECOND;

@@ -2,7 +2,8 @@
 
 use std::{env, fs, process::Command, sync::Arc};
 
-use wiber_node::{clock::SystemClock, telemetry::logging};
+use wiber_broker::clock::SystemClock;
+use wiber_node::logging;
 use wiber_telemetry::log::{LogFormat, colours_allowed};
 
 /// Set for the process that installs the log output.

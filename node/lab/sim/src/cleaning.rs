@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use wiber_node::replica::Replica;
+use wiber_broker::Replica;
 use wiber_protocol::{
     entry::{Entry, EntryKind},
     upkeep::Upkeep,
@@ -70,9 +70,9 @@ struct Progress {
 
 impl Progress {
     fn of(replica: &Replica) -> Self {
-        let state = replica.state.read();
+        let state = replica.state();
         Self {
-            appended: replica.log.log().last().map_or(0, |(_, index)| index),
+            appended: replica.log().last().map_or(0, |(_, index)| index),
             copied_bytes: state.copied_bytes,
             uncleaned: state.chunks.uncleaned,
             cut_entry: state.cut_entry,
@@ -98,8 +98,7 @@ fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
         let ends_segment = || {
             now.uncleaned > before.uncleaned
                 && replica
-                    .state
-                    .read()
+                    .state()
                     .segments()
                     .any(|segment| segment.last.index + 1 == now.uncleaned)
         };
@@ -115,7 +114,7 @@ fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
 }
 
 fn upkeep(replica: &Replica, index: u64) -> Option<Upkeep> {
-    let stored = replica.log.log().read(index, index + 1, 1).ok()?.pop()?;
+    let stored = replica.log().read(index, index + 1, 1).ok()?.pop()?;
     let entry = Entry::decode(stored.bytes)
         .ok()
         .filter(|entry| entry.kind == EntryKind::Upkeep)?;

@@ -27,7 +27,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf},
     time::timeout,
 };
-use wiber_node::replica::Replica;
+use wiber_broker::Replica;
 
 use crate::{
     cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream,

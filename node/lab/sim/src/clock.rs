@@ -2,7 +2,7 @@
 //! the wall clock can be set.
 
 use parking_lot::Mutex;
-use wiber_node::clock::Clock;
+use wiber_broker::clock::Clock;
 use wiber_time::drifted;
 
 use crate::world::World;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use wiber_node::{clock::Clock, timings::Timings};
+use wiber_broker::{Timings, clock::Clock};
 use wiber_protocol::config::{ClusterConfig, Limits, NetworkKind, NodeSpec, Retention};
 use wiber_state::WindowLimits;
 
@@ -243,10 +243,13 @@ impl Cluster {
 fn is_cluster(hosts: &[Arc<Host>]) -> bool {
     hosts.iter().all(|host| {
         host.replica().is_some_and(|replica| {
-            let state = replica.state.read();
+            let state = replica.state();
             let sets = &state.membership.1.voter_sets;
-            let is_voter =
-                |other: &Arc<Host>| other.replica().is_some_and(|other| sets[0].contains(&other.own));
+            let is_voter = |other: &Arc<Host>| {
+                other
+                    .replica()
+                    .is_some_and(|other| sets[0].contains(&other.own()))
+            };
             sets.len() == 1 && sets[0].len() == hosts.len() && hosts.iter().all(is_voter)
         })
     })

@@ -6,7 +6,7 @@ use std::{
 };
 
 use tokio::time::{sleep, timeout};
-use wiber_node::platform::runtime;
+use wiber_broker::platform::runtime;
 
 use crate::{
     clients::Clients,
@@ -32,7 +32,7 @@ async fn within(ms: u64, mut holds: impl FnMut() -> bool) -> bool {
 }
 
 fn last_index(host: &Host) -> Option<u64> {
-    Some(host.replica()?.log.last()?.index)
+    Some(host.replica()?.last_entry()?.index)
 }
 
 /// Returns the leader, and the other hosts from a random one on.
@@ -120,9 +120,9 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
         let (Some(leading), Some(following)) = (leader.replica(), damaged.replica()) else {
             return false;
         };
-        let last = following.log.last();
+        let last = following.last_entry();
         last_index(damaged) == Some(leading.applied_index())
-            && following.log.committed() < last
+            && following.committed() < last
             && behind.iter().all(|host| last_index(host) < last_index(damaged))
     };
     if within(400, is_newly_committed).await && cluster.may_lose_a_node() {
@@ -149,7 +149,7 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
 /// Restarts nodes with `--give-up-entry`, as an operator would, if they wait for a member that is gone for good. That is
 /// safe here: a power failure tore their last write, so it was never acknowledged.
 pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
-    let doubt = |host: &Arc<Host>| host.replica()?.log.tail_in_doubt();
+    let doubt = |host: &Arc<Host>| host.replica()?.tail_in_doubt();
     loop {
         let before: Vec<_> = cluster.hosts.iter().map(doubt).collect();
         sleep(OPERATOR_PAUSE).await;

@@ -16,13 +16,10 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use wiber_node::{
-    broker::Broker,
+use wiber_broker::{
+    Broker, Leader, Operator, Timings,
     clock::{ClusterClock, Lamport},
-    leadership::Leader,
-    membership::operator::Operator,
     platform::runtime::Process,
-    timings::Timings,
 };
 use wiber_protocol::config::ClusterConfig;
 use wiber_state::WindowLimits;
@@ -181,7 +178,7 @@ impl Host {
             .map(|running| running.process.clone())
     }
 
-    pub fn replica(&self) -> Option<Arc<wiber_node::replica::Replica>> {
+    pub fn replica(&self) -> Option<Arc<wiber_broker::Replica>> {
         let running = self.running.lock().clone()?;
         let broker = running.broker.lock().clone()?;
         broker.replica()
@@ -233,7 +230,7 @@ impl Host {
 
     /// Returns whether the node's log has free disk space. Returns `None` if the node has not opened its log.
     pub fn log_has_disk_space(&self) -> Option<bool> {
-        Some(self.replica()?.log.log().has_disk_space())
+        Some(self.replica()?.log().has_disk_space())
     }
 
     /// Lets the oracle check the log of the node's current process. Does nothing if the oracle does not check this node.

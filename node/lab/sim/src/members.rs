@@ -6,8 +6,8 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep, timeout_at};
-use wiber_node::{
-    membership::operator::ChangeError,
+use wiber_broker::{
+    ChangeError,
     platform::runtime::{self, Process},
 };
 use wiber_protocol::members::{Action, ChangeRequest, Members};

@@ -13,15 +13,17 @@ use futures_util::{sink, stream};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
-use wiber_node::{
-    broker::Broker,
-    line::{self, Clients},
-    nats::Pipes,
+use wiber_broker::{
+    Broker,
     platform::{
         probe_socket::Received,
         runtime::{self, Process},
         transport::{Connecting, Connection, Transport},
     },
+};
+use wiber_node::{
+    line::{self, Clients},
+    nats::Pipes,
 };
 use wiber_protocol::{config::ClusterConfig, membership::Member};
 

@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
-use wiber_node::platform::runtime::Process;
+use wiber_broker::platform::runtime::Process;
 use wiber_storage::DiskOp;
 
 use crate::{count::Count, dice::Dice};

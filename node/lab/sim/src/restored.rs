@@ -197,7 +197,7 @@ impl Scenario<'_> {
         let agreed = until(|| {
             let applied = self.cluster.hosts.iter().map(|host| {
                 let replica = host.replica()?;
-                let last = replica.log.log().last().map(|(_, index)| index);
+                let last = replica.log().last().map(|(_, index)| index);
                 last.filter(|last| *last == replica.applied_index())
             });
             let applied: Vec<_> = applied.collect();
@@ -233,7 +233,7 @@ impl Scenario<'_> {
     fn look(&self) {
         for host in self.cluster.hosts.iter() {
             let Some(replica) = host.replica() else { continue };
-            let log = replica.log.log();
+            let log = replica.log();
             let (mut next, end) = (0, replica.applied_index() + 1);
             let mut known = self.known.lock();
             let committed = known.committed.entry(host.name.clone()).or_default();
@@ -306,7 +306,7 @@ impl Scenario<'_> {
     fn nothing_is_lost(&self) {
         let mut stored: Vec<u8> = Vec::new();
         for replica in self.cluster.hosts.iter().filter_map(|host| host.replica()) {
-            let (log, mut next) = (replica.log.log(), 0);
+            let (log, mut next) = (replica.log(), 0);
             while let Ok(part) = log.read(next, u64::MAX, READ_BYTES)
                 && let Some(last) = part.last()
             {

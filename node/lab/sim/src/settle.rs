@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_node::platform::runtime;
+use wiber_broker::platform::runtime;
 
 use crate::{
     clients::Clients,
@@ -129,7 +129,7 @@ fn has_converged(cluster: &Cluster) -> bool {
     cluster.is_whole()
         && cluster.hosts.iter().all(|host| {
             host.replica().is_some_and(|replica| {
-                replica.applied_index() + 1 == committed && !replica.state.read().is_walking()
+                replica.applied_index() + 1 == committed && !replica.state().is_walking()
             })
         })
 }
@@ -140,7 +140,7 @@ fn same_start(cluster: &Cluster) {
         let starts: Vec<u64> = cluster
             .hosts
             .iter()
-            .filter_map(|host| Some(host.replica()?.state.read().topics.log_start_offset(topic)))
+            .filter_map(|host| Some(host.replica()?.state().topics.log_start_offset(topic)))
             .collect();
         cluster.world.count(Count::SameStart);
         if starts.windows(2).any(|pair| pair[0] != pair[1]) {

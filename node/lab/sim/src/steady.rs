@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use wiber_node::leadership::Leader;
+use wiber_broker::Leader;
 
 use crate::{clients::Clients, cluster::Cluster, count::Count, wait::PROGRESS};
 
@@ -18,7 +18,7 @@ pub(crate) async fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
             sleep(CALM).await;
             let have_all = cluster.hosts.iter().all(|host| {
                 host.replica().is_some_and(|replica| {
-                    replica.applied_index() + 1 >= committed && replica.state.read().is_complete()
+                    replica.applied_index() + 1 >= committed && replica.state().is_complete()
                 })
             });
             if let Some(leader) = before.filter(|_| have_all && before == followed_by_all(cluster)) {
@@ -36,14 +36,14 @@ pub(crate) fn followed_by_all(cluster: &Cluster) -> Option<(usize, u64)> {
     }
     let groups: Option<Vec<_>> = cluster.hosts.iter().map(|host| host.replica()).collect();
     let groups = groups?;
-    let leads = |replica: &wiber_node::replica::Replica| match replica.followed() {
+    let leads = |replica: &wiber_broker::Replica| match replica.followed() {
         Leader::Own { term } => Some(term),
         _ => None,
     };
     let leader = groups.iter().position(|replica| leads(replica).is_some())?;
-    let (own, term) = (groups[leader].own, leads(&groups[leader])?);
-    let follows = |replica: &wiber_node::replica::Replica| match replica.followed() {
-        Leader::Own { .. } => replica.own == own,
+    let (own, term) = (groups[leader].own(), leads(&groups[leader])?);
+    let follows = |replica: &wiber_broker::Replica| match replica.followed() {
+        Leader::Own { .. } => replica.own() == own,
         Leader::Other { id, term: of, .. } => id == own && of == term,
         Leader::Unknown => false,
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use wiber_node::leadership::Leader;
+use wiber_broker::Leader;
 
 use crate::{
     clients::{
@@ -115,7 +115,7 @@ async fn keep_full(host: &Host) -> ! {
 
 /// Cuts the follower off at the worst moment: it has just applied a message, and is about to request it.
 async fn cut_off(cluster: &Cluster, host: &Host) {
-    let end = || Some(host.replica()?.state.read().topics.high_watermark(STREAM));
+    let end = || Some(host.replica()?.state().topics.high_watermark(STREAM));
     let (before, began) = (end(), Instant::now());
     while end() == before && began.elapsed() < CALM {
         sleep(Duration::from_millis(1)).await;

@@ -6,13 +6,13 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+use wiber_broker::{Replica, read::ReadIndexError, rights::SubjectUse};
 use wiber_protocol::{
     line::{Command, PublishCommand, Reply, TopicCommand},
     topic_op::TopicOp,
 };
 
 use super::{PENDING_STEPS, Reader, Step};
-use crate::{read::ReadIndexError, replica::Replica, security::SubjectUse};
 
 /// A confirmation that this node is current holds for this long.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);

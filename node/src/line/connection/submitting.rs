@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use wiber_broker::{Route, Write, clock::Moment, write::Stamper};
 use wiber_protocol::{event::EventKind, record::Record};
 
 use super::{
@@ -10,11 +11,6 @@ use super::{
         responder::{PublishStep, Step},
     },
     Reader,
-};
-use crate::{
-    broker::{Route, Write},
-    clock::Moment,
-    publish::Stamper,
 };
 
 /// A batch is submitted when it reaches this number of records or bytes.

@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use wiber_protocol::line::{Reply, SubscribeStart};
-
-use super::{Disconnected, Responder, Subscribed, steps::SubscribeStep};
-use crate::{
-    line::subscription::{Form, Subscription},
+use wiber_broker::{
     platform::runtime,
     read::{
         cursor::{Cursor, Next},
@@ -14,6 +10,10 @@ use crate::{
         start::StartError,
     },
 };
+use wiber_protocol::line::{Reply, SubscribeStart};
+
+use super::{Disconnected, Responder, Subscribed, steps::SubscribeStep};
+use crate::line::subscription::{Form, Subscription};
 
 impl Responder {
     /// Answers `SUB`: delivers new records in `MSG` lines of nine fields.

@@ -1,6 +1,10 @@
 //! Answers the commands for consumer groups: joining a group, returning a record for redelivery (`NACK`), and listing
 //! the groups.
 
+use wiber_broker::{
+    GroupRefusal, Joining,
+    delivery::consumer_groups::{JoinError, MemberLimits, NewGroup},
+};
 use wiber_protocol::{
     line::{MAX_IN_FLIGHT, Reply},
     pattern::Pattern,
@@ -11,11 +15,7 @@ use super::{
     Disconnected, Responder, Subscribed,
     steps::{MemberStep, SubscribeStep},
 };
-use crate::{
-    broker::{GroupRefusal, Joining},
-    consumer_groups::{JoinError, MemberLimits, NewGroup},
-    line::{member::Member, subscription::Form},
-};
+use crate::line::{member::Member, subscription::Form};
 
 /// The default for `--max-in-flight`, the maximum number of unacknowledged records that a member holds at once.
 const DEFAULT_IN_FLIGHT: u32 = 64;
@@ -76,7 +76,7 @@ impl Responder {
             number,
             deliveries: self.pages.clone(),
         };
-        let task = crate::platform::runtime::spawn(writer.run(handle)).abort_handle();
+        let task = wiber_broker::platform::runtime::spawn(writer.run(handle)).abort_handle();
         let subscribed = Subscribed {
             number,
             task,

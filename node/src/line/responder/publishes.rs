@@ -3,6 +3,13 @@
 use std::{future::poll_fn, ops::RangeInclusive, task::Poll};
 
 use tokio::sync::mpsc;
+use wiber_broker::{
+    observe::{
+        counters::{count, count_many},
+        trace::record_lamports,
+    },
+    write::PublishResult,
+};
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
@@ -15,11 +22,6 @@ use wiber_state::MAX_GROUPS;
 use super::{
     super::named::{Named, Request},
     Disconnected, PublishStep, Queued, Responder,
-};
-use crate::{
-    metrics::{count, count_many},
-    publish::PublishResult,
-    trace::record_lamports,
 };
 
 const TOPIC_BUSY: &str =

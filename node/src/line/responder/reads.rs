@@ -3,16 +3,16 @@
 
 mod newest;
 
+use wiber_broker::{
+    Replica,
+    platform::pauses::share_thread,
+    read::fetch::{FetchError, PAGE_BYTES},
+};
 use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 use wiber_state::{Committed, Filter, Query, Selection, Start};
 
 use self::newest::{newest_pages, start_of_last};
 use super::{Disconnected, FLUSH_BYTES, Responder, steps::ReadStep};
-use crate::{
-    platform::pauses::share_thread,
-    read::fetch::{FetchError, PAGE_BYTES},
-    replica::Replica,
-};
 
 /// A function that formats a record.
 type Write = fn(&Committed, &mut Vec<u8>);

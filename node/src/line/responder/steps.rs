@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use wiber_broker::Pending;
 use wiber_protocol::line::{Command, Consistency, ReadSelect, ReadStart, Reply, SubscribeStart};
 
-use crate::{broker::Pending, line::named::Named};
+use crate::line::named::Named;
 
 /// A command for the responder to answer.
 pub(in crate::line) enum Step {

@@ -2,10 +2,10 @@
 //!
 //! A node that has a stream's records also has its definition. So a check just before records are sent needs no leader.
 
+use wiber_broker::rights::SubjectUse;
 use wiber_protocol::line::Reply;
 
 use super::{Disconnected, Responder, Step};
-use crate::security::SubjectUse;
 
 impl Responder {
     /// Returns the text of the refusal if the client must not read `key` of `topic`. `None` stands for all records.

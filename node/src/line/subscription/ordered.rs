@@ -4,6 +4,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+use wiber_broker::{
+    budget::input::OrderPermit,
+    read::{
+        cursor::{Cursor, Next, PAGE_BYTES},
+        fetch::FetchError,
+    },
+};
 use wiber_protocol::{
     ids::LogId,
     line::HandedOut,
@@ -12,13 +19,6 @@ use wiber_protocol::{
 use wiber_state::Committed;
 
 use super::{Subscription, lag::Lag};
-use crate::{
-    memory_budget::OrderPermit,
-    read::{
-        cursor::{Cursor, Next, PAGE_BYTES},
-        fetch::FetchError,
-    },
-};
 
 /// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
 const HELD_RECORDS: usize = 16_384;
@@ -201,7 +201,7 @@ fn micros(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory_budget::OrderMemory;
+    use wiber_broker::budget::input::OrderMemory;
 
     const LINE_BYTES: usize = 1_000;
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use wiber_broker::{
+    Replica,
+    platform::runtime,
+    rights::{Rights, SubjectUse, TopicRight},
+};
 
 use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, headers, time_text};
-use crate::{
-    platform::runtime,
-    replica::Replica,
-    security::{Rights, SubjectUse, TopicRight},
-};
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;

@@ -25,12 +25,12 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use wiber_broker::{Replica, platform::runtime, rights::Rights};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 use wiber_state::Consumer;
 
 use self::pulls::{Pull, Pulls};
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
-use crate::{platform::runtime, replica::Replica, security::Rights};
 
 pub(super) use self::request::PullRequest;
 

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
+use wiber_broker::{NO_LEADER, read::fetch::FetchError, write::PublishResult};
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
 use wiber_state::{MAX_STREAM_SUBJECTS, MAX_STREAMS};
 
 use super::JetStream;
-use crate::{broker::NO_LEADER, publish::PublishResult, read::fetch::FetchError};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct ApiError {

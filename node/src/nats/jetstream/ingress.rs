@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use tokio::{sync::mpsc, time::Instant};
+use wiber_broker::{clock::Moment, rights::Rights};
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 use wiber_state::Streams;
 
@@ -16,11 +17,7 @@ use super::{
     pipeline::{self, Answer, Batch, Step},
     publish::Target,
 };
-use crate::{
-    clock::Moment,
-    nats::{op::Message, subjects::Patterns},
-    security::Rights,
-};
+use crate::nats::{op::Message, subjects::Patterns};
 
 /// A batch is submitted when it reaches this number of messages or bytes.
 const BATCH_MESSAGES: usize = 512;
@@ -170,7 +167,7 @@ impl Ingress {
         ) {
             Ok(record) => {
                 self.batch.bytes += record.size_bytes();
-                self.messages += crate::publish::weight(&record);
+                self.messages += wiber_broker::write::weight(&record);
                 self.batch.records.push(record);
                 self.batch.answer_last(reply, Answer::Stored(target.clone()));
             }

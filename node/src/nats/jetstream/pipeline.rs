@@ -10,17 +10,14 @@ use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
     time::Instant,
 };
+use wiber_broker::{
+    Pending, Route, Write, budget::input::MemoryBudget, observe::counters::count, platform::runtime,
+    write::PublishResult,
+};
 use wiber_protocol::{record::Record, rpc::PublishOutcome};
 
 use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
-use crate::{
-    broker::{Pending, Route, Write},
-    memory_budget::MemoryBudget,
-    metrics::count,
-    nats::op::Message,
-    platform::runtime,
-    publish::PublishResult,
-};
+use crate::nats::op::Message;
 
 /// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
 const QUEUED_STEPS: usize = 64;

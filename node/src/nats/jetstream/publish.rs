@@ -4,6 +4,11 @@ use std::{borrow::Cow, io::Write as _, sync::Arc};
 
 use bytes::Bytes;
 use serde_json::json;
+use wiber_broker::{
+    clock::Moment,
+    rights::{Rights, SubjectUse, TopicRight},
+    write::Stamper,
+};
 use wiber_protocol::{
     line::check_id,
     pattern::Pattern,
@@ -15,11 +20,6 @@ use super::{
     config::StreamConfig,
     error::{ApiError, require},
     headers,
-};
-use crate::{
-    clock::Moment,
-    publish::Stamper,
-    security::{Rights, SubjectUse, TopicRight},
 };
 
 /// What the publishers of a stream need to know about it.

@@ -1,7 +1,8 @@
 //! Checks that a client may use a consumer, whoever has created it.
 
+use wiber_broker::rights::{Rights, SubjectUse, TopicRight};
+
 use super::JetStream;
-use crate::security::{Rights, SubjectUse, TopicRight};
 
 impl JetStream {
     /// Returns the text of the refusal if the client must not read all that the consumer `name` delivers. A consumer

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::seq::IteratorRandom as _;
+use wiber_broker::{observe::counters::count, platform::runtime};
 use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
 use super::{COPY_WORK_BYTES, ConnectionId, Key, MAX_NODE_BACKLOG, Options, Party, Router, Subscribers};
-use crate::{
-    metrics::count,
-    nats::{op::Message, subjects},
-    platform::runtime,
-};
+use crate::nats::{op::Message, subjects};
 
 /// The receivers of one message.
 #[derive(Default)]

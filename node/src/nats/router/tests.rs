@@ -150,7 +150,7 @@ fn many_stalled_clients_together_stay_within_the_memory_limit() {
     let body = vec![b'x'; 1 << 20];
     for (subject, (id, _)) in clients.iter().cycle().take(6 * 45) {
         router.publish(*id, OPTIONS, &message(subject, &body));
-        assert!(router.memory.0.bytes() <= crate::output_budget::MAX_BYTES);
+        assert!(router.memory.0.bytes() <= wiber_broker::budget::output::MAX_BYTES);
     }
     assert_eq!(router.counters.nats_slow_consumers.load(Relaxed), 1);
 }

@@ -4,8 +4,8 @@
 use std::{fs, path::Path, process::Command, thread, time::Duration};
 
 use serde_json::Value;
+use wiber_broker::new_cluster;
 use wiber_folder::{atomic_file::OsFiles, data_dir::DataDir, identity::Identity};
-use wiber_node::new_cluster;
 use wiber_protocol::{config::ClusterConfig, lock::StartedBy};
 
 use crate::{

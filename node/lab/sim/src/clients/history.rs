@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wiber_node::replica::Replica;
+use wiber_broker::Replica;
 use wiber_protocol::line::Reply;
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
@@ -32,7 +32,7 @@ impl Clients {
     pub(super) fn held(&self, host: usize, topic: &str) -> Option<(Arc<Replica>, Bounds)> {
         let replica = self.cluster.hosts[host].replica()?;
         let bounds = {
-            let topics = &replica.state.read().topics;
+            let topics = &replica.state().topics;
             (topics.log_start_offset(topic), topics.next_offset(topic))
         };
         Some((replica, bounds))

@@ -58,7 +58,7 @@ impl Host {
             // The next start repairs the copy. Damage to both copies would need `--rebuild`.
             return self.order(End::Kill);
         }
-        let segments = replica.log.log().segments();
+        let segments = replica.log().segments();
         let (base, len_bytes) = match place {
             Place::LastEntry => segments[segments.len() - 1],
             _ => self.dice.pick(&segments),
@@ -110,7 +110,6 @@ impl Host {
             return damaged.is_some();
         };
         let is_purged = replica
-            .log
             .log()
             .purged()
             .is_some_and(|(_, purged)| damage.index <= purged);
@@ -121,7 +120,7 @@ impl Host {
                 .and_then(|bytes| bytes.get(damage.position..));
             rest.is_some_and(|rest| rest.starts_with(&damage.bytes))
         };
-        if replica.log.tail_in_doubt().is_none() && (is_purged || !is_flipped()) {
+        if replica.tail_in_doubt().is_none() && (is_purged || !is_flipped()) {
             self.world.count(Count::DamageRepaired);
             *damaged = None;
         }

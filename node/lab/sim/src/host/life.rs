@@ -8,20 +8,19 @@ use std::{
 
 use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
-use wiber_folder::{
-    atomic_file::DiskFiles,
-    identity::{Identity, member},
-};
-use wiber_node::{
-    broker::{Broker, Start},
+use wiber_broker::{
+    Broker, Start,
     clock::Lamport,
-    line::Clients,
-    nats::Pipes,
     platform::{
         machine::Machine,
         runtime::{self, Process},
     },
 };
+use wiber_folder::{
+    atomic_file::DiskFiles,
+    identity::{Identity, member},
+};
+use wiber_node::{line::Clients, nats::Pipes};
 use wiber_state::StateLimits;
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 

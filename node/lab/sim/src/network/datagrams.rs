@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc};
-use wiber_node::platform::probe_socket::{ProbeSocket, Received};
+use wiber_broker::platform::probe_socket::{ProbeSocket, Received};
 use wiber_protocol::membership::Member;
 
 use super::Network;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use wiber_node::{platform::runtime, replica::Replica};
+use wiber_broker::{Replica, platform::runtime};
 use wiber_protocol::pattern::Pattern;
 use wiber_sim::{
     clients::Wire,
@@ -116,7 +116,7 @@ async fn most_reads(cluster: &Cluster) -> [DiskCounts; 2] {
     let disk = host.disk();
     let replica = host.replica().expect("a running node");
     let mut most = [DiskCounts::default(); 2];
-    let end = replica.state.read().topics.high_watermark("t");
+    let end = replica.state().topics.high_watermark("t");
     for place in 0..PLACES {
         let offset = 1 + place * (end - 1) / (PLACES - 1);
         let time = inside(host, time_of(replica.clone(), offset)).await;

@@ -18,7 +18,7 @@ const FIRST_KEPT: u64 = 36_001;
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 fn first_offset(host: &Host) -> Option<u64> {
-    Some(host.replica()?.state.read().topics.log_start_offset("t"))
+    Some(host.replica()?.state().topics.log_start_offset("t"))
 }
 
 /// Repeats a command at one node after the other until the answer begins with `expected`, and returns the answer.

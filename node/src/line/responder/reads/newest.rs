@@ -2,14 +2,14 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use wiber_broker::{
+    Replica,
+    budget::output::{Account, Charge},
+    read::fetch::{FetchError, PAGE_BYTES},
+};
 use wiber_state::{Filter, Query, Start, selection_steps};
 
 use super::{ReadEnd, Write};
-use crate::{
-    output_budget::{Account, Charge},
-    read::fetch::{FetchError, PAGE_BYTES},
-    replica::Replica,
-};
 
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
 const BACK_STEP: u64 = 1_024;

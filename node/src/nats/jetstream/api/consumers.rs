@@ -3,18 +3,18 @@
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde::Deserialize;
 use serde_json::json;
+use wiber_broker::{
+    platform::runtime,
+    rights::{SubjectUse, TopicRight},
+};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerOp, ConsumerStart, StreamOp};
 use wiber_state::{Consumer, Selector};
 
 use super::{Answered, Api, page, page_size};
-use crate::{
-    nats::jetstream::{
-        config::{self, ConsumerConfig, DeliverPolicy},
-        error::{ApiError, require},
-        time_text,
-    },
-    platform::runtime,
-    security::{SubjectUse, TopicRight},
+use crate::nats::jetstream::{
+    config::{self, ConsumerConfig, DeliverPolicy},
+    error::{ApiError, require},
+    time_text,
 };
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]

@@ -3,17 +3,15 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use wiber_broker::rights::{SubjectUse, TopicRight};
 use wiber_protocol::{pattern::Pattern, record::Record, stream_op::StreamOp};
 use wiber_state::Selector;
 
 use super::{Answered, Api};
-use crate::{
-    nats::jetstream::{
-        config::{self, StreamConfig},
-        error::{ApiError, require},
-        headers, time_text,
-    },
-    security::{SubjectUse, TopicRight},
+use crate::nats::jetstream::{
+    config::{self, StreamConfig},
+    error::{ApiError, require},
+    headers, time_text,
 };
 
 #[derive(Default, Deserialize)]

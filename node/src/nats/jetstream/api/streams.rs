@@ -4,17 +4,15 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use wiber_broker::rights::{SubjectUse, TopicRight};
 use wiber_protocol::stream_op::StreamOp;
 use wiber_state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic};
 
 use super::{Answered, Api, page, page_size};
-use crate::{
-    nats::jetstream::{
-        config::{self, StreamConfig},
-        error::{ApiError, require},
-        time_text,
-    },
-    security::{SubjectUse, TopicRight},
+use crate::nats::jetstream::{
+    config::{self, StreamConfig},
+    error::{ApiError, require},
+    time_text,
 };
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.

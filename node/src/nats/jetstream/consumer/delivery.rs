@@ -11,6 +11,7 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout},
 };
+use wiber_broker::observe::counters::count;
 use wiber_protocol::{
     record::Record,
     stream_op::{ConsumerDefinition, DeliveryRequest},
@@ -26,7 +27,7 @@ use super::{
     outgoing::Outgoing,
     pulls::{Demand, Pull},
 };
-use crate::{metrics::count, nats::jetstream::error::ApiError};
+use crate::nats::jetstream::error::ApiError;
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::sleep;
+use wiber_broker::{Mailbox, Replica, Route};
 use wiber_protocol::stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp};
 use wiber_state::{
     Delivery, Grant,
@@ -15,12 +16,7 @@ use wiber_state::{
 };
 
 use super::Served;
-use crate::{
-    broker::Route,
-    deliveries::Mailbox,
-    nats::jetstream::{error::ApiError, time_text},
-    replica::Replica,
-};
+use crate::nats::jetstream::{error::ApiError, time_text};
 
 /// A request that is committed, or may be, and whose result this node does not have.
 #[derive(Clone, Copy)]

@@ -3,11 +3,11 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
+use wiber_broker::platform::runtime;
 use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
 use wiber_state::mutant::{self, Mutant};
 
 use super::{Inner, Served};
-use crate::platform::runtime;
 
 /// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
 const CHECKS: u32 = 4;

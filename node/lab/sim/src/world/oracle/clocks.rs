@@ -4,7 +4,7 @@
 //! - A node measures the offset between two clocks as a range, which must contain the true offset.
 //! - Every message has a later Lamport time when it is received than when it is sent.
 
-use wiber_node::clock::Moment;
+use wiber_broker::clock::Moment;
 use wiber_protocol::status::{ClockStatus, ProbeState};
 
 use super::Oracle;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use wiber_node::replica::Replica;
+use wiber_broker::Replica;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
     line::RecordLine,
@@ -298,7 +298,7 @@ impl Inner {
     /// Compares the consumer groups of the node `who` with those computed from the log. Does nothing if the node has
     /// applied more or fewer entries than the oracle.
     pub(super) fn compare_groups(&self, world: &World, who: &str, group: &Replica) {
-        let state = group.state.read();
+        let state = group.state();
         if state.applied.map_or(0, |at| at.index) + 1 != self.log.len() {
             return;
         }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
-use wiber_node::{read::fetch::FetchError, replica::Replica};
+use wiber_broker::{Replica, read::fetch::FetchError};
 use wiber_protocol::{
     entry::Entry,
     ids::LogId,
@@ -266,7 +266,7 @@ impl Oracle {
     /// are new to the oracle.
     pub fn look(&self, world: &World, who: &str, replica: &Replica, cursor: &mut Cursor) {
         let mut inner = self.0.lock();
-        let log = replica.log.log();
+        let log = replica.log();
         let applied = replica.applied_index();
         inner.log.applied = inner.log.applied.max(applied);
         let purged = log.purged().map_or(0, |(_, index)| index + 1);
@@ -276,7 +276,7 @@ impl Oracle {
         }
         // Skip the entries before the retention cut. After a snapshot, old entries that were never committed may still
         // be there.
-        let cut = replica.state.read().cut.map_or(0, |cut| cut.index + 1);
+        let cut = replica.state().cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
             // The node's process has ended. After its restart, the oracle compares the log from the beginning.
@@ -294,7 +294,7 @@ impl Oracle {
         }
         if applied < inner.log.len() && std::mem::replace(&mut cursor.compared, applied) != applied {
             inner.compare_groups(world, who, replica);
-            let state = replica.state.read();
+            let state = replica.state();
             // A snapshot of format 1 already shows the effect of a later retention entry.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
@@ -313,7 +313,7 @@ impl Oracle {
 /// Reads every record of a topic from one node, and compares each with the oracle's log.
 pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) {
     let end = world.oracle().high_watermark(topic);
-    let mut next = replica.state.read().topics.log_start_offset(topic);
+    let mut next = replica.state().topics.log_start_offset(topic);
     while next <= end {
         let page = match replica.fetch(topic, next, 1_000, READ_BYTES).await {
             Ok(page) => page,

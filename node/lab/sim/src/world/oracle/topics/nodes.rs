@@ -1,6 +1,6 @@
 //! Compares the nodes' topics with the model, and tells whether timers and cleaning have work left.
 
-use wiber_node::replica::Replica;
+use wiber_broker::Replica;
 use wiber_protocol::record::Delay;
 use wiber_state::State;
 
@@ -90,7 +90,7 @@ impl Oracle {
             .keys()
             .map(|name| bytes(log.model.now(name)))
             .sum();
-        let purged = replica.log.log().purged().map_or(0, |(_, index)| index);
+        let purged = replica.log().purged().map_or(0, |(_, index)| index);
         log.bytes_after(purged)
             .saturating_sub(2 * live_bytes + 3 * STATE_LIMITS.segment_bytes)
     }

@@ -1,0 +1,110 @@
+//! Tells the tasks of NATS consumers what applying the log has decided: the messages to deliver, and the time of the
+//! replicated clock.
+
+mod recent;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use rand::RngExt as _;
+use tokio::{sync::mpsc, time::Instant};
+use wiber_state::Delivery;
+
+use self::recent::Recent;
+use crate::platform::runtime;
+
+/// Maximum number of results that wait for one task. A further one is dropped, and its messages are delivered again
+/// after their acknowledgement timeout.
+const QUEUED_DELIVERIES: usize = 16;
+/// The low bits of a request's receiver number the requests of one task. The other bits identify its mailbox.
+const SERIAL_MASK: u64 = 0xffff;
+
+fn mailbox_of(receiver: u64) -> u64 {
+    receiver & !SERIAL_MASK
+}
+
+#[derive(Default)]
+pub struct Deliveries {
+    receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
+    /// The results for other nodes.
+    recent: Mutex<Recent>,
+    /// The replicated clock in milliseconds, and when this node applied the entry with that time.
+    clock: Mutex<Option<(u64, Instant)>>,
+}
+
+/// Receives the results of one task's requests.
+pub struct Mailbox {
+    id: u64,
+    requests: u64,
+    results: mpsc::Receiver<Delivery>,
+    all: Arc<Deliveries>,
+}
+
+impl Mailbox {
+    /// Returns the receiver for a new request.
+    pub fn next_receiver(&mut self) -> u64 {
+        self.requests += 1;
+        self.id | (self.requests & SERIAL_MASK)
+    }
+
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "the sender lives as long as the mailbox"
+    )]
+    pub async fn next(&mut self) -> Delivery {
+        let result = self.results.recv().await;
+        result.expect("the sender lives as long as the mailbox")
+    }
+}
+
+impl Drop for Mailbox {
+    fn drop(&mut self) {
+        self.all.receivers.lock().remove(&self.id);
+    }
+}
+
+impl Deliveries {
+    pub fn mailbox(self: &Arc<Self>) -> Mailbox {
+        let (id, (sender, results)) = (
+            mailbox_of(runtime::rng().random()),
+            mpsc::channel(QUEUED_DELIVERIES),
+        );
+        self.receivers.lock().insert(id, sender);
+        let all = self.clone();
+        Mailbox {
+            id,
+            requests: 0,
+            results,
+            all,
+        }
+    }
+
+    /// Passes on the results of a log entry. Those for other nodes have no mailbox here.
+    pub fn applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
+        let mut clock = self.clock.lock();
+        if clock.is_none_or(|(known_ms, _)| known_ms < clock_ms) {
+            *clock = Some((clock_ms, Instant::now()));
+        }
+        for delivery in deliveries {
+            match self.receivers.lock().get(&mailbox_of(delivery.receiver)) {
+                Some(sender) => drop(sender.try_send(delivery)),
+                None => self.recent.lock().add(delivery),
+            }
+        }
+    }
+
+    /// Returns the offset and the attempt of each grant of another node's request, if this node knows them.
+    pub fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let recent = self.recent.lock();
+        let grants = recent.grants(receiver)?.iter();
+        Some(grants.map(|grant| (grant.offset, grant.attempt)).collect())
+    }
+
+    /// Estimates the time that the next log entry will have. `applied_ms` is the time of the last applied one.
+    pub fn clock_ms(&self, applied_ms: u64) -> u64 {
+        let mut clock = self.clock.lock();
+        let known = clock.filter(|(known_ms, _)| *known_ms >= applied_ms);
+        let (known_ms, since) = *clock.insert(known.unwrap_or((applied_ms, Instant::now())));
+        known_ms + u64::try_from(since.elapsed().as_millis()).unwrap_or(0)
+    }
+}

@@ -1,0 +1,115 @@
+//! Wakes tasks that wait for new records of a topic, or for a log entry to be applied.
+//!
+//! A slow task does not delay other tasks. It gets only the newest position, not every position in between.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// Topics that no task watches are removed from the table, but only when it has at least this many topics.
+const FIRST_SWEEP: usize = 1024;
+
+/// Tells waiting tasks the applied log index and the newest offset of each watched topic.
+pub(crate) struct Watermarks {
+    applied: watch::Sender<u64>,
+    topics: Mutex<Watched>,
+}
+
+struct Watched {
+    /// Sorted by name, so that every run of a simulation notifies the tasks in the same order.
+    by_topic: BTreeMap<String, watch::Sender<u64>>,
+    /// When the table has this many topics, those that no task watches are removed.
+    sweep_at: usize,
+}
+
+impl Default for Watermarks {
+    fn default() -> Self {
+        let watched = Watched {
+            by_topic: BTreeMap::new(),
+            sweep_at: FIRST_SWEEP,
+        };
+        Self {
+            applied: watch::Sender::new(0),
+            topics: Mutex::new(watched),
+        }
+    }
+}
+
+impl Watermarks {
+    /// Notifies the tasks that watch one of these `topics`. `newest` returns the newest offset of a topic.
+    pub(crate) fn touch<'a>(&self, topics: impl IntoIterator<Item = &'a str>, newest: impl Fn(&str) -> u64) {
+        let watched = self.topics.lock();
+        if watched.by_topic.is_empty() {
+            return;
+        }
+        for topic in topics {
+            if let Some(sender) = watched.by_topic.get(topic) {
+                sender.send_replace(newest(topic));
+            }
+        }
+    }
+
+    /// Notifies the receivers of [`Self::applied`] that the entry at `log_index` is applied.
+    pub(crate) fn advance(&self, log_index: u64) {
+        self.applied.send_replace(log_index);
+    }
+
+    /// Notifies all receivers after a snapshot has replaced the state. `log_index` is the snapshot's last entry.
+    pub(crate) fn reset(&self, log_index: u64) {
+        for sender in self.topics.lock().by_topic.values() {
+            sender.send_modify(|_| {});
+        }
+        self.applied.send_replace(log_index);
+    }
+
+    /// Returns a receiver of the index of the last applied log entry.
+    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Returns a receiver that reports new records of the topic `name` from now on. Read the existing records only
+    /// after this call. Otherwise, you miss the records that arrive in between.
+    pub(crate) fn topic(&self, name: &str) -> watch::Receiver<u64> {
+        let mut watched = self.topics.lock();
+        if let Some(sender) = watched.by_topic.get(name) {
+            return sender.subscribe();
+        }
+        if watched.by_topic.len() >= watched.sweep_at {
+            watched.by_topic.retain(|_, sender| sender.receiver_count() > 0);
+            watched.sweep_at = FIRST_SWEEP.max(watched.by_topic.len() * 2);
+        }
+        let sender = watch::Sender::new(0);
+        let receiver = sender.subscribe();
+        watched.by_topic.insert(name.to_owned(), sender);
+        receiver
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receiver_is_notified_of_its_own_topic_only() {
+        let marks = Watermarks::default();
+        let (mut a, b) = (marks.topic("a"), marks.topic("b"));
+        marks.touch(["a", "c"], |_| 7);
+        marks.advance(3);
+        assert_eq!(*a.borrow_and_update(), 7);
+        assert!(!b.has_changed().expect("the sender is not dropped"));
+        assert_eq!(*marks.applied().borrow(), 3);
+    }
+
+    #[test]
+    fn topics_without_receivers_are_removed() {
+        let marks = Watermarks::default();
+        let kept = marks.topic("kept");
+        for n in 0..4 * FIRST_SWEEP {
+            marks.topic(&n.to_string());
+        }
+        assert!(marks.topics.lock().by_topic.len() <= 2 * FIRST_SWEEP);
+        marks.touch(["kept"], |_| 1);
+        assert_eq!(*kept.borrow(), 1);
+    }
+}

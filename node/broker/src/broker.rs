@@ -1,0 +1,171 @@
+//! The [`Broker`]: a node without its ports.
+
+#[cfg(feature = "lab")]
+mod blank;
+mod flushes;
+mod groups;
+mod life;
+mod listings;
+mod open_log;
+mod peers;
+mod start;
+mod start_replica;
+mod submit;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::{config::Retention, membership::Member, status::Formation, upkeep::ClusterLimits};
+use wiber_state::StateLimits;
+use wiber_storage::LogOptions;
+
+use crate::{
+    budget::{input::MemoryBudget, output::OutputBudget},
+    cluster::{membership::operator::Operator, peer::server::Server},
+    delivery::consumer_groups::Coordinators,
+    observe::{counters::Counters, trace::Trace},
+    platform::machine::Machine,
+    replica::{Replica, ReplicaCell},
+    report::status::{StatusBoard, StatusSource},
+    rpc::{link::Local, links::Links, names::Names},
+    write::Stamper,
+};
+
+pub use self::{
+    groups::{GroupRefusal, Joining},
+    peers::Peer,
+    start::Start,
+    submit::{Pending, Route, Write},
+};
+
+/// Why a node that is starting serves no clients.
+pub const NOT_LOADED: &str = "this node has not loaded its log yet, or is not in a cluster";
+pub const NO_LEADER: &str = "this node reaches no leader with a majority";
+/// The pause before the next look for a leader.
+const LEADER_PAUSE: Duration = Duration::from_millis(5);
+
+/// What all ports of a node share. [`Broker::live`] runs it.
+pub struct Broker {
+    machine: Machine,
+    log_dir: PathBuf,
+    log_options: LogOptions,
+    index_dir: PathBuf,
+    state_limits: StateLimits,
+    retention: Retention,
+    cluster_limits: ClusterLimits,
+    first_log_format: u32,
+    /// Whether the disk has space for the log.
+    disk_space: watch::Sender<bool>,
+    configured: Vec<Member>,
+    form_without: Vec<String>,
+    join_only: bool,
+    given_up_entry: Option<u64>,
+    local: Arc<Local>,
+    links: Arc<Links>,
+    names: Arc<Names>,
+    replica: ReplicaCell,
+    formation: Arc<Mutex<Formation>>,
+    refused: Arc<Mutex<Option<String>>>,
+    board: Arc<StatusBoard>,
+    stamper: Arc<Stamper>,
+    /// The coordinators of the consumer groups that have members on this node.
+    coordinators: Arc<Coordinators>,
+    input: MemoryBudget,
+    output: Arc<OutputBudget>,
+    max_message_bytes: usize,
+    server: Arc<Server>,
+    operator: Arc<Operator>,
+    stop_links: CancellationToken,
+}
+
+impl Broker {
+    /// Returns the replica, also of a node that is out of service. `None` until the node has opened its log.
+    pub fn replica(&self) -> Option<Arc<Replica>> {
+        self.replica.get()
+    }
+
+    /// Waits until the node has opened its log.
+    pub async fn loaded(&self) -> Arc<Replica> {
+        self.replica.filled().await
+    }
+
+    /// Returns the replica, or the reason why this node does not serve clients now.
+    pub fn serving(&self) -> Result<Arc<Replica>, String> {
+        let replica = self.replica.get().ok_or(NOT_LOADED)?;
+        replica.out_of_service().map_or(Ok(replica), Err)
+    }
+
+    /// Returns the replica once it has applied everything that was committed before the call. Waits for a leader until
+    /// `deadline`, but tries at least once.
+    pub async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, String> {
+        loop {
+            match self.try_current(deadline).await {
+                Err(_) if Instant::now() < deadline => sleep(LEADER_PAUSE).await,
+                tried => return tried,
+            }
+        }
+    }
+
+    /// Makes one attempt for [`Self::current`]. It gets a short time even if `deadline` has passed.
+    async fn try_current(&self, deadline: Instant) -> Result<Arc<Replica>, String> {
+        let replica = self.serving()?;
+        if !replica.has_working_leader() {
+            return Err(NO_LEADER.to_owned());
+        }
+        let deadline = deadline.max(Instant::now() + replica.timings.read_index / 4);
+        let read = timeout_at(deadline, replica.await_read_index()).await;
+        read.map_err(|_| NO_LEADER)?.map_err(|error| error.to_string())?;
+        Ok(replica)
+    }
+
+    /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
+    pub async fn await_end_of_service(&self) {
+        let mut service = self.loaded().await.out_of_service.subscribe();
+        // The waits cannot fail, because the sender lives as long as the replica.
+        drop(service.wait_for(|out| out.reason().is_none()).await);
+        drop(service.wait_for(|out| out.reason().is_some()).await);
+    }
+
+    /// Returns the maker of this node's records.
+    pub fn stamper(&self) -> &Stamper {
+        &self.stamper
+    }
+
+    /// Returns the budget for the input of all clients.
+    pub fn input(&self) -> &MemoryBudget {
+        &self.input
+    }
+
+    /// Returns the budget for the output that waits for them.
+    pub fn output(&self) -> &Arc<OutputBudget> {
+        &self.output
+    }
+
+    /// Returns the maximum size of a message body.
+    pub fn max_message_bytes(&self) -> usize {
+        self.max_message_bytes
+    }
+
+    pub fn counters(&self) -> &Arc<Counters> {
+        &self.local.counters
+    }
+
+    pub fn trace(&self) -> &Trace {
+        &self.local.trace
+    }
+
+    /// Returns the source of `/status`, `/readyz` and backups.
+    pub fn status(&self) -> Arc<dyn StatusSource> {
+        self.board.clone()
+    }
+
+    /// Returns the functions with which an operator changes the cluster.
+    pub fn operator(&self) -> &Arc<Operator> {
+        &self.operator
+    }
+}

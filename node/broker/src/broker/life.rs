@@ -1,0 +1,187 @@
+//! The life of a [`Broker`]: it forms or joins a cluster, runs its replica, and shuts down in order.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::Broker;
+use crate::{
+    cluster::{
+        divergence::monitor,
+        leadership::{elections, failover, full_disk, hand_over, majority},
+        membership::{
+            awaited, bootstrap::bootstrap, changes, discovery::Discovery, moves,
+            other_clusters::OtherClusters, rejoin,
+        },
+        repair::{self, scrubber},
+        time,
+        time::Clocks,
+    },
+    platform::runtime,
+    read::catch_up,
+    replica::Replica,
+    report::{raft_events, slowness},
+    upkeep::retention,
+};
+
+impl Broker {
+    /// Runs the node until `stop` is cancelled. Returns an error if the node can no longer guarantee durability or
+    /// correct Lamport times.
+    ///
+    /// This function cancels `ended` just before it stops the Raft engine. The caller must serve the node's ports until
+    /// then. If the engine has not started, the caller must serve them until this function returns.
+    ///
+    /// The future is boxed, because the simulator would compile an `async fn` again, with all that it calls.
+    pub fn live<'a>(
+        &'a self,
+        stop: &'a CancellationToken,
+        ended: &'a CancellationToken,
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(self.live_until(stop, ended))
+    }
+
+    async fn live_until(&self, stop: &CancellationToken, ended: &CancellationToken) -> anyhow::Result<()> {
+        let (fatal, mut failed) = mpsc::channel(4);
+        self.start_clock_sync(ended);
+        let outcome = tokio::select! {
+            biased;
+            () = stop.cancelled() => Ok(()),
+            reason = failed.recv() => Err(anyhow::anyhow!(reason.unwrap_or_default())),
+            reason = self.local.lamport.failed() => Err(anyhow::anyhow!(reason)),
+            reason = self.local.rejection() => Err(anyhow::anyhow!(reason)),
+            result = self.take_part(fatal, ended) => match result {
+                Ok(never) => match never {},
+                Err(error) => Err(error),
+            },
+        };
+        self.leave(ended).await;
+        outcome
+    }
+
+    /// Starts the task that exchanges time probes with the other nodes until `ended` is cancelled.
+    fn start_clock_sync(&self, ended: &CancellationToken) {
+        let Some(socket) = self.machine.probes.clone() else {
+            return;
+        };
+        let (board, changed) = (self.board.clone(), self.board.clone());
+        let clocks = Clocks {
+            name: self.local.member.name.clone(),
+            cluster_clock: self.local.cluster_clock.clone(),
+            socket,
+            identity: self.local.identity.clone(),
+            trace: self.local.trace.clone(),
+            voters: Box::new(move || board.voters()),
+            changed: Box::new(move || changed.touch()),
+        };
+        runtime::spawn(ended.clone().run_until_cancelled_owned(time::run(clocks)));
+    }
+
+    /// Forms or joins a cluster if this node has none, then takes part in it until an error occurs.
+    async fn take_part(
+        &self,
+        fatal: mpsc::Sender<String>,
+        ended: &CancellationToken,
+    ) -> anyhow::Result<std::convert::Infallible> {
+        let discovery = Discovery {
+            own: self.local.member.clone(),
+            configured: self.configured.clone(),
+            without: self.form_without.clone(),
+            join_only: self.join_only,
+            identity: self.local.identity.clone(),
+            links: self.links.clone(),
+            names: self.names.clone(),
+            formation: self.formation.clone(),
+            refused: self.refused.clone(),
+        };
+        let board = self.board.clone();
+        discovery.run(move || board.touch()).await?;
+        let replica = self.start_replica(fatal.clone(), ended).await?;
+        runtime::spawn(raft_events::run(
+            replica.clone(),
+            self.board.clone(),
+            fatal.clone(),
+        ));
+        self.start_tasks(&replica, fatal, ended);
+        let formed = self
+            .local
+            .identity
+            .formed()
+            .expect("discovery ends only when the node has a cluster");
+        bootstrap(&replica, &self.local.member, formed).await?;
+        rejoin::run(&replica, &discovery).await
+    }
+
+    /// Starts the tasks that a replica needs. They end when `ended` is cancelled or the engine stops.
+    fn start_tasks(&self, replica: &Arc<Replica>, fatal: mpsc::Sender<String>, ended: &CancellationToken) {
+        let (replica, names) = (|| replica.clone(), || self.names.clone());
+        let disk_space = self.disk_space.subscribe();
+        let counters = self.local.counters.clone();
+        runtime::spawn(changes::end(replica()));
+        spawn_until(ended, awaited::run(replica(), self.local.identity.clone()));
+        spawn_until(ended, moves::run(replica(), self.local.member.clone()));
+        spawn_until(ended, self.other_clusters(&replica()).run());
+        spawn_until(ended, monitor::run(replica()));
+        spawn_until(
+            ended,
+            repair::run(replica(), self.board.repairs.clone(), names(), fatal),
+        );
+        spawn_until(
+            ended,
+            scrubber::run(replica().log.log().clone(), self.board.repairs.clone()),
+        );
+        spawn_until(ended, catch_up::run(replica()));
+        spawn_until(ended, slowness::run(replica()));
+        spawn_until(ended, full_disk::run(replica(), names(), disk_space));
+        runtime::spawn(failover::run(replica(), names(), counters));
+        runtime::spawn(majority::run(replica(), names()));
+        spawn_until(ended, elections::run(replica()));
+        spawn_until(ended, retention::propose(replica(), self.retention));
+        spawn_until(ended, crate::upkeep::disk_space::run(replica()));
+        spawn_until(ended, crate::upkeep::log_format::run(replica()));
+        spawn_until(ended, crate::upkeep::cleaning::run(replica()));
+        spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
+        spawn_until(ended, crate::delivery::consumer_summaries::run(replica()));
+    }
+
+    pub(super) fn other_clusters(&self, replica: &Arc<Replica>) -> OtherClusters {
+        OtherClusters {
+            replica: replica.clone(),
+            identity: self.local.identity.clone(),
+            own: self.local.member.clone(),
+            configured: self.configured.clone(),
+        }
+    }
+
+    /// Shuts the node down: transfers leadership, stops the Raft engine, flushes and closes the log, and closes the
+    /// links.
+    async fn leave(&self, ended: &CancellationToken) {
+        if let Some(replica) = self.replica.get() {
+            let longest = replica.timings.handover;
+            if tokio::time::timeout(longest, hand_over(&replica, &self.names))
+                .await
+                .is_err()
+            {
+                tracing::warn!(target: "raft", "stopping without a transfer of leadership: no other node took it within {longest:?}");
+            }
+            replica.stopping.store(true, Ordering::Relaxed);
+            // End the streams of appends from peers before the engine stops. Otherwise, the engine reports an error for
+            // each of them.
+            ended.cancel();
+            if let Err(error) = replica.raft.stop().await {
+                tracing::warn!(target: "raft", "the Raft engine did not shut down cleanly: {error}");
+            }
+            let log = replica.log.log().clone();
+            if runtime::blocking(move || log.close()).await.is_err() {
+                tracing::warn!(target: "storage", "the log did not close cleanly");
+            }
+        }
+        self.stop_links.cancel();
+    }
+}
+
+#[track_caller]
+pub(super) fn spawn_until(ended: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+    runtime::spawn(ended.clone().run_until_cancelled_owned(task));
+}

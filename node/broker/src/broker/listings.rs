@@ -1,0 +1,157 @@
+//! Describes the topics and their consumer groups.
+
+use std::{ops::Bound, sync::Arc};
+
+use wiber_protocol::{
+    group_report::{RecordTime, TopicGroups, keep_most_lagging},
+    line::GroupLine,
+    overview::{Overview, OverviewQuery, Scan, TopicFacts},
+};
+use wiber_state::Topic;
+
+use super::Broker;
+use crate::{
+    delivery::consumer_groups::dead_letter_topic,
+    replica::{Replica, leader::Leader},
+};
+
+/// A scan releases the state's lock and yields after this many names, so that it does not delay commits.
+const NAMES_PER_LOCK: usize = 1_024;
+
+/// Maximum number of records that a report reads for their times. Further times stay unknown.
+const MAX_TIMES: usize = 16;
+
+impl Broker {
+    /// Returns the consumer groups of the requested topics. Only the leader knows the number of members.
+    pub fn group_lines(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
+        let leads = matches!(replica.leader(), Leader::Own { .. });
+        let mut lines = replica.state.read().group_lines(is_requested);
+        for line in lines.iter_mut().filter(|_| leads) {
+            line.members = Some(self.coordinators.members(&line.topic, &line.group) as u64);
+        }
+        lines
+    }
+
+    /// Ranks and searches all topics.
+    pub async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
+        let mut groups = self.group_lines(replica, |_| true);
+        for line in &mut groups {
+            // Dead letters that were deleted need no attention.
+            let dead_topic = dead_letter_topic(&line.topic, &line.group);
+            let stored = replica
+                .state
+                .read()
+                .topics
+                .get(&dead_topic)
+                .map_or(0, Topic::records);
+            line.dead_letters = line.dead_letters.min(stored);
+        }
+        let consumers = replica.consumer_lines(|_| true).into_iter();
+        // Nobody can purge the dead letters of a NATS consumer, so the overview would list it as trouble for ever.
+        groups.extend(consumers.map(|line| GroupLine {
+            dead_letters: 0,
+            ..line
+        }));
+        let (mut scan, mut after) = (Scan::new(query, groups), None);
+        while let Some(last) = scan_some(replica, &mut scan, after.as_deref()) {
+            after = Some(last);
+            tokio::task::yield_now().await;
+        }
+        Overview {
+            max_topics: Some(replica.log_format.limits().topics.max),
+            ..scan.finish()
+        }
+    }
+
+    /// Describes the groups of a topic. With `group`, describes only that one, with its members and events.
+    pub async fn topic_groups(&self, replica: &Replica, topic: &str, group: Option<&str>) -> TopicGroups {
+        let mut lines = replica.state.read().group_lines(|name| name == topic);
+        lines.extend(replica.consumer_lines(|name| name == topic));
+        let group_count = lines.len() as u64;
+        lines.retain(|line| group.is_none_or(|name| name == line.group));
+        keep_most_lagging(&mut lines);
+        let mut groups = Vec::new();
+        for line in lines {
+            if let Some(report) = replica.consumer_report(topic, &line.group) {
+                groups.push(report);
+            } else if let Some(mut report) = self.coordinators.report(replica, topic, &line.group).await {
+                if group.is_none() {
+                    (report.members, report.events) = (Vec::new(), Vec::new());
+                }
+                groups.push(report);
+            }
+        }
+        let (log_start_offset, high_watermark, nats_subjects) = {
+            let state = replica.state.read();
+            let offsets = state.offsets(topic);
+            let subjects = state.streams.get(topic).map(|stream| &stream.definition.subjects);
+            let subjects = subjects.map(|all| all.iter().map(ToString::to_string).collect());
+            (offsets.log_start_offset, offsets.high_watermark, subjects)
+        };
+        let mut report = TopicGroups {
+            at_ms: replica.cluster_clock.moment().corrected_us / 1_000,
+            is_detailed: true,
+            log_start_offset,
+            high_watermark,
+            records_per_s: replica.rates.of([topic])[0].records_per_s,
+            nats_subjects,
+            times: Vec::new(),
+            group_count,
+            groups,
+        };
+        for offset in dated_offsets(&report) {
+            match replica.fetch(topic, offset, 1, 1).await {
+                Ok(page) => report.times.extend(page.first().map(|found| RecordTime {
+                    offset,
+                    at_ms: found.record.corrected_us / 1_000,
+                })),
+                Err(error) => {
+                    tracing::debug!(target: "admin", "cannot read the time of offset {offset} of {topic}: {error}");
+                }
+            }
+        }
+        report
+    }
+}
+
+/// Scans the next names. Returns the last of them, or `None` at the end.
+fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<Arc<str>> {
+    let state = replica.state.read();
+    let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+    let topics: Vec<_> = state.topics.starting_at(start).take(NAMES_PER_LOCK).collect();
+    let rates = replica.rates.of(topics.iter().map(|&(name, _)| &**name));
+    for (&(name, topic), rate) in topics.iter().zip(rates).filter(|((_, topic), _)| topic.exists()) {
+        let facts = TopicFacts {
+            name,
+            records: topic.records(),
+            bytes: topic.bytes(),
+            records_per_s: rate.records_per_s,
+            last_log_index: topic.last_log_index,
+            settings: topic.settings(),
+        };
+        scan.add(facts, &|| state.topic_details(name, topic, rate));
+    }
+    topics.last().map(|&(name, _)| name.clone())
+}
+
+/// Returns the offsets for [`TopicGroups::times`].
+fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
+    if report.groups.is_empty() {
+        return Vec::new();
+    }
+    let (start, end) = (report.log_start_offset, report.high_watermark + 1);
+    let round = (0..=end.ilog10()).map(|power| end - 10_u64.pow(power));
+    let mut open: Vec<_> = report
+        .groups
+        .iter()
+        .map(|group| group.summary.next_offset)
+        .collect();
+    open.sort_unstable();
+    open.dedup();
+    round
+        .chain([start])
+        .chain(open)
+        .filter(|offset| (start..end).contains(offset))
+        .take(MAX_TIMES)
+        .collect()
+}

@@ -1,0 +1,64 @@
+//! Opens the log of a member, and has it repaired if it is damaged.
+
+use std::sync::Arc;
+
+use anyhow::bail;
+use wiber_folder::data_dir::REBUILD;
+use wiber_protocol::ids::ClusterId;
+use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
+
+use super::Broker;
+use crate::{cluster::repair::at_start::AtStart, platform::runtime, raft::term_of_vote};
+
+impl Broker {
+    pub(super) async fn open_log(
+        &self,
+        observer: Arc<dyn Observer>,
+        cluster_id: ClusterId,
+    ) -> anyhow::Result<(Log, Recovered)> {
+        let identity = &self.local.identity;
+        let options = LogOptions {
+            stamp: identity.log_stamp(),
+            must_exist: identity.log_started(),
+            term_of_vote,
+            ..self.log_options.clone()
+        };
+        let others = self
+            .configured
+            .iter()
+            .filter(|node| node.name != self.local.member.name);
+        let at_start = AtStart {
+            log: self.server.handlers.closed_log.clone(),
+            options: &options,
+            links: &self.links,
+            others: others.cloned().collect(),
+            timings: self.local.timings,
+            repairs: &self.board.repairs,
+        };
+        let mut repaired = None;
+        loop {
+            let (machine, dir) = (self.machine.clone(), self.log_dir.clone());
+            let (options, observer) = (options.clone(), observer.clone());
+            let error = match runtime::blocking(move || machine.open_log(&dir, options, observer)).await? {
+                Ok(opened) => return Ok(opened),
+                Err(error) => error,
+            };
+            let text = error.to_string();
+            match error {
+                // A disk that returns the same damage after a repair keeps nothing that is written there.
+                OpenError::Damaged {
+                    damage: Some(damage), ..
+                } if repaired.as_ref() != Some(&text) => {
+                    at_start.repair(*damage, &text).await?;
+                    repaired = Some(text);
+                }
+                OpenError::Damaged { .. } => bail!("{text}; {REBUILD}"),
+                OpenError::Missing { .. } => bail!(
+                    "{text}, and this data folder belongs to a member of cluster {cluster_id}: its votes are lost with the log. \
+                     Restore the log, or start the node with --rebuild to rejoin as a new member"
+                ),
+                error => return Err(error.into()),
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The connections of other nodes.
+//!
+//! Besides the one for the Raft protocol, a node may open a *side connection*. Its frames belong to the NATS port.
+
+use std::io;
+
+use bytes::{BufMut, BytesMut};
+use futures_util::{SinkExt, StreamExt, future::BoxFuture};
+use tokio::time::timeout;
+use wiber_protocol::{
+    ids::{ClusterId, RaftId},
+    membership::Member,
+    rpc::{Body, Frame, NATS_FRAMES, Request},
+};
+
+use super::Broker;
+use crate::{cluster::peer::server::serve_connection, platform::transport::Connection, timings::Timings};
+
+/// The start of a side connection's first frame. No frame of the Raft protocol begins like this.
+const MAGIC: &[u8] = b"NATS";
+
+/// What became of another node's connection.
+pub enum Peer {
+    /// It has ended, for this reason.
+    Ended(String),
+    /// It is a side connection of this member.
+    Side(RaftId, Connection),
+}
+
+impl Broker {
+    /// Serves the connection of another node until it ends, unless it is a side connection.
+    ///
+    /// The future is boxed for the same reason as that of [`Self::live`].
+    pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, Peer> {
+        let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
+        Box::pin(async move {
+            let first = connection.frames_in.next().await;
+            if let Some(Ok(first)) = &first
+                && let Some(sender) = sender(first)
+            {
+                return match server.local.identity.ids() {
+                    (Some(cluster), own) if first.starts_with(&opening(cluster, own)) => {
+                        Peer::Side(sender, connection)
+                    }
+                    _ => Peer::Ended("the connection is for another cluster or node".to_owned()),
+                };
+            }
+            connection.frames_in = Box::pin(futures_util::stream::iter(first).chain(connection.frames_in));
+            Peer::Ended(serve_connection(connection, server).await)
+        })
+    }
+
+    fn with_faults(&self, connection: Connection) -> Connection {
+        let Some(faults) = &self.machine.faults else {
+            return connection;
+        };
+        let names = self.names.clone();
+        faults.accepted(connection, move |bytes| {
+            if let Some(sender) = sender(bytes) {
+                return Some(names.of(sender));
+            }
+            // The server reports an invalid frame.
+            let frame = Frame::decode(bytes.clone()).ok()?;
+            Some(match frame.body {
+                Body::Request(Request::Hello(hello)) => hello.member.name,
+                _ => names.of(frame.header.from),
+            })
+        })
+    }
+
+    /// Opens a side connection to a member. Returns `None` unless the member is reachable and knows such connections.
+    pub async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
+        let connected = self.links.get(member).and_then(|link| link.connected());
+        let connected =
+            connected.filter(|connected| connected.frames() >= NATS_FRAMES && self.serving().is_ok());
+        let (Some(connected), (Some(cluster), own)) = (connected, self.local.identity.ids()) else {
+            return Ok(None);
+        };
+        let connecting = self.machine.transport.connect(&connected.address);
+        let mut connection = timeout(self.local.timings.connect, connecting).await??;
+        let mut first = opening(cluster, id);
+        first.put_u64_le(own.0);
+        connection.frames_out.send(first.freeze()).await?;
+        Ok(Some(connection))
+    }
+
+    pub fn timings(&self) -> &'static Timings {
+        self.local.timings
+    }
+}
+
+/// Returns the sender if `frame`, the first of a connection, opens a side connection.
+fn sender(frame: &[u8]) -> Option<RaftId> {
+    let id = frame.strip_prefix(MAGIC)?.last_chunk()?;
+    Some(RaftId(u64::from_le_bytes(*id)))
+}
+
+/// Returns the first frame without the sender's id, which follows it.
+fn opening(cluster: ClusterId, target: RaftId) -> BytesMut {
+    let mut frame = BytesMut::from(MAGIC);
+    frame.put_u128_le(cluster.0);
+    frame.put_u64_le(target.0);
+    frame
+}

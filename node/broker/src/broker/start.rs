@@ -1,0 +1,220 @@
+//! Puts the parts of a [`Broker`] together.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicU64},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wiber_folder::identity::{Identity, member};
+use wiber_protocol::{config::ClusterConfig, membership::Member, status::Formation, upkeep::ClusterLimits};
+use wiber_state::StateLimits;
+use wiber_storage::LogOptions;
+
+use super::Broker;
+use crate::{
+    budget::{input::MemoryBudget, output::OutputBudget},
+    clock::{ClusterClock, Lamport},
+    cluster::{
+        membership::{
+            joining::{Busy, Joining},
+            operator::{CurrentRequest, Operator},
+        },
+        peer::{handlers::Handlers, server::Server},
+        repair::copies::ClosedLog,
+    },
+    observe::trace::Trace,
+    platform::machine::Machine,
+    replica::ReplicaCell,
+    report::status::StatusBoard,
+    rpc::{
+        addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names,
+        peer_formats::PeerFormats, shared_identity::SharedIdentity,
+    },
+    timings::Timings,
+    write::Stamper,
+};
+
+/// Everything that a node needs to start. The caller must hold the lock of the data folder.
+pub struct Start {
+    /// The commit that the program was built from, for `/status`.
+    pub commit: &'static str,
+    pub machine: Machine,
+    pub config: ClusterConfig,
+    /// The limits that this node gives the cluster while it leads.
+    pub cluster_limits: ClusterLimits,
+    /// The log format in which a new cluster begins.
+    pub first_log_format: u32,
+    pub timings: &'static Timings,
+    pub own: Member,
+    /// Warnings from the start of the process, for `/status`.
+    pub warnings: Vec<String>,
+    pub form_without: Vec<String>,
+    /// Whether a node without data may only join an existing cluster, and never forms a new one.
+    pub join_only: bool,
+    /// The value of `--give-up-entry`.
+    pub given_up_entry: Option<u64>,
+    pub identity: Identity,
+    pub identity_path: PathBuf,
+    pub log_dir: PathBuf,
+    /// The options for the log. The node sets `stamp` and `must_exist` itself.
+    pub log_options: LogOptions,
+    pub index_dir: PathBuf,
+    /// The limits of the replicated state. They must be the same on every node of a cluster.
+    pub state_limits: StateLimits,
+    pub lamport: Arc<Lamport>,
+    pub clock: Arc<ClusterClock>,
+    /// A new random number for each start of the process. The node derives its RPC ids and message ids from it.
+    pub run_seed: u64,
+}
+
+impl Broker {
+    pub fn new(start: Start) -> Self {
+        let clock = start.clock.clone();
+        let identity = SharedIdentity::new(
+            start.identity.clone(),
+            start.identity_path,
+            start.machine.atomic_files(),
+        );
+        let trace = Trace::new(
+            start.own.name.clone(),
+            clock.clock().wall_us(),
+            clock.clone(),
+            start.lamport.clone(),
+            start.run_seed,
+        );
+        let local = Arc::new(Local {
+            member: start.own.clone(),
+            run: start.run_seed,
+            rejected: watch::Sender::new(None),
+            identity,
+            peer_formats: PeerFormats::default(),
+            clock: clock.clock().clone(),
+            cluster_clock: clock.clone(),
+            lamport: start.lamport.clone(),
+            trace,
+            counters: Arc::default(),
+            timings: start.timings,
+        });
+        let configured: Vec<Member> = start.config.nodes.iter().map(member).collect();
+        let stop_links = CancellationToken::new();
+        let links = Arc::new(Links::new(
+            local.clone(),
+            start.machine.transport.clone(),
+            stop_links.clone(),
+            Arc::new(Addresses::new(&configured)),
+        ));
+        let (names, replica) = (known_names(&local), ReplicaCell::default());
+        let formation = Arc::new(Mutex::new(first_formation(&local)));
+        let refused = Arc::default();
+        let board = Arc::new(StatusBoard {
+            commit: start.commit,
+            warnings: start.warnings,
+            faults: start.machine.faults.clone(),
+            configured: configured.clone(),
+            local: local.clone(),
+            links: links.clone(),
+            names: names.clone(),
+            replica: replica.clone(),
+            formation: formation.clone(),
+            refused: Arc::clone(&refused),
+            changes: watch::Sender::new(0),
+            started_us: clock.clock().monotonic_us(),
+            lamport_start: start.lamport.now(),
+            flushed_us: Arc::new(AtomicU64::new(0)),
+            repairs: Arc::default(),
+        });
+        let stamper = Stamper::new(start.own.name, clock, start.lamport, start.run_seed);
+        let operator = Arc::new(Operator {
+            replica: replica.clone(),
+            names: names.clone(),
+            requested: CurrentRequest::default(),
+        });
+        let closed_log = ClosedLog {
+            dir: start.log_dir.clone(),
+            disk: start.machine.disk.clone(),
+        };
+        Self {
+            server: server(&configured, &local, &links, &operator, closed_log),
+            machine: start.machine,
+            log_dir: start.log_dir,
+            log_options: start.log_options,
+            index_dir: start.index_dir,
+            state_limits: start.state_limits,
+            retention: start.config.retention,
+            cluster_limits: start.cluster_limits,
+            first_log_format: start.first_log_format,
+            disk_space: watch::Sender::new(true),
+            max_message_bytes: start.config.limits.max_message_bytes,
+            output: Arc::new(OutputBudget::new(local.counters.clone())),
+            input: MemoryBudget::new(),
+            stamper: Arc::new(stamper),
+            coordinators: Arc::default(),
+            configured,
+            form_without: start.form_without,
+            join_only: start.join_only,
+            given_up_entry: start.given_up_entry,
+            local,
+            links,
+            names,
+            replica,
+            formation,
+            refused,
+            board,
+            operator,
+            stop_links,
+        }
+    }
+}
+
+/// Returns the names of the Raft ids that the node's identity contains.
+fn known_names(local: &Local) -> Arc<Names> {
+    let names = Arc::new(Names::default());
+    names.learn(local.identity.raft_id(), &local.member.name);
+    if let Some(formed) = local.identity.formed() {
+        names.learn_all(&formed.founding);
+    }
+    names
+}
+
+/// Returns what `/status` shows until the first round of probes has ended.
+fn first_formation(local: &Local) -> Formation {
+    match local.identity.formed() {
+        Some(_) => Formation::Formed,
+        None => Formation::Waiting { missing: Vec::new() },
+    }
+}
+
+fn server(
+    configured: &[Member],
+    local: &Arc<Local>,
+    links: &Arc<Links>,
+    operator: &Operator,
+    closed_log: ClosedLog,
+) -> Arc<Server> {
+    let (names, replica) = (&operator.names, &operator.replica);
+    let joining = Arc::new(Joining {
+        identity: local.identity.clone(),
+        replica: replica.clone(),
+        names: names.clone(),
+        busy: Busy::default(),
+        requested: operator.requested.clone(),
+    });
+    Arc::new(Server {
+        local: local.clone(),
+        names: names.clone(),
+        inbound: Inbound::default(),
+        replica: replica.clone(),
+        handlers: Handlers {
+            local: local.clone(),
+            links: links.clone(),
+            configured: configured.to_vec(),
+            replica: replica.clone(),
+            joining,
+            incoming: Mutex::default(),
+            closed_log,
+        },
+    })
+}

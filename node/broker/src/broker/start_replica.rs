@@ -1,0 +1,260 @@
+//! Opens the log and the index of a member, and starts its Raft engine.
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use wiber_folder::atomic_file::DiskFiles;
+use wiber_protocol::status::Formation;
+use wiber_state::State;
+use wiber_storage::LostTail;
+
+use super::{Broker, flushes::FlushObserver, life::spawn_until};
+use crate::{
+    applied::{deliveries::Deliveries, watermark::Watermarks},
+    clock::{RunningTime, leader_clock::LeaderClock},
+    cluster::{membership::moves, repair::lost_tail},
+    history::{Histories, deleted::DeletedEntries},
+    index::{self, IndexWriter},
+    observe::rates::Rates,
+    platform::runtime,
+    raft::{self, LogStore, Network, Raft, StateMachine},
+    replica::Replica,
+    upkeep::retention,
+    write::{Batcher, Forwarder, Publisher, disk_space::DiskSpace, log_format::LogFormat},
+};
+
+/// The open log and index of a node.
+struct Files {
+    store: LogStore,
+    deleted: DeletedEntries,
+    opened: index::Opened,
+    lost: Option<LostTail>,
+    /// The index of the newest flushed entry.
+    flushed: watch::Receiver<Option<u64>>,
+}
+
+impl Broker {
+    /// Opens the log and its index. Logs every torn log tail and damaged index segment that was found.
+    async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
+        let identity = &self.local.identity;
+        let formed = identity
+            .formed()
+            .expect("discovery ends only when the node has a cluster");
+        let continued = identity.continued_log();
+        let stamp = identity.log_stamp();
+        let (own, founding) = (identity.raft_id(), formed.founding.clone());
+        let newest = watch::Sender::new(None);
+        let flushed = newest.subscribe();
+        let observer = Arc::new(FlushObserver {
+            board: self.board.clone(),
+            fatal,
+            disk_space: self.disk_space.clone(),
+            newest: newest.clone(),
+        });
+        let trace = self.local.trace.clone();
+        let shared = identity.clone();
+        let names = self.names.clone();
+        let (machine, log_dir) = (self.machine.clone(), self.log_dir.clone());
+        let (log, mut recovered) = self.open_log(observer, formed.cluster_id).await?;
+        let (index_dir, limits) = (self.index_dir.clone(), self.state_limits);
+        let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
+            if let Some(continued) = continued {
+                raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
+            }
+            let store = LogStore::new(log.clone(), &recovered, names, trace)?;
+            let files = Arc::new(DiskFiles(machine.disk.clone()));
+            let deleted = DeletedEntries::open(files, log_dir.join("deleted"), &log)?;
+            let opened = index::open(index_dir, machine.disk.clone(), stamp, limits, &log)?;
+            shared.note_log_started()?;
+            Ok((recovered, store, deleted, opened))
+        })
+        .await??;
+        if recovered.cut_bytes > 0 {
+            tracing::warn!(target: "storage", "truncated {} bytes of a torn log tail: an interrupted write, or damage", recovered.cut_bytes);
+        }
+        let last = recovered.last.map_or(0, |(_, index)| index);
+        let segments = store.log().stats().segments;
+        tracing::info!(target: "storage", "opened the log: last entry {last}, segments: {segments}");
+        for bad in &opened.dropped {
+            tracing::warn!(target: "storage", "rebuilding an index segment: {bad}");
+        }
+        // The writer may have reported a newer entry already.
+        newest.send_modify(|newest| *newest = (*newest).max(store.log().flushed_index()));
+        Ok(Files {
+            store,
+            deleted,
+            opened,
+            lost: recovered.lost,
+            flushed,
+        })
+    }
+
+    /// Starts to save the versions of the other nodes, on which the format of the log depends.
+    fn start_log_format(
+        &self,
+        raft: &Raft,
+        store: &LogStore,
+        state: &Arc<RwLock<State>>,
+        ended: &CancellationToken,
+    ) -> Arc<LogFormat> {
+        let (local, files) = (self.local.clone(), self.machine.atomic_files());
+        let path = self.log_dir.with_file_name("peers.json");
+        spawn_until(ended, async move { local.peer_formats.keep(files, path).await });
+        Arc::new(LogFormat {
+            log: store.log().clone(),
+            raft: raft.clone(),
+            state: state.clone(),
+            local: self.local.clone(),
+            configured: self.cluster_limits,
+            first: self.first_log_format,
+            members_lock: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Opens the log and the index. Then starts the Raft engine and the tasks that publish records, write the index and
+    /// purge the log.
+    pub(super) async fn start_replica(
+        &self,
+        fatal: mpsc::Sender<String>,
+        ended: &CancellationToken,
+    ) -> anyhow::Result<Arc<Replica>> {
+        let Files {
+            store,
+            deleted,
+            opened,
+            lost,
+            flushed,
+        } = self.open_files(fatal.clone()).await?;
+        self.local.lamport.observe(opened.state.lamport);
+        let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
+        let (watermarks, deliveries): (Arc<Watermarks>, Arc<Deliveries>) = Default::default();
+        let rates = Arc::new(Rates::new(self.local.clock.clone()));
+        let machine = StateMachine {
+            state: state.clone(),
+            index: index.clone(),
+            watermarks: watermarks.clone(),
+            deliveries: deliveries.clone(),
+            rates: rates.clone(),
+            lamport: self.local.lamport.clone(),
+            trace: self.local.trace.clone(),
+            work: Arc::default(),
+            done: Arc::default(),
+        };
+        let cut = watch::Sender::new(None);
+        let cuts = cut.subscribe();
+        let writer = IndexWriter {
+            state: state.clone(),
+            index: index.clone(),
+            work: machine.work.clone(),
+            done: machine.done.clone(),
+            flushed: flushed.clone(),
+            cut,
+        };
+        // Start the index writer before the engine, because the engine may wait for the index writer.
+        runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
+        store.note_applied(state.read().applied);
+        let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
+        let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
+        let network = Network::new(self.links.clone(), histories.clone(), timings.append);
+        let candidacy = network.candidacy.clone();
+        let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
+        let backups = watch::Sender::new(0);
+        let purging = retention::purge(raft.clone(), histories.clone(), cuts, backups.subscribe());
+        spawn_until(ended, purge_log(purging, fatal));
+        let (publisher, queues) = Publisher::new();
+        let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));
+        let log_format = self.start_log_format(&raft, &store, &state, ended);
+        let disk_space = Arc::new(DiskSpace::new(store.log().clone()));
+        let batcher = Batcher {
+            disk_space: disk_space.clone(),
+            log_format: log_format.clone(),
+            raft: raft.clone(),
+            log: store.log().clone(),
+            clock: leader_clock.clone(),
+            trace: self.local.trace.clone(),
+            counters: self.local.counters.clone(),
+            flushed,
+        };
+        let forwarder = Forwarder {
+            log_format: log_format.clone(),
+            links: self.links.clone(),
+            raft: raft.clone(),
+            timings,
+        };
+        queues.start(batcher, forwarder, ended);
+        let replica = Arc::new(Replica {
+            own,
+            raft,
+            log: store,
+            log_format,
+            disk_space,
+            index,
+            state,
+            watermarks,
+            deliveries,
+            nats_consumers: Mutex::default(),
+            rates,
+            publisher,
+            links: self.links.clone(),
+            histories,
+            inbound: self.server.inbound.clone(),
+            clock: self.local.clock.clone(),
+            cluster_clock: self.local.cluster_clock.clone(),
+            caught_up: watch::Sender::new(false),
+            leader_clock,
+            out_of_service: watch::Sender::default(),
+            timings,
+            started: tokio::time::Instant::now(),
+            running: RunningTime::new(self.local.clock.monotonic_us()),
+            candidacy,
+            leader_heard: Mutex::default(),
+            majority_lost: AtomicBool::new(false),
+            heartbeats_paused: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            backups,
+        });
+        self.put_in_service(&replica, lost, ended).await;
+        Ok(replica)
+    }
+
+    /// Makes the replica available to the node's ports.
+    async fn put_in_service(
+        &self,
+        replica: &Arc<Replica>,
+        lost: Option<LostTail>,
+        ended: &CancellationToken,
+    ) {
+        if let Some(lost) = lost {
+            let repairs = self.board.repairs.clone();
+            spawn_until(
+                ended,
+                lost_tail::run(replica.clone(), repairs, lost, self.given_up_entry),
+            );
+        }
+        moves::check_own(replica, &self.local.member);
+        self.other_clusters(replica).first_look().await;
+        self.replica.set(replica.clone());
+        *self.formation.lock() = Formation::Formed;
+    }
+}
+
+/// Stops the node if `purging` fails.
+async fn purge_log(
+    purging: impl Future<Output = Result<(), impl std::fmt::Display>>,
+    fatal: mpsc::Sender<String>,
+) {
+    if let Err(error) = purging.await {
+        let reason = format!("cannot delete old log entries: {error}");
+        drop(fatal.send(reason).await);
+    }
+}
+
+/// Runs the index writer until `ended` is cancelled. If the writer fails, stops the node, because the unwritten index
+/// segments would fill its memory.
+async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: CancellationToken) {
+    if let Err(error) = writer.run(ended).await {
+        drop(fatal.send(format!("cannot write the index: {error}")).await);
+    }
+}

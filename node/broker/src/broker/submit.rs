@@ -1,0 +1,210 @@
+//! Takes the records of every port to the leader, and their result back.
+
+use std::{
+    collections::BTreeMap,
+    ops::RangeInclusive,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, oneshot},
+    time::{Instant, sleep, timeout_at},
+};
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::StreamOp,
+};
+use wiber_state::Command;
+
+use super::{Broker, LEADER_PAUSE};
+use crate::{
+    replica::{Replica, leader::Leader},
+    timings::COMMIT_TIMEOUT,
+    write::{Forward, PublishResult, Submission},
+};
+
+/// Records that are committed together, in order.
+#[derive(Default)]
+pub struct Write {
+    pub records: Vec<Record>,
+    /// What the records take from [`Broker::input`] until they have a result.
+    pub memory: Option<OwnedSemaphorePermit>,
+    /// Whether every node traces every step of the records.
+    pub is_followed: bool,
+}
+
+/// To which leader records go.
+#[derive(Clone, Copy)]
+pub enum Route {
+    /// The one that this node knows now. This is for clients that look for another node after a refusal.
+    Known,
+    /// One that has a majority, and that this node hears and reaches. The records wait for it until this time.
+    Working(Instant),
+    /// The same, but the leader may be silent: a node that gets nothing from the leader may still reach it.
+    Reachable(Instant),
+}
+
+/// The result of submitted records, which may not be known yet. If it is dropped, records that are still in a queue are
+/// not stored.
+pub struct Pending {
+    result: oneshot::Receiver<PublishResult>,
+    submitted_at: Instant,
+    deletions: Option<Box<Deletions>>,
+}
+
+/// The submitted records whose effect may take further log entries.
+struct Deletions {
+    replica: Arc<Replica>,
+    /// The position and the topic of each change.
+    changes: Vec<(usize, Arc<str>)>,
+    /// The stream of each rollup.
+    rollups: Vec<Arc<str>>,
+}
+
+impl Broker {
+    /// Queues records for the leader. The records of calls that follow each other keep their order.
+    pub async fn submit(&self, write: Write, route: Route) -> Pending {
+        let (mut submission, result) = Submission::new(0, write.records);
+        (submission.memory, submission.is_followed) = (write.memory, write.is_followed);
+        let found = self.find_leader(route).await;
+        let (submitted_at, mut deletions) = (Instant::now(), None);
+        if let Some((replica, leader)) = found {
+            deletions = Deletions::of(&replica, &submission.records);
+            // If the queue stays full, the records are dropped and the result is unknown.
+            drop(
+                timeout_at(
+                    submitted_at + COMMIT_TIMEOUT,
+                    self.queue(&replica, leader, submission),
+                )
+                .await,
+            );
+        } else {
+            submission.finish(PublishResult::NotLeader);
+        }
+        Pending {
+            result,
+            submitted_at,
+            deletions,
+        }
+    }
+
+    async fn find_leader(&self, route: Route) -> Option<(Arc<Replica>, Leader)> {
+        loop {
+            let found = self.serving().ok().and_then(|replica| {
+                let leader = match route {
+                    Route::Known | Route::Working(_) => replica.leader(),
+                    Route::Reachable(_) => replica.followed(),
+                };
+                let is_usable = match (&leader, route) {
+                    (_, Route::Known) => true,
+                    (Leader::Own { .. }, _) => !replica.majority_lost.load(Relaxed),
+                    (Leader::Other { id, member, .. }, _) => replica.links.reaches(*id, member),
+                    (Leader::Unknown, _) => false,
+                };
+                is_usable.then_some((replica, leader))
+            });
+            match route {
+                Route::Working(until) | Route::Reachable(until)
+                    if found.is_none() && Instant::now() < until =>
+                {
+                    sleep(LEADER_PAUSE).await;
+                }
+                _ => return found,
+            }
+        }
+    }
+
+    async fn queue(&self, replica: &Replica, leader: Leader, submission: Submission) {
+        match leader {
+            Leader::Own { term } => {
+                let acks = acks_by_group(&submission.records);
+                replica.publisher.lead(Submission { term, ..submission }).await;
+                for ((topic, group), offsets) in acks {
+                    self.coordinators.expect_acks(term, (&topic, &group), offsets);
+                }
+            }
+            Leader::Other { id, member, term } => {
+                let submission = Submission { term, ..submission };
+                replica
+                    .publisher
+                    .forward(Forward {
+                        leader: id,
+                        member,
+                        submission,
+                    })
+                    .await;
+            }
+            Leader::Unknown => submission.finish(PublishResult::NotLeader),
+        }
+    }
+}
+
+impl Pending {
+    pub fn submitted_at(&self) -> Instant {
+        self.submitted_at
+    }
+
+    /// Waits for the commit, and for the end of the deletions that the records ask for.
+    pub async fn result(self) -> PublishResult {
+        let result = timeout_at(self.submitted_at + COMMIT_TIMEOUT, self.result).await;
+        let mut result = result.ok().and_then(Result::ok).unwrap_or(PublishResult::Unknown);
+        if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
+            && let Some(deletions) = self.deletions
+        {
+            Box::pin(deletions.await_end(outcomes)).await;
+        }
+        result
+    }
+}
+
+impl Deletions {
+    fn of(replica: &Arc<Replica>, records: &[Record]) -> Option<Box<Self>> {
+        let (mut changes, mut rollups) = (Vec::new(), Vec::new());
+        for (at, record) in records.iter().enumerate() {
+            let message = record.extras().stream_message.as_ref();
+            match Command::of(record) {
+                Command::Stream(StreamOp::Consumer(..)) => {}
+                Command::Stream(_) | Command::Topic(_) => changes.push((at, record.topic.clone())),
+                _ if message.is_some_and(|message| message.rollup.is_some()) => {
+                    rollups.push(record.topic.clone());
+                }
+                _ => {}
+            }
+        }
+        let has_any = !changes.is_empty() || !rollups.is_empty();
+        has_any.then(|| {
+            Box::new(Self {
+                replica: replica.clone(),
+                changes,
+                rollups,
+            })
+        })
+    }
+
+    async fn await_end(&self, outcomes: &mut [PublishOutcome]) {
+        for (at, topic) in &self.changes {
+            outcomes[*at] = self.replica.await_sweep(topic, outcomes[*at]).await;
+        }
+        if !self.rollups.is_empty() {
+            self.replica.await_rollups(&self.rollups).await;
+        }
+    }
+}
+
+/// Returns the offsets that `records` acknowledge, by topic and group.
+fn acks_by_group(records: &[Record]) -> BTreeMap<(Arc<str>, String), Vec<RangeInclusive<u64>>> {
+    let mut acks: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for record in records {
+        if let Some(GroupOp {
+            group,
+            action: GroupAction::Ack { offsets },
+        }) = &record.group_op
+        {
+            let key = (record.topic.clone(), group.clone());
+            acks.entry(key).or_default().extend(offsets.iter().cloned());
+        }
+    }
+    acks
+}

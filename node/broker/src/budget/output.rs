@@ -1,0 +1,191 @@
+//! Limits the memory of the output that waits for clients, on all ports together.
+//!
+//! Output that is read from the log can wait until there is room: see [`Account`]. A message between NATS clients cannot
+//! wait, so its port calls [`OutputBudget::enforce`]. In both cases, a client that does not read is disconnected when
+//! others need its memory.
+
+mod account;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::{Instant, timeout_at},
+};
+
+use crate::observe::counters::{Counters, count};
+
+pub use self::account::{Account, Charge, Room};
+
+/// Maximum total size of the output that waits for clients, in bytes.
+pub const MAX_BYTES: usize = 256 << 20;
+/// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
+/// messages, so that they never queue behind a crowd of large reads.
+const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
+/// A wait for room disconnects nobody while the output leaves this much for reads: then the room is only reserved.
+const READS_BYTES: usize = 32 << 20;
+/// While another client waits for memory, a client that has not taken its output for this long is disconnected.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A client's connection with the output that waits for it.
+pub trait Holder: Send + Sync {
+    /// Returns the size of the waiting output, and the time since which the client has taken none. Returns `None` if
+    /// nothing waits.
+    fn waiting(&self) -> Option<(usize, Instant)>;
+
+    /// Ends the connection. Its output stops counting at once.
+    fn disconnect(&self, counters: &Counters);
+}
+
+/// The budget of one node.
+pub struct OutputBudget {
+    /// [`Counters::output_bytes`] is the total.
+    pub counters: Arc<Counters>,
+    /// The memory that is reserved for pages that are being read. Most of it is never used, so it only delays other reads.
+    reserved: AtomicUsize,
+    holders: Mutex<Vec<Weak<dyn Holder>>>,
+    /// Those who wait for memory take turns. Only the first of them watches the total.
+    turn: Semaphore,
+    released: Notify,
+}
+
+impl Default for OutputBudget {
+    fn default() -> Self {
+        Self::new(Arc::default())
+    }
+}
+
+impl OutputBudget {
+    pub fn new(counters: Arc<Counters>) -> Self {
+        Self {
+            counters,
+            reserved: AtomicUsize::new(0),
+            holders: Mutex::default(),
+            turn: Semaphore::new(1),
+            released: Notify::new(),
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.counters.output_bytes.load(Relaxed)
+    }
+
+    /// Counts memory that is in use already, even beyond the limit.
+    pub fn add(&self, bytes: usize) {
+        self.counters.output_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    pub fn release(&self, bytes: usize) {
+        self.counters.output_bytes.fetch_sub(bytes, Relaxed);
+        self.wake();
+    }
+
+    fn end_reservation(&self, bytes: usize) {
+        self.reserved.fetch_sub(bytes, Relaxed);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if self.is_awaited() {
+            self.released.notify_one();
+        }
+    }
+
+    pub fn register(&self, holder: Weak<dyn Holder>) {
+        let mut holders = self.holders.lock();
+        if holders.len() == holders.capacity() {
+            holders.retain(|holder| holder.strong_count() > 0);
+            // Without room for as many again, each further connection could search the whole list.
+            let open = holders.len();
+            holders.reserve(open);
+        }
+        holders.push(holder);
+    }
+
+    /// Disconnects clients until the total is within the limit: first those that have stopped reading, and among equals
+    /// the one with the most waiting output.
+    pub fn enforce(&self) {
+        while self.bytes() > MAX_BYTES {
+            let now = Instant::now();
+            let slowest = self
+                .waiting()
+                .max_by_key(|(_, bytes, since)| (*since + PATIENCE <= now, *bytes));
+            let Some((slowest, ..)) = slowest else { return };
+            self.disconnect(&*slowest);
+        }
+    }
+
+    pub fn disconnect(&self, slow: &dyn Holder) {
+        count(&self.counters.slow_clients);
+        slow.disconnect(&self.counters);
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.turn.available_permits() == 0
+    }
+
+    fn try_add(&self, bytes: usize, max_bytes: usize) -> bool {
+        let within = |reserved: usize| Some(reserved + bytes).filter(|all| self.bytes() + all <= max_bytes);
+        self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
+    }
+
+    /// Reserves `bytes` if there is room. A large page must not overtake those that wait.
+    fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
+        if is_small {
+            self.try_add(bytes, MAX_BYTES)
+        } else {
+            !self.is_awaited() && self.try_add(bytes, LARGE_PAGES_BYTES)
+        }
+    }
+
+    /// Waits for room and reserves `bytes`.
+    async fn reserve(&self, bytes: usize) {
+        let _turn = self.turn.acquire().await;
+        let mut next_search = Instant::now();
+        while !self.try_add(bytes, LARGE_PAGES_BYTES) {
+            let now = Instant::now();
+            if now >= next_search {
+                let is_taken = self.bytes() + bytes.max(READS_BYTES) > LARGE_PAGES_BYTES;
+                next_search = if is_taken {
+                    self.disconnect_stalled(now)
+                } else {
+                    now + PATIENCE
+                };
+            } else {
+                // Both outcomes lead to another attempt.
+                drop(timeout_at(next_search, pin!(self.released.notified())).await);
+            }
+        }
+    }
+
+    /// Disconnects the client that has not read for the longest time, if that is long enough. Returns the earliest time
+    /// at which another one can follow.
+    fn disconnect_stalled(&self, now: Instant) -> Instant {
+        match self.waiting().min_by_key(|(.., since)| *since) {
+            Some((stalled, _, since)) if since + PATIENCE <= now => {
+                self.disconnect(&*stalled);
+                now
+            }
+            Some((.., since)) => since.min(now) + PATIENCE,
+            None => now + PATIENCE,
+        }
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = (Arc<dyn Holder>, usize, Instant)> {
+        let holders: Vec<_> = self.holders.lock().iter().filter_map(Weak::upgrade).collect();
+        holders.into_iter().filter_map(|holder| {
+            let (bytes, since) = holder.waiting()?;
+            Some((holder, bytes, since))
+        })
+    }
+}

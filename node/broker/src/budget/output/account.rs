@@ -1,0 +1,196 @@
+//! One connection's share of the output budget, for output that can wait before it is read from the log.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Holder, MAX_BYTES, OutputBudget};
+use crate::observe::counters::Counters;
+
+/// The memory that is reserved while a page is read: the largest record, and its line.
+pub(super) const READ_BYTES: usize = 2 << 20;
+/// A connection reads no further page ahead while it holds this much.
+const AHEAD_BYTES: usize = 8 << 20;
+/// Above this total, a connection reads its next page only when the client has taken the others.
+const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
+/// A client whose last output was smaller counts as a reader of small pages.
+const SMALL_BYTES: usize = 256 << 10;
+/// Output that waits because the node is busy with an answer gets this much more time. It must not wait for ever, because
+/// the answer may itself wait for room.
+const BUSY_PATIENCE: Duration = Duration::from_secs(30);
+
+pub struct Account {
+    budget: Arc<OutputBudget>,
+    held: Mutex<Held>,
+    /// The subscriptions that wait for the client take turns.
+    turn: Semaphore,
+    released: Notify,
+    disconnected: CancellationToken,
+}
+
+struct Held {
+    bytes: usize,
+    /// The number of pages that are being read.
+    reads: usize,
+    /// Whether output waits for the client, and not for the node.
+    is_writing: bool,
+    /// When the client last took its output, or when the account was last empty.
+    since: Instant,
+    reads_small_pages: bool,
+    /// Nothing counts after this.
+    is_closed: bool,
+}
+
+/// Memory that counts towards an [`Account`] until this value is dropped.
+pub struct Charge {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        let (account, mut held) = (&self.account, self.account.held.lock());
+        if !held.is_closed {
+            held.bytes -= self.bytes;
+            account.budget.release(self.bytes);
+        }
+        account.wake();
+    }
+}
+
+/// Memory that is reserved for reading a page until this value is dropped.
+pub struct Room {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.account.held.lock().reads -= 1;
+        self.account.budget.end_reservation(self.bytes);
+        self.account.wake();
+    }
+}
+
+impl Account {
+    pub fn open(budget: &Arc<OutputBudget>) -> Arc<Self> {
+        let account = Arc::new(Self {
+            budget: budget.clone(),
+            held: Mutex::new(Held {
+                bytes: 0,
+                reads: 0,
+                is_writing: false,
+                since: Instant::now(),
+                reads_small_pages: false,
+                is_closed: false,
+            }),
+            turn: Semaphore::new(1),
+            released: Notify::new(),
+            disconnected: CancellationToken::new(),
+        });
+        budget.register(Arc::<Self>::downgrade(&account));
+        account
+    }
+
+    /// Waits until a subscription may read its next page: the client keeps up, and the node has room.
+    pub async fn room_for_page(self: &Arc<Self>) -> Room {
+        if self.turn.available_permits() > 0 && self.may_read_ahead() {
+            return self.room_for_answer(0).await;
+        }
+        // The box keeps this wait out of the memory of every subscription.
+        Box::pin(async {
+            let _turn = self.turn.acquire().await;
+            while !self.may_read_ahead() {
+                self.released.notified().await;
+            }
+            self.room_for_answer(0).await
+        })
+        .await
+    }
+
+    /// Waits until the node has room to read a page and to keep `kept_bytes` beside it. It does not wait for the
+    /// connection's other output, which is written only after the answer.
+    pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Room {
+        let bytes = READ_BYTES + kept_bytes;
+        let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;
+        if !self.budget.try_reserve(bytes, is_small) {
+            Box::pin(self.budget.reserve(bytes)).await;
+        }
+        self.held.lock().reads += 1;
+        let account = self.clone();
+        Room { account, bytes }
+    }
+
+    /// Counts output that exists already, even beyond the limit.
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let mut held = self.held.lock();
+        if !held.is_closed {
+            if held.bytes == 0 {
+                held.since = Instant::now();
+            }
+            held.bytes += bytes;
+            self.budget.add(bytes);
+        }
+        let account = self.clone();
+        Charge { account, bytes }
+    }
+
+    /// Notes that the node begins to write the next part of its output. The client has taken all earlier parts.
+    pub fn writing(&self) {
+        let mut held = self.held.lock();
+        held.is_writing = true;
+        if held.bytes > 0 {
+            held.since = Instant::now();
+        }
+    }
+
+    /// Notes that the client has taken the whole output, which had `bytes`.
+    pub fn written(&self, bytes: usize) {
+        let mut held = self.held.lock();
+        (held.is_writing, held.reads_small_pages) = (false, bytes < SMALL_BYTES);
+        if held.bytes > 0 {
+            held.since = Instant::now();
+        }
+    }
+
+    /// Waits until the budget ends this connection.
+    pub async fn disconnected(&self) {
+        self.disconnected.cancelled().await;
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        let held = self.held.lock();
+        let held_bytes = held.bytes + held.reads * READ_BYTES;
+        held_bytes == 0 || (held_bytes < AHEAD_BYTES && self.budget.bytes() < SCARCE_BYTES)
+    }
+
+    fn wake(&self) {
+        if self.turn.available_permits() == 0 {
+            self.released.notify_one();
+        }
+    }
+}
+
+impl Holder for Account {
+    fn waiting(&self) -> Option<(usize, Instant)> {
+        let held = self.held.lock();
+        let more = if held.is_writing {
+            Duration::ZERO
+        } else {
+            BUSY_PATIENCE
+        };
+        (held.bytes > 0).then(|| (held.bytes, held.since + more))
+    }
+
+    fn disconnect(&self, _: &Counters) {
+        let mut held = self.held.lock();
+        held.is_closed = true;
+        self.budget.release(std::mem::take(&mut held.bytes));
+        self.disconnected.cancel();
+    }
+}

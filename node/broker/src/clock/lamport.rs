@@ -1,0 +1,352 @@
+//! The node's logical clock (Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System", 1978).
+//!
+//! The clock never returns a value twice, even after a crash. To ensure this, it reserves values on disk before it
+//! returns them, in blocks of 16 million. The file contains the highest reserved value, the *ceiling*. After a restart,
+//! the clock continues above the ceiling, which skips at most one and a half blocks.
+//!
+//! A background thread reserves the next block early, so callers rarely wait for the disk.
+//!
+//! The file is one line: `<ceiling> <CRC-32C of the ceiling's digits>`.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Acquire, Relaxed, Release},
+        },
+    },
+    thread::JoinHandle,
+    time::Duration,
+};
+
+use parking_lot::{Condvar, Mutex};
+use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD};
+
+/// The number of values that the clock reserves with one write to disk.
+pub(super) const BLOCK: u64 = 1 << 24;
+/// A peer's value up to this limit is always accepted. At a million events a second, a clock needs 142 years to reach
+/// it. The limit is below 2^53, because some JSON readers round larger numbers.
+pub(super) const TRUSTED: u64 = 1 << 52;
+/// A peer's value above [`TRUSTED`] is accepted only if it is at most this far ahead of this node's clock. At a million
+/// events a second, this is twelve days.
+pub(super) const MAX_LEAP: u64 = 1 << 40;
+/// A peer's value above this limit is always rejected, so that some values remain for this node's own events.
+const MAX_FOLLOWED: u64 = 1 << 62;
+/// The pause before a failed write of the ceiling is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The logical clock of one node. Its values rise and never repeat, until it fails (see [`Self::failed`]).
+#[derive(Debug)]
+pub struct Lamport {
+    shared: Arc<Shared>,
+    reserver: Option<JoinHandle<()>>,
+}
+
+struct Shared {
+    path: PathBuf,
+    files: Box<dyn AtomicFiles>,
+    /// The last value that a caller has taken. If it is above `ceiling`, the caller waits for the next ceiling.
+    value: AtomicU64,
+    /// The highest value that is reserved on disk. The clock never returns a value above it.
+    ceiling: AtomicU64,
+    /// When `value` passes this threshold, the next ceiling is requested.
+    refill_at: AtomicU64,
+    /// The number of values of peers that were rejected because they were not plausible.
+    refused: AtomicU64,
+    /// How many messages were received at a Lamport time that was not later than their sending time.
+    behind: AtomicU64,
+    /// Whether the clock has no values left because the next ceiling could not be written.
+    stalled: AtomicBool,
+    /// Whether disk space is reserved for the next ceiling.
+    has_reserved_space: AtomicBool,
+    reserver: Mutex<Reserver>,
+    /// `work` wakes the background thread. `done` wakes the callers that wait for a ceiling.
+    work: Condvar,
+    done: Condvar,
+    failure: tokio::sync::watch::Sender<Option<String>>,
+    /// Whether a background thread writes the ceilings. Otherwise, the callers write them.
+    has_thread: bool,
+}
+
+#[derive(Debug, Default)]
+struct Reserver {
+    asked: bool,
+    stop: bool,
+}
+
+impl Lamport {
+    /// Opens the clock. It continues above the ceiling in the file `path`, or starts at 0 if there is no file. The next
+    /// ceiling is on disk when this function returns.
+    ///
+    /// A damaged file is an error, because without the stored ceiling the clock could repeat values.
+    pub fn open(path: &Path, files: impl AtomicFiles + 'static) -> io::Result<Self> {
+        let shared = Shared::open(path, Box::new(files), true)?;
+        let thread = std::thread::Builder::new().name("lamport".to_owned());
+        let reserver = thread.spawn({
+            let shared = Arc::clone(&shared);
+            move || shared.run()
+        })?;
+        Ok(Self {
+            shared,
+            reserver: Some(reserver),
+        })
+    }
+
+    /// Like [`Self::open`], without a background thread: the caller that needs a new ceiling writes it. For
+    /// simulations.
+    pub fn open_threadless(path: &Path, files: impl AtomicFiles + 'static) -> io::Result<Self> {
+        Ok(Self {
+            shared: Shared::open(path, Box::new(files), false)?,
+            reserver: None,
+        })
+    }
+
+    /// Returns the Lamport time of a new local event or of a message that is sent now.
+    pub fn tick(&self) -> u64 {
+        let value = self.shared.value.fetch_add(1, Relaxed) + 1;
+        self.shared.checked(value)
+    }
+
+    /// Returns the Lamport time at which this node receives a message that was sent at the Lamport time `seen`. The
+    /// result is later than `seen`, unless `seen` is rejected (see [`Self::is_plausible`]) or the clock has failed.
+    pub fn observe(&self, seen: u64) -> u64 {
+        if !self.is_plausible(seen) {
+            self.shared.refused.fetch_add(1, Relaxed);
+            return self.later_than(seen, self.tick());
+        }
+        let next = |own: u64| Some(own.max(seen) + 1);
+        let own = self
+            .shared
+            .value
+            .fetch_update(Relaxed, Relaxed, next)
+            .unwrap_or_else(|own| own);
+        self.later_than(seen, self.shared.checked(own.max(seen) + 1))
+    }
+
+    /// Returns `received`. Counts a violation of Lamport's rule if `received` is not later than `sent`.
+    fn later_than(&self, sent: u64, received: u64) -> u64 {
+        if received <= sent {
+            self.shared.behind.fetch_add(1, Relaxed);
+        }
+        received
+    }
+
+    /// Returns whether a peer's value `seen` may advance this clock. Without this check, a single faulty peer could use
+    /// up all values of the clock.
+    pub(crate) fn is_plausible(&self, seen: u64) -> bool {
+        let leap = self.now().saturating_add(MAX_LEAP);
+        seen <= TRUSTED.max(leap).min(MAX_FOLLOWED)
+    }
+
+    /// Returns the last value that the clock has returned.
+    pub fn now(&self) -> u64 {
+        self.shared
+            .value
+            .load(Relaxed)
+            .min(self.shared.ceiling.load(Relaxed))
+    }
+
+    /// Returns the number of values of peers that were rejected because they were not plausible.
+    pub fn refused(&self) -> u64 {
+        self.shared.refused.load(Relaxed)
+    }
+
+    /// Returns how many messages were received at a Lamport time that was not later than their sending time. This
+    /// happens only after a peer's value was rejected or this clock has failed.
+    pub fn behind(&self) -> u64 {
+        self.shared.behind.load(Relaxed)
+    }
+
+    /// Waits until the clock fails, and returns the reason. The clock fails when it has no values left and cannot write
+    /// the next ceiling. Then the node must stop.
+    pub async fn failed(&self) -> String {
+        let mut failure = self.shared.failure.subscribe();
+        let reason = failure
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|reason| reason.clone());
+        match reason {
+            Some(reason) => reason,
+            // This case cannot happen, because the sender lives as long as `self`.
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Drop for Lamport {
+    fn drop(&mut self) {
+        self.shared.reserver.lock().stop = true;
+        self.shared.work.notify_one();
+        if let Some(reserver) = self.reserver.take()
+            && reserver.join().is_err()
+        {
+            tracing::error!(target: "storage", "the thread that writes the Lamport clock's ceiling panicked");
+        }
+    }
+}
+
+impl Shared {
+    fn open(path: &Path, files: Box<dyn AtomicFiles>, has_thread: bool) -> io::Result<Arc<Self>> {
+        let start = match files.read(path)? {
+            Some(bytes) => parse(&bytes).map_err(|e| {
+                let text = format!("{} is damaged: {e}; {REBUILD}", path.display());
+                io::Error::new(io::ErrorKind::InvalidData, text)
+            })?,
+            None => 0,
+        };
+        let shared = Arc::new(Shared {
+            path: path.to_owned(),
+            files,
+            value: AtomicU64::new(start),
+            ceiling: AtomicU64::new(start),
+            refill_at: AtomicU64::new(start),
+            refused: AtomicU64::new(0),
+            behind: AtomicU64::new(0),
+            stalled: AtomicBool::new(false),
+            has_reserved_space: AtomicBool::new(false),
+            reserver: Mutex::default(),
+            work: Condvar::new(),
+            done: Condvar::new(),
+            failure: tokio::sync::watch::Sender::new(None),
+            has_thread,
+        });
+        shared.reserve()?;
+        Ok(shared)
+    }
+
+    /// Returns `value`, after waiting until the ceiling on disk is at least `value`.
+    fn checked(&self, value: u64) -> u64 {
+        if value > self.refill_at.load(Relaxed) {
+            self.refill(value);
+        }
+        // If the next ceiling could not be written, `value` may be above the current one. Then return the current
+        // ceiling.
+        value.min(self.ceiling.load(Acquire))
+    }
+
+    #[cold]
+    fn refill(&self, value: u64) {
+        let mut reserver = self.reserver.lock();
+        loop {
+            let ceiling = self.ceiling.load(Acquire);
+            if value > self.refill_at.load(Relaxed) && !reserver.asked {
+                reserver.asked = true;
+                // Callers with a value up to the current ceiling need not wait for the next one.
+                self.refill_at.store(ceiling, Relaxed);
+                if self.has_thread {
+                    self.work.notify_one();
+                } else if self.reserve_here(&mut reserver) {
+                    continue;
+                }
+            }
+            if value <= ceiling || self.stalled.load(Relaxed) {
+                return;
+            }
+            self.done.wait(&mut reserver);
+        }
+    }
+
+    /// Writes the next ceiling on the caller's thread. Returns `false` if the write fails. A later caller then tries
+    /// again.
+    fn reserve_here(&self, reserver: &mut Reserver) -> bool {
+        reserver.asked = false;
+        let outcome = self.reserve();
+        if let Err(e) = &outcome {
+            self.note_failure(e);
+        }
+        outcome.is_ok()
+    }
+
+    /// Writes a new ceiling whenever a caller has requested one. This is the loop of the background thread.
+    fn run(&self) {
+        let mut reserver = self.reserver.lock();
+        while !reserver.stop {
+            if !reserver.asked {
+                self.work.wait(&mut reserver);
+                continue;
+            }
+            let outcome = parking_lot::MutexGuard::unlocked(&mut reserver, || self.reserve());
+            match outcome {
+                Ok(()) => {
+                    reserver.asked = false;
+                    self.done.notify_all();
+                }
+                Err(e) => {
+                    self.note_failure(&e);
+                    self.work.wait_for(&mut reserver, RETRY);
+                }
+            }
+        }
+    }
+
+    /// Reserves another [`BLOCK`] of values by writing a new ceiling to disk.
+    fn reserve(&self) -> io::Result<()> {
+        let base = self.value.load(Relaxed).max(self.ceiling.load(Relaxed));
+        let ceiling = base.saturating_add(BLOCK);
+        if self.has_reserved_space.swap(false, Relaxed) {
+            self.files
+                .replace_reserved(&self.path, line(ceiling).as_bytes())?;
+        } else {
+            self.files.replace(&self.path, line(ceiling).as_bytes())?;
+        }
+        // Reserve disk space for the next ceiling now, because a node that cannot write a ceiling must stop.
+        match self.files.reserve_space(&self.path) {
+            Ok(()) => self.has_reserved_space.store(true, Relaxed),
+            Err(e) => {
+                tracing::debug!(target: "storage", "no disk space reserved for the Lamport clock's next ceiling: {e}");
+            }
+        }
+        self.ceiling.store(ceiling, Release);
+        self.refill_at.store(ceiling - BLOCK / 2, Release);
+        Ok(())
+    }
+
+    /// Logs that the ceiling could not be written. If the clock has no values left, marks the clock as stalled.
+    fn note_failure(&self, e: &io::Error) {
+        let (value, ceiling) = (self.value.load(Relaxed), self.ceiling.load(Relaxed));
+        let left = ceiling.saturating_sub(value);
+        tracing::warn!(
+            target: "storage",
+            left,
+            "cannot write the Lamport clock's ceiling, and the node stops when no values are left: {e}"
+        );
+        if left == 0 {
+            self.stalled.store(true, Relaxed);
+            self.failure.send_replace(Some(e.to_string()));
+            self.done.notify_all();
+        }
+    }
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared")
+            .field("value", &self.value)
+            .field("ceiling", &self.ceiling)
+            .finish_non_exhaustive()
+    }
+}
+
+fn line(ceiling: u64) -> String {
+    let number = ceiling.to_string();
+    format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()))
+}
+
+fn parse(bytes: &[u8]) -> Result<u64, String> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "not UTF-8".to_owned())?;
+    let number = text.split(' ').next().unwrap_or_default();
+    let ceiling: u64 = number
+        .parse()
+        .map_err(|_| format!("expected a number, found `{number}`"))?;
+    if text != line(ceiling) {
+        return Err("the checksum does not match".to_owned());
+    }
+    Ok(ceiling)
+}

@@ -1,0 +1,141 @@
+//! The time in which this process has really run.
+//!
+//! While a machine is overloaded or suspended, a process gets no processor time. Then it receives no messages either, and
+//! must not take that for the silence of another node. So this clock stands still while the process does not run.
+//!
+//! A task marks at regular intervals that the process runs ([`RunningTime::beat`]). Time beyond such an interval does not
+//! count.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// The interval at which [`RunningTime::beat`] must be called.
+pub(crate) const BEAT: Duration = Duration::from_millis(50);
+/// Maximum time that counts between two beats. Timers fire a little late on every machine.
+const LONGEST_US: u64 = 70_000;
+
+/// A clock that stands still while this process gets no processor time.
+#[derive(Debug, Default)]
+pub(crate) struct RunningTime(Mutex<Beat>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Beat {
+    /// The time of the last beat, by the monotonic clock.
+    at_us: u64,
+    /// The running time at the last beat.
+    ran_us: u64,
+}
+
+/// A moment from which time is measured, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    /// By the monotonic clock.
+    pub at_us: u64,
+    /// By [`RunningTime`].
+    ran_us: u64,
+}
+
+/// The time since a [`Mark`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Elapsed {
+    /// The time in which this process ran, and so would have received a message.
+    pub ran: Duration,
+    /// The time in which this process did not run. No other node is to blame for it.
+    pub starved: Duration,
+}
+
+impl Beat {
+    fn ran_us(self, now_us: u64) -> u64 {
+        self.ran_us + now_us.saturating_sub(self.at_us).min(LONGEST_US)
+    }
+}
+
+impl RunningTime {
+    /// Creates a clock that shows 0 at `now_us`, a time of the monotonic clock.
+    pub(crate) fn new(now_us: u64) -> Self {
+        Self(Mutex::new(Beat {
+            at_us: now_us,
+            ran_us: 0,
+        }))
+    }
+
+    /// Notes that the process runs at `now_us`, a time of the monotonic clock.
+    pub(crate) fn beat(&self, now_us: u64) {
+        let mut beat = self.0.lock();
+        *beat = Beat {
+            at_us: now_us,
+            ran_us: beat.ran_us(now_us),
+        };
+    }
+
+    /// Returns how long the process has run until `now_us`, in microseconds.
+    pub(crate) fn at(&self, now_us: u64) -> u64 {
+        self.0.lock().ran_us(now_us)
+    }
+
+    /// Marks the moment `now_us` for [`Self::since`].
+    pub(crate) fn mark(&self, now_us: u64) -> Mark {
+        Mark {
+            at_us: now_us,
+            ran_us: self.at(now_us),
+        }
+    }
+
+    pub(crate) fn since(&self, mark: Mark, now_us: u64) -> Elapsed {
+        let ran_us = self.at(now_us).saturating_sub(mark.ran_us);
+        let all_us = now_us.saturating_sub(mark.at_us);
+        Elapsed {
+            ran: Duration::from_micros(ran_us),
+            starved: Duration::from_micros(all_us.saturating_sub(ran_us)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1_000;
+
+    #[test]
+    fn a_punctual_process_runs_all_the_time() {
+        let time = RunningTime::new(7_000 * MS);
+        for beat in 1..=20 {
+            time.beat((7_000 + beat * 52) * MS);
+        }
+        assert_eq!(time.at(8_050 * MS), 1_050 * MS);
+    }
+
+    #[test]
+    fn a_suspended_process_does_not_count_the_time_before_its_next_beat() {
+        let time = RunningTime::new(0);
+        time.beat(50 * MS);
+        // The process was suspended for a minute. Another task may ask before the beat.
+        assert_eq!(time.at(60_000 * MS), 120 * MS);
+        time.beat(60_000 * MS);
+        assert_eq!(time.at(60_010 * MS), 130 * MS);
+    }
+
+    /// The leader's heartbeats arrive every 100 ms, but this process reads none for half a second.
+    #[test]
+    fn a_follower_that_did_not_run_has_little_silence_to_complain_about() {
+        let time = RunningTime::new(0);
+        time.beat(50 * MS);
+        let heard = time.mark(60 * MS);
+        time.beat(560 * MS);
+        let silence = time.since(heard, 570 * MS);
+        assert_eq!(silence.ran, Duration::from_millis(70));
+        assert_eq!(silence.starved, Duration::from_millis(440));
+    }
+
+    /// Otherwise a follower on a machine that is overloaded for ever would never elect a leader.
+    #[test]
+    fn the_time_of_a_starved_process_goes_on_slowly() {
+        let time = RunningTime::new(0);
+        for beat in 1..=10 {
+            time.beat(beat * 500 * MS);
+        }
+        assert_eq!(time.at(5_000 * MS), 700 * MS);
+    }
+}

@@ -1,0 +1,212 @@
+//! The last defence of committed entries: refuses appends and snapshots that contradict them.
+//!
+//! The Raft engine does not look at entries that it has already committed. It reports them as stored, whatever the
+//! leader sent. A leader of the first release does not compare histories, so this node must notice the difference.
+
+use wiber_protocol::{
+    ids::{LogId, RaftId, Vote},
+    rpc::{AppendReply, AppendRequest, Response, SnapshotChunk},
+};
+use wiber_state::mutant::{self, Mutant};
+
+use super::monitor;
+use crate::{
+    history::can_compare,
+    raft::{APPEND_BYTES, LogStore, PeerCheck as _},
+    replica::Replica,
+};
+
+/// Checks an append or a heartbeat before the engine gets it. Returns the answer if the engine must not get it.
+pub(crate) async fn check_append(
+    replica: &Replica,
+    append: &AppendRequest,
+    from: RaftId,
+) -> Result<(), Response> {
+    let histories = &replica.histories;
+    if let Some(reason) = histories.refusal(from) {
+        return Err(Response::Refused(reason));
+    }
+    let index = match contradicted(&replica.log, append).await {
+        Some(index) => index,
+        None if is_second_leader(replica, append.vote) => match can_compare_with(replica, from) {
+            // The leader's log fits. It steps down because of this answer, and the next term has one leader.
+            Some(true) => return Err(Response::Append(AppendReply::HigherVote(next_term(replica)))),
+            Some(false) => replica.log.first_of_term(append.vote.term),
+            None => return Err(Response::Refused("the logs are not compared yet".to_owned())),
+        },
+        None => {
+            histories.note_committed(append.leader_commit, from);
+            return Ok(());
+        }
+    };
+    if histories.note_conflict(from, index) {
+        let leader = histories.names.of(from);
+        tracing::error!(target: "raft", "refused an append of {leader}: it would replace the committed entry {index}");
+    }
+    Err(Response::Refused(format!(
+        "this node has committed another entry {index}"
+    )))
+}
+
+/// Returns whether this node knows another leader in the term of `vote`, which is that of a leader. Only a restored data
+/// folder makes this possible: a voter has forgotten its vote. The Raft engine fails if it learns of the second leader.
+fn is_second_leader(replica: &Replica, vote: Vote) -> bool {
+    let known = replica.raft.state(|state| state.vote());
+    known.committed && known.term == vote.term && known.voted_for != vote.voted_for
+}
+
+/// Returns a vote in the next term, because of which the leader of this term steps down.
+fn next_term(replica: &Replica) -> Vote {
+    Vote {
+        term: replica.raft.state(|state| state.vote().term) + 1,
+        voted_for: replica.own,
+        committed: false,
+    }
+}
+
+/// Returns whether the member `id` can compare histories. `None` if this node is not connected to it.
+fn can_compare_with(replica: &Replica, id: RaftId) -> Option<bool> {
+    let member = replica.raft.state(|state| state.member(id).cloned())?;
+    let connected = replica.links.to(&member).connected()?;
+    Some(can_compare(&connected))
+}
+
+/// Checks a snapshot before it replaces this node's log. Returns the reason to refuse it.
+///
+/// Also lets the log continue the leader's chain of hashes, so that the two logs can be compared later. If the leader
+/// does not answer, this node compares only its newest entries with others.
+pub(crate) async fn check_snapshot(
+    replica: &Replica,
+    chunk: &SnapshotChunk,
+    from: RaftId,
+) -> Result<(), String> {
+    let Some(last) = chunk.last else { return Ok(()) };
+    let committed = replica.log.committed();
+    if is_second_leader(replica, chunk.vote) {
+        return Err("this node knows another leader of this term".to_owned());
+    }
+    if committed.is_some_and(|committed| contradicts(&replica.log, committed, last)) {
+        replica.histories.note_conflict(from, last.index);
+        return Err(format!("this node has committed another entry {}", last.index));
+    }
+    if let Some(mark) = monitor::mark_of(replica, from, last).await {
+        replica.log.log().continue_chain(mark);
+    }
+    replica.histories.deleted.forget();
+    Ok(())
+}
+
+/// Returns the first committed entry of this node that an append contradicts. `None` for appends of former leaders,
+/// which the engine refuses anyway.
+async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
+    let committed = log.committed()?;
+    let is_outdated = append.vote.term < log.voted_term().max(committed.term);
+    if is_outdated || mutant::is_broken(Mutant::HistoriesNotCompared) {
+        return None;
+    }
+    if let Some(prev) = append.prev.filter(|prev| contradicts(log, committed, *prev)) {
+        return Some(prev.index);
+    }
+    let first = append.prev.map_or(0, |prev| prev.index + 1);
+    let end = (first + append.entries.len() as u64).min(committed.index + 1);
+    let mut next = first.max(log.log().purged().map_or(0, |(_, purged)| purged + 1));
+    while next < end {
+        // An entry that cannot be read cannot be compared.
+        let stored = log.stored(next, end, APPEND_BYTES).await.ok()?;
+        // Retention has deleted the entries in the meantime.
+        next = stored.last()?.index + 1;
+        for entry in stored {
+            let at = usize::try_from(entry.index - first).ok()?;
+            if append.entries.get(at).is_some_and(|sent| *sent != entry.bytes) {
+                return Some(entry.index);
+            }
+        }
+    }
+    None
+}
+
+/// Returns whether this node has committed another entry at the index of `at`.
+fn contradicts(log: &LogStore, committed: LogId, at: LogId) -> bool {
+    let own = log.log().term_of(at.index);
+    at.index <= committed.index && own.is_some_and(|term| term != at.term)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, sync::Arc};
+
+    use bytes::Bytes;
+    use wiber_folder::atomic_file::DiskFiles;
+    use wiber_protocol::{
+        entry::{Entry, EntryKind},
+        ids::GroupId,
+    };
+    use wiber_storage::{Log, LogOptions, MemoryDisk, NoObserver, Stamp, StoredEntry};
+
+    use super::*;
+    use crate::{
+        clock::{ClusterClock, Lamport, SystemClock},
+        observe::trace::Trace,
+    };
+
+    const COMMITTED: LogId = LogId { term: 2, index: 4 };
+
+    /// Returns an entry. Entries with different traces have different bytes.
+    fn entry(term: u64, index: u64, trace: u64) -> Bytes {
+        let log_id = LogId { term, index };
+        let entry = Entry::encode(GroupId(0), log_id, EntryKind::Blank, (trace, false), &[]);
+        entry.bytes().clone()
+    }
+
+    /// Returns a log with the entries 0 to 7 of term 2. They are committed up to [`COMMITTED`].
+    fn log() -> LogStore {
+        let disk = Arc::new(MemoryDisk::new());
+        let options = LogOptions::new(Stamp::default());
+        let (log, recovered) =
+            Log::open(Path::new("/log"), options, disk.clone(), Arc::new(NoObserver)).expect("a log");
+        let entries = (0..8).map(|index| StoredEntry {
+            index,
+            term: 2,
+            bytes: entry(2, index, 0),
+        });
+        log.append(entries.collect(), Box::new(|_| {}))
+            .expect("an open log");
+        let lamport = Lamport::open_threadless(Path::new("/lamport"), DiskFiles(disk)).expect("a clock");
+        let clock = ClusterClock::alone(Arc::new(SystemClock::new()));
+        let trace = Trace::new("n1".into(), 0, clock, Arc::new(lamport), 1);
+        let store = LogStore::new(log, &recovered, Arc::default(), trace).expect("a store");
+        store.note_applied(Some(COMMITTED));
+        store
+    }
+
+    #[tokio::test]
+    async fn an_append_may_repeat_committed_entries_but_not_replace_them() {
+        let log = log();
+        let append = |term, prev: Option<(u64, u64)>, entries: &[Bytes]| AppendRequest {
+            vote: Vote {
+                term,
+                committed: true,
+                ..Vote::default()
+            },
+            prev: prev.map(|(term, index)| LogId { term, index }),
+            leader_commit: None,
+            entries: entries.to_vec(),
+        };
+        let same: Vec<Bytes> = (0..6).map(|index| entry(2, index, 0)).collect();
+        let uncommitted = [entry(3, 5, 9)];
+        let other = [entry(2, 3, 0), entry(2, 4, 9)];
+        for (request, expected) in [
+            (append(3, None, &same), None),
+            (append(3, Some((2, 4)), &uncommitted), None),
+            // The engine itself handles a previous entry that is not committed.
+            (append(3, Some((3, 6)), &[]), None),
+            (append(3, Some((3, 4)), &[]), Some(4)),
+            // The same term and index, but another entry.
+            (append(3, Some((2, 2)), &other), Some(4)),
+            // A former leader. The engine refuses it.
+            (append(1, Some((1, 2)), &other), None),
+        ] {
+            assert_eq!(contradicted(&log, &request).await, expected, "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Hands leadership over when the leader's disk is full, because another node may still have space for messages.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::watch;
+
+use crate::{
+    cluster::leadership::hand_over,
+    replica::{Replica, leader::Leader},
+    rpc::names::Names,
+};
+
+/// The pause between two attempts to hand leadership over.
+const PAUSE: Duration = Duration::from_secs(5);
+/// If leadership comes back to this node, the disks of all nodes may be full. Each change of the leader interrupts reads
+/// for a moment. So the pause doubles with each transfer, up to this time.
+const MAX_PAUSE: Duration = Duration::from_mins(1);
+
+/// Hands leadership over whenever this node is the leader and its disk is full. Runs until the node stops.
+pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, mut disk_space: watch::Receiver<bool>) {
+    let leads = || matches!(replica.leader(), Leader::Own { .. });
+    let mut next_pause = PAUSE;
+    while disk_space.wait_for(|has_space| !has_space).await.is_ok() {
+        let mut pause = PAUSE;
+        if leads() {
+            let transfer = hand_over(&replica, &names);
+            if tokio::time::timeout(replica.timings.handover, transfer)
+                .await
+                .is_err()
+            {
+                tracing::warn!(
+                    target: "raft",
+                    "the disk is full and no other node took over leadership; free disk space so that publishing continues"
+                );
+            }
+            if !leads() {
+                pause = next_pause;
+                next_pause = (2 * next_pause).min(MAX_PAUSE);
+            }
+        }
+        tokio::time::sleep(pause).await;
+        if *disk_space.borrow() {
+            next_pause = PAUSE;
+        }
+    }
+}

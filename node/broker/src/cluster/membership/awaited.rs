@@ -1,0 +1,34 @@
+//! Notes when a node joins that was left out when the cluster was formed. Such a node joins without a request of an
+//! operator, but only once: if it is removed later, it must not come back by itself.
+
+use std::{sync::Arc, time::Duration};
+
+use wiber_folder::identity::IdentityError;
+
+use crate::{platform::runtime, raft::RaftState, replica::Replica, rpc::shared_identity::SharedIdentity};
+
+/// The pause after an error, for example because the disk is full.
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
+
+/// Runs until all awaited nodes have joined or the engine stops.
+pub(crate) async fn run(replica: Arc<Replica>, identity: SharedIdentity) {
+    let mut state = replica.raft.watch();
+    while identity.awaits_any() {
+        let joined = |state: RaftState<'_>| {
+            let mut names = state.members().map(|(_, member)| &member.name);
+            let joined = names.find(|name| identity.is_awaited(name)).cloned();
+            joined.filter(|_| state.is_membership_committed())
+        };
+        let Ok(name) = state.wait_for(joined).await else {
+            return;
+        };
+        if let Err(error) = note(identity.clone(), name).await {
+            tracing::warn!(target: "node", "cannot store which nodes have joined, trying again later: {error}");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn note(identity: SharedIdentity, name: String) -> Result<(), IdentityError> {
+    runtime::blocking(move || identity.note_joined(&name)).await?
+}

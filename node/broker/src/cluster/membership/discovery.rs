@@ -1,0 +1,378 @@
+//! Discovery: how a node with an empty data folder becomes part of a cluster.
+//!
+//! A node is *blank* while its data folder belongs to no cluster. A blank node asks all configured nodes
+//! whether they have a cluster:
+//!
+//! - If all nodes are blank, the node with the smallest name creates the cluster. This node is the *founder*. It writes
+//!   the cluster's id and members to its disk before it tells them to other nodes. Nodes that `--form-without` names
+//!   are left out, and need not answer.
+//! - If a cluster exists and this node's Raft id is among its founding members, the node adopts that cluster.
+//! - If a cluster exists without this node's Raft id, the node asks to join.
+//!
+//! A data folder never changes its cluster. A node whose data folder was deleted gets a new Raft id, so it never votes
+//! under its former id.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use wiber_folder::identity::{IdentityError, random_cluster_id};
+use wiber_protocol::{
+    ids::{ClusterId, RaftId},
+    membership::{Member, Membership},
+    rpc::{FormedCluster, JoinReply, JoinRequest, ProbeReply, ProbeRequest, Request, Response},
+    status::Formation,
+};
+
+use crate::{
+    platform::runtime,
+    rpc::{links::Links, names::Names, shared_identity::SharedIdentity},
+};
+
+/// The pause between two rounds of probes.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// The additional pause after a join request that was not accepted.
+const JOIN_PAUSE: Duration = Duration::from_millis(400);
+/// Timeout for the answer to a probe or a join request.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Forms or joins a cluster for a blank node.
+pub(crate) struct Discovery {
+    pub own: Member,
+    /// Every configured node, including this one.
+    pub configured: Vec<Member>,
+    /// The names of configured nodes that are not needed to form the cluster (`--form-without`).
+    pub without: Vec<String>,
+    /// Whether the node may only join an existing cluster and never form a new one (`--rebuild`).
+    pub join_only: bool,
+    pub identity: SharedIdentity,
+    pub links: Arc<Links>,
+    pub names: Arc<Names>,
+    /// This node's progress in forming or joining a cluster, for `/status`.
+    pub formation: Arc<Mutex<Formation>>,
+    /// Why this node can neither form nor join a cluster, for `/status`.
+    pub refused: Arc<Mutex<Option<String>>>,
+}
+
+/// The answer of the cluster to a request to join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JoinAnswer {
+    Accepted(FormedCluster),
+    Refused(String),
+    /// No leader has answered.
+    None,
+}
+
+/// What a blank node does after a round of probes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Probe again, because the nodes `missing` have not answered.
+    Wait { missing: Vec<String> },
+    /// Probe again: this node cannot form or join a cluster until an operator solves the problem in `reason`.
+    Conflict { reason: String },
+    /// Create the cluster: all nodes are blank and this node is the founder. `awaited` lists the nodes that are left
+    /// out now and may join later.
+    Bootstrap {
+        founding: Membership,
+        awaited: Vec<Member>,
+    },
+    /// Probe again: all nodes are blank, and another node, the founder `name`, will create the cluster.
+    WaitForFounder { name: String },
+    /// Adopt an existing cluster: this node is one of its founding members.
+    Adopt(FormedCluster),
+    /// Ask to join an existing cluster. `through` is the first of its nodes that answered.
+    Join { through: Member },
+}
+
+impl Discovery {
+    /// Probes the configured nodes until this node has formed or joined a cluster and has stored that cluster in its
+    /// data folder. Calls `changed` whenever the next [`Step`] differs from the previous one.
+    pub(crate) async fn run(&self, changed: impl Fn()) -> Result<(), IdentityError> {
+        let mut reported = None;
+        while self.identity.formed().is_none() {
+            let answers = self.probe_all(&self.configured).await;
+            let mut step = decide(
+                &self.own,
+                self.identity.raft_id(),
+                &self.configured,
+                &self.without,
+                &answers,
+            );
+            if self.join_only && matches!(step, Step::Bootstrap { .. } | Step::WaitForFounder { .. }) {
+                step = Step::Conflict {
+                    reason:
+                        "this node was started with --rebuild, but no other node has data to copy; start it \
+                             without --rebuild to form a new cluster"
+                            .to_owned(),
+                };
+            }
+            if reported.as_ref() != Some(&step) {
+                self.report(&step);
+                changed();
+                reported = Some(step.clone());
+            }
+            match step {
+                Step::Bootstrap { founding, awaited } => {
+                    let cluster_id = random_cluster_id(&mut runtime::rng());
+                    self.adopt(FormedCluster {
+                        cluster_id,
+                        founding,
+                        awaited,
+                    })
+                    .await?;
+                    return Ok(());
+                }
+                Step::Adopt(formed) => return self.adopt(formed).await,
+                Step::Join { .. } => {
+                    if let JoinAnswer::Accepted(formed) = self.ask_each(answers, |_| true).await {
+                        tracing::info!(target: "node", "joining cluster {}", formed.cluster_id);
+                        return self.adopt(formed).await;
+                    }
+                    tokio::time::sleep(JOIN_PAUSE).await;
+                }
+                Step::Wait { .. } | Step::WaitForFounder { .. } | Step::Conflict { .. } => {}
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {
+        self.names.learn_all(&formed.founding);
+        let identity = self.identity.clone();
+        runtime::blocking(move || identity.adopt(formed)).await?
+    }
+
+    /// Probes `members`, but not this node.
+    async fn probe_all(&self, members: &[Member]) -> Vec<(Member, Option<ProbeReply>)> {
+        let others = members.iter().filter(|member| member.name != self.own.name);
+        join_all(others.map(|member| async move {
+            let probe = Request::Probe(ProbeRequest {
+                name: self.own.name.clone(),
+                configured: self.configured.clone(),
+            });
+            let reply = match self.links.to(member).call(probe, None, CALL_TIMEOUT).await {
+                Ok(Response::Probe(reply)) => Some(reply),
+                Ok(_) | Err(_) => None,
+            };
+            if let Some(reply) = &reply {
+                self.names.learn(reply.raft_id, &reply.name);
+            }
+            (member.clone(), reply)
+        }))
+        .await
+    }
+
+    /// Sends a join request to the member `through`. If the answer names another node as the leader, sends the request
+    /// to that node too.
+    async fn ask_to_join(&self, through: Member) -> JoinAnswer {
+        let mut asked = through;
+        for _ in 0..2 {
+            match self
+                .links
+                .to(&asked)
+                .call(self.join_request(), None, CALL_TIMEOUT)
+                .await
+            {
+                Ok(Response::Join(JoinReply::Accepted(formed))) => {
+                    self.refused.lock().take();
+                    return JoinAnswer::Accepted(formed);
+                }
+                Ok(Response::Join(JoinReply::NotLeader(Some(leader)))) if leader.name != self.own.name => {
+                    self.links.addresses.hint(leader.clone());
+                    asked = leader;
+                }
+                Ok(Response::Join(JoinReply::Refused(reason))) => {
+                    // The join request is repeated, so log a refusal only if its reason is new.
+                    if self.refused.lock().replace(reason.clone()).as_ref() != Some(&reason) {
+                        tracing::warn!(target: "node", "{} refused to let this node join: {reason}", asked.name);
+                    }
+                    return JoinAnswer::Refused(reason);
+                }
+                Ok(_) | Err(_) => return JoinAnswer::None,
+            }
+        }
+        JoinAnswer::None
+    }
+
+    /// Asks the nodes in `answers` whose cluster is `wanted` to let this node join, one after the other, until a leader
+    /// has answered. Some know no leader, for example because they were removed and still run.
+    async fn ask_each(
+        &self,
+        answers: Vec<(Member, Option<ProbeReply>)>,
+        wanted: impl Fn(ClusterId) -> bool,
+    ) -> JoinAnswer {
+        for (member, reply) in answers {
+            let cluster = reply.and_then(|reply| reply.formed);
+            if cluster.is_some_and(|formed| wanted(formed.cluster_id)) {
+                match self.ask_to_join(member).await {
+                    JoinAnswer::None => {}
+                    answer => return answer,
+                }
+            }
+        }
+        JoinAnswer::None
+    }
+
+    /// Asks the members of this node's cluster, one after the other, to make this node a voter, until the leader has
+    /// answered. A node that already is a voter can ask, too: then nothing changes.
+    ///
+    /// `members` are the last known members. `cluster.yaml` can lack them all, if the whole cluster was replaced.
+    pub(crate) async fn ask_again(&self, mut members: Vec<Member>) -> JoinAnswer {
+        members.retain(|member| self.configured.iter().all(|known| known.name != member.name));
+        members.extend(self.configured.iter().cloned());
+        let own = self.identity.formed().map(|formed| formed.cluster_id);
+        let answers = self.probe_all(&members).await;
+        self.ask_each(answers, |cluster| Some(cluster) == own).await
+    }
+
+    fn join_request(&self) -> Request {
+        Request::Join(JoinRequest {
+            raft_id: self.identity.raft_id(),
+            member: self.own.clone(),
+        })
+    }
+
+    /// Logs the next step of the discovery and shows it in `/status`.
+    fn report(&self, step: &Step) {
+        match step {
+            Step::Conflict { reason } => *self.refused.lock() = Some(reason.clone()),
+            // Each answer to a request to join replaces the reason.
+            Step::Join { .. } => {}
+            _ => *self.refused.lock() = None,
+        }
+        let formation = match step {
+            Step::Wait { missing } => {
+                let names = missing.join(", ");
+                tracing::info!(
+                    target: "node",
+                    "no cluster yet: waiting for {names}; start the missing nodes, or form the cluster without them \
+                     (--form-without)"
+                );
+                Formation::Waiting {
+                    missing: missing.clone(),
+                }
+            }
+            Step::WaitForFounder { name } => {
+                tracing::info!(target: "node", "no cluster yet: all nodes answered, waiting for {name} to create it");
+                Formation::Waiting { missing: Vec::new() }
+            }
+            Step::Conflict { reason } => {
+                tracing::error!(target: "node", "cannot form or join a cluster: {reason}");
+                Formation::Waiting { missing: Vec::new() }
+            }
+            Step::Bootstrap { founding, .. } => {
+                tracing::info!(target: "node", "creating a cluster with {} members", founding.members.len());
+                Formation::Formed
+            }
+            Step::Adopt(formed) => {
+                tracing::info!(target: "node", "adopting cluster {} as a founding member", formed.cluster_id);
+                Formation::Formed
+            }
+            Step::Join { through } => {
+                tracing::info!(target: "node", "{} is in a cluster; asking to join as a new member", through.name);
+                Formation::Joining
+            }
+        };
+        *self.formation.lock() = formation;
+    }
+}
+
+/// Decides what the blank node `own` does after a round of probes. The answer of a node is `None` if it did not reply.
+/// The cluster can be formed without the nodes named in `without`.
+pub(crate) fn decide(
+    own: &Member,
+    own_id: RaftId,
+    configured: &[Member],
+    without: &[String],
+    answers: &[(Member, Option<ProbeReply>)],
+) -> Step {
+    let replies = || {
+        answers
+            .iter()
+            .filter_map(|(member, reply)| Some((member, reply.as_ref()?)))
+    };
+    for (member, reply) in replies() {
+        if reply.name != member.name {
+            let reason = format!(
+                "the node at {}:{} is {}, but cluster.yaml says {}; check the host and port of both nodes",
+                member.host, member.port, reply.name, member.name
+            );
+            return Step::Conflict { reason };
+        }
+    }
+    let formed: Vec<(&Member, &FormedCluster)> = replies()
+        .filter_map(|(member, reply)| Some((member, reply.formed.as_ref()?)))
+        .collect();
+    if let Some((first, cluster)) = formed.first() {
+        if let Some((other, found)) = formed
+            .iter()
+            .find(|(_, other)| other.cluster_id != cluster.cluster_id)
+        {
+            let reason = format!(
+                "{} is in cluster {}, {} in cluster {}; remove or set aside the data folders of the wrong cluster",
+                first.name, cluster.cluster_id, other.name, found.cluster_id
+            );
+            return Step::Conflict { reason };
+        }
+        return if cluster.founding.members.contains_key(&own_id) {
+            Step::Adopt((*cluster).clone())
+        } else {
+            Step::Join {
+                through: (*first).clone(),
+            }
+        };
+    }
+    let awaited: Vec<Member> = configured
+        .iter()
+        .filter(|member| without.contains(&member.name))
+        .cloned()
+        .collect();
+    let missing: Vec<String> = answers
+        .iter()
+        .filter(|(member, reply)| reply.is_none() && !awaited.contains(member))
+        .map(|(member, _)| member.name.clone())
+        .collect();
+    if !missing.is_empty() {
+        return Step::Wait { missing };
+    }
+    let same = |reply: &ProbeReply| sorted(&reply.configured) == sorted(configured);
+    if let Some((member, _)) = replies().find(|(_, reply)| !same(reply)) {
+        let reason = format!(
+            "{} was started with another list of nodes than this one; use the same cluster.yaml on every node",
+            member.name
+        );
+        return Step::Conflict { reason };
+    }
+    let mut members = std::collections::BTreeMap::from([(own_id, own.clone())]);
+    for (member, reply) in replies().filter(|(member, _)| !awaited.contains(member)) {
+        members.insert(reply.raft_id, member.clone());
+    }
+    let founder = members
+        .values()
+        .map(|member| &member.name)
+        .min()
+        .unwrap_or(&own.name);
+    if *founder != own.name {
+        return Step::WaitForFounder {
+            name: founder.clone(),
+        };
+    }
+    let voters = members.keys().copied().collect();
+    Step::Bootstrap {
+        founding: Membership {
+            voter_sets: vec![voters],
+            members,
+        },
+        awaited,
+    }
+}
+
+fn sorted(members: &[Member]) -> Vec<&Member> {
+    let mut members: Vec<&Member> = members.iter().collect();
+    members.sort_by_key(|member| &member.name);
+    members
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,270 @@
+//! Handles requests to join the cluster, on the leader. [`super::admission`] decides which nodes may join.
+//!
+//! The joining node first copies the log as a learner. Then one membership change makes it a voter and removes its
+//! former Raft ids, so that it never has two votes. If the node replaces another member, the same change removes that
+//! member.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use wiber_protocol::{
+    ids::RaftId,
+    members::Change,
+    rpc::{JoinReply, JoinRequest},
+};
+
+use super::{
+    admission::{self, Admission, Known},
+    operator::CurrentRequest,
+};
+use crate::{
+    raft::{MembershipId, RaftState},
+    replica::{Replica, ReplicaCell, leader::Leader},
+    rpc::{names::Names, shared_identity::SharedIdentity},
+    timings::Timings,
+};
+
+/// A joining node has this long to catch up with the log. After that, another node can join. The slow node keeps its
+/// entries and asks again.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A joining node has not caught up while it lags by more than this number of entries.
+const CATCH_UP_LAG: u64 = 256;
+
+/// The handler of join requests. One node joins at a time.
+pub(crate) struct Joining {
+    pub identity: SharedIdentity,
+    pub replica: ReplicaCell,
+    pub names: Arc<Names>,
+    pub busy: Busy,
+    /// The change that an operator has requested.
+    pub requested: CurrentRequest,
+}
+
+/// The join in progress, if any. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Busy(Arc<Mutex<Option<JoinInProgress>>>);
+
+struct JoinInProgress {
+    id: RaftId,
+    name: String,
+    /// Nodes that asked to join while another node was joining. Only the first request of each is logged.
+    waiting: BTreeSet<RaftId>,
+}
+
+/// Marks a join as in progress. Dropping it allows the next join.
+struct Slot(Busy);
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        *self.0.0.lock() = None;
+    }
+}
+
+impl Busy {
+    /// Marks a join of the node `id` as in progress. Returns `None` if there already is one, even if it is for the same
+    /// node.
+    fn begin(&self, id: RaftId, name: &str) -> Option<Slot> {
+        let mut current = self.0.lock();
+        let Some(other) = current.as_mut() else {
+            *current = Some(JoinInProgress {
+                id,
+                name: name.to_owned(),
+                waiting: BTreeSet::new(),
+            });
+            return Some(Slot(self.clone()));
+        };
+        if other.id != id && other.waiting.insert(id) {
+            tracing::info!(target: "raft", "{name} waits to join: {} is joining", other.name);
+        }
+        None
+    }
+}
+
+impl Joining {
+    /// Answers a join request at once. The join itself continues in the background. If the join fails, the node sends
+    /// its request again.
+    pub(crate) fn handle(&self, join: JoinRequest) -> JoinReply {
+        let (Some(replica), Some(formed)) = (self.replica.get(), self.identity.introduction()) else {
+            return JoinReply::NotLeader(None);
+        };
+        match replica.leader() {
+            Leader::Own { .. } => {}
+            Leader::Other { member, .. } => return JoinReply::NotLeader(Some(member)),
+            Leader::Unknown => return JoinReply::NotLeader(None),
+        }
+        let name = &join.member.name;
+        self.names.learn(join.raft_id, name);
+        match replica
+            .raft
+            .state(|state| self.decide(&join, state, replica.timings))
+        {
+            Some(Admission::Admit) => {}
+            Some(Admission::Voter) => return JoinReply::Accepted(formed),
+            Some(Admission::Refuse(reason)) => return JoinReply::Refused(reason),
+            None => return JoinReply::NotLeader(None),
+        }
+        if let Some(reason) = replica.log_format.join_refusal(join.raft_id, name) {
+            return JoinReply::Refused(reason);
+        }
+        replica
+            .links
+            .addresses
+            .announce_as(join.raft_id, join.member.clone());
+        if let Some(slot) = self.busy.begin(join.raft_id, name) {
+            let requested = self.requested.clone();
+            crate::platform::runtime::spawn(async move {
+                let (name, id) = (join.member.name.clone(), join.raft_id);
+                match admit(&replica, join, &requested).await {
+                    Ok(true) => {
+                        tracing::info!(target: "raft", "{name} has joined as a voter, with Raft id {id}");
+                    }
+                    Ok(false) => {}
+                    Err(reason) => {
+                        tracing::warn!(target: "raft", "{name} could not join: {reason}; it will ask again");
+                    }
+                }
+                drop(slot);
+            });
+        }
+        JoinReply::Accepted(formed)
+    }
+
+    /// Decides about a request to join. Returns `None` if this leader cannot admit the node, because no majority answers
+    /// it, or must not refuse the node: it may have been replaced, or the membership may still be undone.
+    fn decide(&self, join: &JoinRequest, state: RaftState<'_>, timings: &Timings) -> Option<Admission> {
+        let voters: BTreeSet<RaftId> = state.voters().collect();
+        let members: Vec<Known<'_>> = state
+            .members()
+            .map(|(id, member)| Known {
+                id,
+                member,
+                is_voter: voters.contains(&id),
+                is_live: is_live(state, id, timings),
+                is_leader: state.leader() == Some(id),
+            })
+            .collect();
+        let requested = self.requested.get();
+        let is_awaited = self.identity.is_awaited(&join.member.name);
+        let admission = admission::decide(join, &members, requested.as_ref(), is_awaited);
+        let has_majority = |within| state.since_quorum_ack().is_some_and(|age| age <= within);
+        let is_possible = match &admission {
+            Admission::Voter => true,
+            Admission::Admit => has_majority(timings.cut_off()),
+            Admission::Refuse(_) => has_majority(timings.member_silence) && state.is_membership_committed(),
+        };
+        is_possible.then_some(admission)
+    }
+}
+
+/// Returns whether the member `id` has answered this leader recently. The leader itself is always live.
+pub(super) fn is_live(state: RaftState<'_>, id: RaftId, timings: &Timings) -> bool {
+    let is_recent = |age| age <= timings.member_silence;
+    state.leader() == Some(id) || state.since_ack(id).is_some_and(is_recent)
+}
+
+/// Adds the joining node as a learner, and makes it a voter when it has caught up. Returns `false` if it already was a
+/// voter.
+async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest) -> anyhow::Result<bool> {
+    let id = join.raft_id;
+    let has = |is: fn(RaftState<'_>, RaftId) -> bool| replica.raft.state(|state| is(state, id));
+    if has(|state, id| state.voters().any(|voter| voter == id)) {
+        return Ok(false);
+    }
+    let name = join.member.name.clone();
+    if !has(|state, id| state.member(id).is_some()) {
+        let _format = replica.log_format.members_lock.lock().await;
+        if let Some(reason) = replica.log_format.join_refusal(id, &name) {
+            anyhow::bail!(reason);
+        }
+        tracing::info!(target: "raft", "adding {name} as a learner, with Raft id {id}");
+        replica.raft.add_learner(id, join.member).await?;
+    }
+    await_caught_up(replica, id).await?;
+    let requested = requested.get().map(|requested| requested.change);
+    let promotion = |state: RaftState<'_>| Promotion::new(state, id, &name, requested.as_ref());
+    let mut next = replica.raft.state(promotion)?;
+    // `set_voters` removes only voters, so remove the learners among the node's former Raft ids here.
+    if !next.learners.is_empty() {
+        replica.raft.remove_learners(&next.learners, &next.known).await?;
+        next = replica.raft.state(promotion)?;
+    }
+    replica.raft.set_voters(&next.voters, &next.known).await?;
+    Ok(true)
+}
+
+/// The membership change that makes a joining node a voter.
+struct Promotion {
+    /// The membership to which the change applies.
+    known: MembershipId,
+    /// The voters after the change.
+    voters: BTreeSet<RaftId>,
+    /// Former Raft ids of the node that are members without a vote.
+    learners: BTreeSet<RaftId>,
+}
+
+impl Promotion {
+    fn new(state: RaftState<'_>, id: RaftId, name: &str, requested: Option<&Change>) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            state.next_voters().is_none(),
+            "another change of the members is not complete"
+        );
+        anyhow::ensure!(
+            requested.is_none_or(|change| change.removes() != Some(name)),
+            "it is being removed"
+        );
+        // The leader does not remove itself. The operator's request continues when another node leads.
+        let replaced = requested
+            .filter(|change| change.adds() == Some(name))
+            .and_then(Change::removes)
+            .filter(|replaced| {
+                state
+                    .leader()
+                    .and_then(|id| state.member(id))
+                    .is_none_or(|own| own.name != *replaced)
+            });
+        let is_former = |(known, member): &(RaftId, &wiber_protocol::membership::Member)| {
+            *known != id && (member.name == name || Some(member.name.as_str()) == replaced)
+        };
+        let former: BTreeSet<RaftId> = state
+            .members()
+            .filter(is_former)
+            .map(|(known, _)| known)
+            .collect();
+        let voters: BTreeSet<RaftId> = state.voters().collect();
+        let mut next: BTreeSet<RaftId> = voters.difference(&former).copied().collect();
+        next.insert(id);
+        Ok(Self {
+            known: state.membership_id(),
+            voters: next,
+            learners: former.difference(&voters).copied().collect(),
+        })
+    }
+}
+
+/// Waits until the learner `id` has every entry that this leader had at the start of the call, and lags by at most
+/// [`CATCH_UP_LAG`] entries.
+async fn await_caught_up(replica: &Replica, id: RaftId) -> anyhow::Result<()> {
+    let mut state = replica.raft.watch();
+    let last_at_start = state.read(|state| state.last_log_index()).unwrap_or(0);
+    // `Some(false)` means that this node no longer leads.
+    let caught_up = state.wait_for(|state| {
+        if !state.is_replicating() {
+            return Some(false);
+        }
+        has_caught_up(state, id, last_at_start).then_some(true)
+    });
+    match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
+        Ok(Ok(true)) => Ok(()),
+        Ok(Ok(false)) => anyhow::bail!("this node lost leadership"),
+        Ok(Err(stopped)) => Err(stopped.into()),
+        Err(_) => anyhow::bail!("it did not catch up within {} s", CATCH_UP_TIMEOUT.as_secs()),
+    }
+}
+
+/// Returns whether the member `id` has the log entry `last_at_start`, and lags by at most [`CATCH_UP_LAG`] entries.
+pub(super) fn has_caught_up(leader: RaftState<'_>, id: RaftId, last_at_start: u64) -> bool {
+    leader.match_index(id).is_some_and(|matched| {
+        matched >= last_at_start
+            && leader.last_log_index().unwrap_or(0).saturating_sub(matched) <= CATCH_UP_LAG
+    })
+}

@@ -1,0 +1,159 @@
+//! Notices that the nodes in `cluster.yaml` belong to different clusters.
+//!
+//! The problem: clients send messages to any node in `cluster.yaml`. If one node runs with a wrong data folder, or with
+//! data that a new cluster has replaced, each cluster would acknowledge and return some of the messages.
+//!
+//! The method: a node takes part only if more nodes run in its cluster than in any other. A cluster that has a leader and
+//! contains most of the nodes in `cluster.yaml` always goes on, so strangers cannot stop it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use wiber_protocol::{ids::ClusterId, membership::Member};
+
+use crate::{
+    replica::{Replica, leader::Leader},
+    rpc::{
+        link::{Link, Presence},
+        shared_identity::SharedIdentity,
+    },
+};
+
+/// The pause between two looks at the other nodes.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct OtherClusters {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) identity: SharedIdentity,
+    pub(crate) own: Member,
+    pub(crate) configured: Vec<Member>,
+}
+
+impl OtherClusters {
+    /// Takes this node out of service while it is in the wrong cluster. Runs until it is dropped.
+    pub(crate) async fn run(self) {
+        let mut links = Vec::new();
+        loop {
+            // The links stay open as long as this node needs them.
+            links = self.look(links).await;
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Looks at the other nodes before this one serves clients for the first time. Only a cluster that lacks most of the
+    /// nodes in `cluster.yaml` waits for their answers.
+    pub(crate) async fn first_look(&self) {
+        if !self.is_most_of_config() {
+            self.look(Vec::new()).await;
+        }
+    }
+
+    /// Decides with the clusters of the nodes that answer. Returns the links to them. Uses the `open` links again.
+    async fn look(&self, open: Vec<Link>) -> Vec<Link> {
+        let links = self.links();
+        drop(open);
+        join_all(links.iter().map(async |link| {
+            let mut presence = link.presence();
+            let is_untried = *presence.borrow_and_update() == Presence::Unknown;
+            if is_untried {
+                drop(tokio::time::timeout(self.replica.timings.comparison, presence.changed()).await);
+            }
+        }))
+        .await;
+        self.judge(&links);
+        links
+    }
+
+    fn is_most_of_config(&self) -> bool {
+        let covered = self.replica.raft.state(|state| {
+            let is_member = |node: &&Member| state.members().any(|(_, member)| member.name == node.name);
+            self.configured.iter().filter(is_member).count()
+        });
+        covered * 2 > self.configured.len()
+    }
+
+    /// Returns links to the other nodes in `cluster.yaml`. There are none if this node's cluster goes on in any case.
+    fn links(&self) -> Vec<Link> {
+        let is_led = || self.replica.hears_leader() || matches!(self.replica.leader(), Leader::Own { .. });
+        if self.is_most_of_config() && is_led() {
+            return Vec::new();
+        }
+        let others = self.configured.iter().filter(|node| node.name != self.own.name);
+        others.map(|node| self.replica.links.to(node)).collect()
+    }
+
+    fn judge(&self, links: &[Link]) {
+        let Some(formed) = self.identity.formed() else {
+            return;
+        };
+        let found = links.iter().filter_map(|link| {
+            let connected = link.connected()?;
+            let hello = connected.hello.as_ref()?;
+            // A node that was blank when it connected has joined this cluster since.
+            let is_member = self
+                .replica
+                .raft
+                .state(|state| state.member(hello.raft_id).is_some());
+            let cluster = if is_member {
+                formed.cluster_id
+            } else {
+                hello.cluster?
+            };
+            Some((connected.address.name.clone(), cluster))
+        });
+        let reason = objection(formed.cluster_id, found.collect());
+        self.replica.out_of_service.send_if_modified(|out| {
+            let is_new = out.other_cluster != reason;
+            if is_new {
+                if let Some(reason) = &reason {
+                    tracing::error!(target: "node", "out of service: {reason}");
+                } else {
+                    tracing::info!(target: "node", "back in service: no larger cluster runs in cluster.yaml any more");
+                }
+                out.other_cluster = reason;
+            }
+            is_new
+        });
+    }
+}
+
+/// Returns why a node of the cluster `own` must not take part. `found` contains the names and clusters of the other nodes
+/// in `cluster.yaml` that answer.
+fn objection(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
+    let mut names: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
+    for (name, cluster) in found {
+        names.entry(cluster).or_default().push(name);
+    }
+    let same = 1 + names.remove(&own).map_or(0, |names| names.len());
+    let (other, names) = names.into_iter().max_by_key(|(_, names)| names.len())?;
+    (names.len() >= same).then(|| {
+        let (verb, names) = (if names.len() == 1 { "is" } else { "are" }, names.join(" and "));
+        format!(
+            "cluster.yaml leads to two clusters: {names} {verb} in cluster {other}, this node is in cluster {own}. If this \
+             node has the wrong data folder, start it with the right one. If the other cluster shall not go on, stop all its \
+             nodes, and then start them with --rebuild"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_out(others: &[u128]) -> bool {
+        let found = others.iter().zip(2..);
+        let found = found.map(|(cluster, number)| (format!("n{number}"), ClusterId(*cluster)));
+        objection(ClusterId(1), found.collect()).is_some()
+    }
+
+    #[test]
+    fn the_cluster_with_most_running_nodes_goes_on() {
+        assert!(!is_out(&[]));
+        assert!(!is_out(&[1, 2]));
+        assert!(is_out(&[2]));
+        assert!(is_out(&[2, 2]));
+        assert!(!is_out(&[1, 1, 2, 2]));
+        // Three backups were restored, so no cluster is larger than another.
+        assert!(is_out(&[2, 3]));
+    }
+}

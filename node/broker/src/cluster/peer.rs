@@ -1,0 +1,6 @@
+//! The server for other nodes: accepts their connections and answers their requests.
+
+pub(crate) mod appends;
+mod full_disk;
+pub(crate) mod handlers;
+pub(crate) mod server;

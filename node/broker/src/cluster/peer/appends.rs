@@ -1,0 +1,133 @@
+//! Passes the appends that arrive on one connection to the Raft engine, without waiting for each reply.
+//!
+//! If the engine refuses an append, it also refuses all appends that it has already received after that one. The next
+//! append starts a new stream to the engine.
+
+use std::collections::VecDeque;
+
+use futures_util::StreamExt;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use wiber_protocol::{
+    event::RpcKind,
+    rpc::{AppendReply, AppendRequest, Header, Response},
+};
+use wiber_storage::UNFLUSHED_BYTES;
+
+use super::{full_disk, server::Answers};
+use crate::{
+    cluster::divergence::conflict,
+    raft::{DecodedAppend, EngineStopped},
+    replica::{Replica, ReplicaCell},
+    rpc::APPEND_WINDOW,
+};
+
+pub(super) type Queue = mpsc::Sender<(Header, AppendRequest)>;
+
+/// Starts the task that handles the appends of one connection. The task ends when the returned sender is dropped.
+pub(super) fn start(replica: ReplicaCell, answers: Answers) -> Queue {
+    let (sender, mut queue) = mpsc::channel(APPEND_WINDOW);
+    crate::platform::runtime::spawn(async move {
+        let Some(replica) = replica.get() else { return };
+        while let Some(first) = queue.recv().await {
+            if run_stream(&replica, first, &mut queue, &answers).await.is_none() {
+                return;
+            }
+        }
+    });
+    sender
+}
+
+/// Passes appends to the engine until one is refused. Returns `None` if the connection has ended or must be closed.
+async fn run_stream(
+    replica: &Replica,
+    first: (Header, AppendRequest),
+    queue: &mut mpsc::Receiver<(Header, AppendRequest)>,
+    answers: &Answers,
+) -> Option<()> {
+    let (feed, input) = mpsc::channel(APPEND_WINDOW);
+    let mut replies = std::pin::pin!(replica.raft.append_stream(ReceiverStream::new(input)));
+    let mut waiting: VecDeque<Header> = VecDeque::new();
+    let mut next = Some(first);
+    loop {
+        if let Some((header, mut append)) = next.take() {
+            if let Err(answer) = conflict::check_append(replica, &append, header.from).await {
+                waiting.push_back(header);
+                refuse(waiting, answers, &answer).await?;
+                return Some(());
+            }
+            let accepted = accepted_entries(replica, &append);
+            if accepted == 0 && !append.entries.is_empty() {
+                waiting.push_back(header);
+                refuse(waiting, answers, &refused("the disk is full")).await?;
+                return Some(());
+            }
+            append.entries.truncate(accepted);
+            match DecodedAppend::decode(append) {
+                Ok(request) => {
+                    feed.send(request).await.ok()?;
+                    waiting.push_back(header);
+                }
+                Err(reason) => {
+                    // The peer sent an invalid entry, or the entry was damaged on the way: frames have no checksum.
+                    tracing::error!(target: "rpc", "a peer sent an invalid entry, closing its connection: {reason}");
+                    return None;
+                }
+            }
+        }
+        let reply = tokio::select! {
+            biased;
+            reply = replies.next(), if !waiting.is_empty() => reply,
+            // Too many unflushed bytes: wait for a reply before taking the next append.
+            more = queue.recv(), if waiting.len() < APPEND_WINDOW
+                && (waiting.is_empty() || replica.log.log().unflushed_bytes() <= UNFLUSHED_BYTES) => {
+                next = Some(more?);
+                continue;
+            }
+        };
+        let ended = match reply {
+            Some(Ok(stored @ AppendReply::Stored(_))) => {
+                replica.heard_from_leader();
+                answer(&mut waiting, answers, stored).await?;
+                continue;
+            }
+            Some(Ok(refused)) => refused,
+            Some(Err(EngineStopped)) | None => return None,
+        };
+        answer(&mut waiting, answers, ended).await?;
+        let answer = refused("an append before this one was refused");
+        refuse(waiting, answers, &answer).await?;
+        return Some(());
+    }
+}
+
+/// Returns how many entries of `append` this node accepts, counted from the first one.
+fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
+    let log = replica.log.log();
+    let bytes = || append.entries.iter().map(|entry| entry.len() as u64).sum::<u64>();
+    if log.has_disk_space() || bytes() <= replica.disk_space.budget_of(append.vote.voted_for) {
+        return append.entries.len();
+    }
+    full_disk::accepted_entries(append, log.spare_bytes(), |id| {
+        log.term_of(id.index) == Some(id.term)
+    })
+}
+
+fn refused(reason: &str) -> Response {
+    Response::Refused(reason.to_owned())
+}
+
+/// Sends the same answer to all waiting requests.
+async fn refuse(waiting: VecDeque<Header>, answers: &Answers, answer: &Response) -> Option<()> {
+    for request in waiting {
+        answers.send(request, RpcKind::Append, answer.clone()).await?;
+    }
+    Some(())
+}
+
+async fn answer(waiting: &mut VecDeque<Header>, answers: &Answers, reply: AppendReply) -> Option<()> {
+    let request = waiting.pop_front()?;
+    answers
+        .send(request, RpcKind::Append, Response::Append(reply))
+        .await
+}

@@ -1,0 +1,316 @@
+//! Answers the requests of other nodes.
+
+mod incoming;
+
+use std::{
+    future::Future,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use wiber_folder::{atomic_file::is_full, data_dir::REBUILD};
+use wiber_protocol::{
+    ids::{RaftId, Vote},
+    membership::Member,
+    record::Batch,
+    rpc::{
+        AppendReply, AppendRequest, ForwardReply, ForwardRequest, Hello, ProbeReply, ReadIndexReply, Request,
+        Response, SnapshotChunk, VoteReply,
+    },
+};
+
+use crate::{
+    clock::Lamport,
+    cluster::{
+        divergence::conflict,
+        leadership::failover,
+        membership::joining::Joining,
+        repair::copies::{self, ClosedLog},
+    },
+    platform::runtime,
+    raft::{DecodedAppend, PeerCheck as _},
+    read::ReadIndexError,
+    replica::{Replica, ReplicaCell, leader::Leader},
+    rpc::{link::Local, links::Links},
+    write::{PublishResult, Submission},
+};
+
+pub(crate) use incoming::Incoming;
+
+/// Timeout for the answer of a process that seems to use the same data folder as another one.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The parts of the node that are needed to answer requests of other nodes.
+pub(crate) struct Handlers {
+    pub local: Arc<Local>,
+    pub links: Arc<Links>,
+    pub configured: Vec<Member>,
+    pub replica: ReplicaCell,
+    pub joining: Arc<Joining>,
+    pub incoming: Mutex<Incoming>,
+    pub closed_log: ClosedLog,
+}
+
+impl Handlers {
+    /// Answers one request of the member `from`. Appends and forwarded publishes are handled elsewhere, because they
+    /// must stay in order.
+    pub(crate) async fn answer(&self, request: Request, from: RaftId) -> Response {
+        match request {
+            Request::Probe(_) => Response::Probe(ProbeReply {
+                name: self.local.member.name.clone(),
+                raft_id: self.local.identity.raft_id(),
+                formed: self.local.identity.introduction(),
+                configured: self.configured.clone(),
+            }),
+            Request::Join(join) => Response::Join(self.joining.handle(join)),
+            Request::Hello(hello) => self.introduce(hello).await,
+            Request::Entries { from, to } => match self.replica.get() {
+                Some(replica) => copies::answer(&replica, from..to).await,
+                None => {
+                    self.closed_log
+                        .answer(self.local.identity.log_stamp(), from..to)
+                        .await
+                }
+            }
+            .unwrap_or_else(Response::Refused),
+            request => match self.replica.get() {
+                Some(replica) => self
+                    .member_request(&replica, request, from)
+                    .await
+                    .unwrap_or_else(Response::Refused),
+                None => Response::Refused("this node is still starting".to_owned()),
+            },
+        }
+    }
+
+    /// Answers a node that introduces itself on a new connection. Remembers the address of a member.
+    async fn introduce(&self, hello: Hello) -> Response {
+        let own_cluster = self.local.identity.ids().0;
+        let Some(replica) = self.replica.get() else {
+            // This node is still starting and does not know the members yet. A peer says its address once per connection.
+            if own_cluster.is_none() || hello.cluster.is_none() || hello.cluster == own_cluster {
+                self.links.addresses.note(hello.raft_id, hello.member);
+            }
+            return Response::Hello(self.local.hello());
+        };
+        let is_member = replica.raft.state(|state| state.member(hello.raft_id).is_some());
+        if !is_member {
+            self.links.addresses.note(hello.raft_id, hello.member);
+        } else if hello.cluster == own_cluster {
+            if let Some(other) = other_process(&replica, &hello).await {
+                let Member { name, host, port } = &hello.member;
+                tracing::error!(
+                    target: "rpc",
+                    "refused {name} at {host}:{port}: its data folder is a copy of the one that {name} uses at {}:{}",
+                    other.host, other.port
+                );
+                return Response::Refused(format!(
+                    "this data folder is a copy: {name} already runs with the same identity at {}:{}. If the \
+                     whole cluster was copied, change the addresses of all nodes in the copy's cluster.yaml. Otherwise, stop \
+                     that process, or {REBUILD}",
+                    other.host, other.port
+                ));
+            }
+            self.links.addresses.announce_as(hello.raft_id, hello.member);
+        }
+        Response::Hello(self.local.hello())
+    }
+
+    async fn member_request(
+        &self,
+        replica: &Replica,
+        request: Request,
+        from: RaftId,
+    ) -> Result<Response, String> {
+        if replica.stopping.load(Ordering::Relaxed) {
+            return Err("this node is stopping".to_owned());
+        }
+        let own_vote = replica.raft.state(|state| state.vote());
+        self.incoming.lock().forget_before(own_vote.term);
+        if !matches!(request, Request::History(_))
+            && let Some(reason) = replica.histories.refusal(from)
+        {
+            return Err(reason);
+        }
+        match request {
+            Request::Heartbeat(append) => heartbeat(replica, append, from).await,
+            // The candidate lacks a committed entry, even if this node lacks it, too.
+            Request::Vote(vote) if replica.histories.outranks(vote.last) => {
+                Ok(Response::Vote(denied(replica, own_vote)))
+            }
+            Request::PreVote(vote) if replica.histories.outranks(vote.last) => {
+                Ok(Response::PreVote(denied(replica, own_vote)))
+            }
+            Request::Vote(vote) => {
+                let reply = replica.raft.vote(&vote).await;
+                reply.map(Response::Vote).map_err(|error| error.to_string())
+            }
+            Request::PreVote(vote) if vote.leadership_transfer => {
+                Ok(Response::PreVote(failover::answer(replica, &vote).await))
+            }
+            Request::PreVote(vote) => {
+                let reply = replica.raft.pre_vote(&vote).await;
+                reply.map(Response::PreVote).map_err(|error| error.to_string())
+            }
+            Request::Transfer(_) if !replica.histories.may_lead() => {
+                Err("this node lacks a committed entry".to_owned())
+            }
+            Request::Transfer(transfer) => {
+                if transfer.to == replica.own {
+                    let term = transfer.from_leader.term.saturating_add(1);
+                    let leader = transfer.from_leader.voted_for;
+                    replica
+                        .candidacy
+                        .note_cause(term, crate::raft::ElectionCause::Handover { leader });
+                }
+                let reply = replica.raft.accept_transfer(&transfer).await;
+                reply.map(Response::Transfer).map_err(|error| error.to_string())
+            }
+            Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
+            Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
+            Request::Grants { receiver } => Ok(Response::Grants(replica.deliveries.grants(receiver))),
+            Request::ReadIndex => Ok(Response::ReadIndex(read_index(replica).await)),
+            Request::DiskSpace { refuses_records } => {
+                Ok(replica.disk_space.answer(from, refuses_records, replica.timings))
+            }
+            Request::History(history) => {
+                let reply = replica.histories.answer(history).await;
+                reply.map(Response::History)
+            }
+            Request::Probe(_)
+            | Request::Join(_)
+            | Request::Hello(_)
+            | Request::Entries { .. }
+            | Request::Append(_)
+            | Request::Forward(_) => Err("this request is handled elsewhere".to_owned()),
+        }
+    }
+
+    async fn snapshot(
+        &self,
+        replica: &Replica,
+        chunk: SnapshotChunk,
+        from: RaftId,
+    ) -> Result<Response, String> {
+        if !replica.log.log().has_disk_space() {
+            return Err("the disk is full".to_owned());
+        }
+        let whole = self.incoming.lock().take(from, &chunk)?;
+        let Some(whole) = whole else {
+            if chunk.offset == 0 {
+                // Refuse early, so that the leader does not send a large snapshot again and again.
+                make_room(replica, chunk.total_bytes).await?;
+            }
+            return Ok(Response::Snapshot(chunk.vote));
+        };
+        conflict::check_snapshot(replica, &chunk, from).await?;
+        make_room(replica, chunk.total_bytes).await?;
+        let vote = replica.raft.install_snapshot(&chunk, whole.freeze()).await;
+        vote.map(Response::Snapshot).map_err(|error| error.to_string())
+    }
+}
+
+/// Reserves disk space for a snapshot. Other errors than a full disk are reported when the snapshot is installed.
+async fn make_room(replica: &Replica, size_bytes: u64) -> Result<(), String> {
+    let index = replica.index.clone();
+    match runtime::blocking(move || index.make_room(size_bytes)).await {
+        Ok(Err(error)) if is_full(&error) => Err("the disk is full".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the address of another running process with the Raft id of `hello`, if there is one.
+async fn other_process(replica: &Replica, hello: &Hello) -> Option<Member> {
+    let link = replica.links.get(&hello.member)?;
+    let connected = link.connected()?;
+    let known = connected.hello.as_ref()?;
+    if known.raft_id != hello.raft_id || known.run == hello.run {
+        return None;
+    }
+    // The known process may have ended a moment ago, so ask it.
+    let asked = Request::Hello(replica.links.hello());
+    match link.call(asked, None, HELLO_TIMEOUT).await {
+        Ok(Response::Hello(answer)) if answer.run == known.run => Some(connected.address.clone()),
+        _ => None,
+    }
+}
+
+/// Queues records that a follower has forwarded to this leader. The records are queued before this function returns.
+/// The returned future only waits for the result.
+pub(crate) fn forward(
+    replica: &ReplicaCell,
+    lamport: &Lamport,
+    forward: ForwardRequest,
+    is_followed: bool,
+) -> impl Future<Output = ForwardReply> + Send + use<> {
+    let result = replica.get().and_then(|replica| {
+        let mut batch = Batch::decode(forward.records).ok()?;
+        for record in &mut batch.records {
+            // A Lamport time that is far too high would raise the log's Lamport time permanently.
+            if !lamport.is_plausible(record.lamport) {
+                record.lamport = 0;
+            }
+        }
+        let is_serving = replica.out_of_service().is_none();
+        if !is_serving || replica.leader() != (Leader::Own { term: forward.term }) {
+            return None;
+        }
+        let (mut submission, result) = Submission::new(forward.term, batch.records);
+        submission.is_followed = is_followed;
+        replica.publisher.accept_forwarded(submission);
+        Some(result)
+    });
+    async move {
+        let Some(result) = result else {
+            return ForwardReply::NotLeader;
+        };
+        match result.await {
+            Ok(PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes)) => {
+                ForwardReply::Done(outcomes)
+            }
+            Ok(PublishResult::NotLeader | PublishResult::Unreachable(_)) => ForwardReply::NotLeader,
+            Ok(PublishResult::NoRoom) => ForwardReply::NoRoom,
+            Ok(PublishResult::Unknown) | Err(_) => ForwardReply::Unknown("leadership was lost".to_owned()),
+        }
+    }
+}
+
+fn denied(replica: &Replica, vote: Vote) -> VoteReply {
+    VoteReply {
+        vote,
+        last: replica.log.last(),
+        granted: false,
+    }
+}
+
+async fn heartbeat(replica: &Replica, append: AppendRequest, from: RaftId) -> Result<Response, String> {
+    if let Err(answer) = conflict::check_append(replica, &append, from).await {
+        return Ok(answer);
+    }
+    let request = DecodedAppend::decode(append)?;
+    if request.vote() == replica.raft.state(|state| state.vote()) {
+        // Count the heartbeat before the engine answers, because a slow disk can delay the answer.
+        replica.heard_from_leader();
+    }
+    let reply = replica
+        .raft
+        .append(request)
+        .await
+        .map_err(|error| error.to_string())?;
+    if !matches!(reply, AppendReply::HigherVote(_)) {
+        replica.heard_from_leader();
+    }
+    Ok(Response::Append(reply))
+}
+
+async fn read_index(replica: &Replica) -> ReadIndexReply {
+    if !matches!(replica.leader(), Leader::Own { .. }) {
+        return ReadIndexReply::NotLeader;
+    }
+    match replica.own_read_index().await {
+        Ok(log_id) => ReadIndexReply::Ready(log_id),
+        Err(ReadIndexError::NoLeader) => ReadIndexReply::NotLeader,
+        Err(ReadIndexError::Failed(reason)) => ReadIndexReply::Failed(reason),
+    }
+}

@@ -1,0 +1,253 @@
+//! Answers the requests of other nodes.
+//!
+//! Appends are answered in order. Other requests are answered as soon as their results are ready.
+//!
+//! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. Peers may send
+//! such requests after this node's data folder was replaced. Clock probes and requests to join are not checked.
+
+use std::sync::Arc;
+
+use futures_util::{SinkExt, StreamExt};
+use tokio::sync::{Semaphore, mpsc};
+use wiber_protocol::{
+    event::{EventKind, Leg, RpcKind},
+    ids::RaftId,
+    rpc::{Body, Frame, Header, Request, Response},
+};
+
+use super::appends;
+use crate::{
+    cluster::peer::handlers,
+    platform::transport::{Connection, FramesIn, FramesOut},
+    replica::ReplicaCell,
+    rpc::{
+        frames,
+        inbound::{Inbound, InboundConnection},
+        link::Local,
+        names::Names,
+    },
+};
+
+/// Maximum number of answers in the queue of one connection. When the queue is full, further answers wait until there
+/// is space.
+const QUEUED_ANSWERS: usize = 1_024;
+/// Maximum number of requests of one connection that are handled at the same time. Appends and forwarded publishes do
+/// not count.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
+
+/// What the server needs from the node.
+pub(crate) struct Server {
+    pub local: Arc<Local>,
+    pub names: Arc<Names>,
+    pub inbound: Inbound,
+    pub replica: ReplicaCell,
+    pub handlers: handlers::Handlers,
+}
+
+/// An answer that waits to be sent.
+struct Answer {
+    request: Header,
+    kind: RpcKind,
+    response: Response,
+}
+
+/// The queue for the answers of one connection. Clones share the queue.
+#[derive(Clone)]
+pub(super) struct Answers(mpsc::Sender<Answer>);
+
+impl Answers {
+    /// Queues the answer to one request, and waits while the queue is full. Returns `None` when the connection is
+    /// over.
+    pub(super) async fn send(&self, request: Header, kind: RpcKind, response: Response) -> Option<()> {
+        let answer = Answer {
+            request,
+            kind,
+            response,
+        };
+        self.0.send(answer).await.ok()
+    }
+}
+
+/// Serves one peer's connection until it ends. Returns why it ended.
+pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
+    let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
+    let writer = write_answers(connection.frames_out, queue, server.clone());
+    let reader = read_requests(connection.frames_in, Answers(answers), server);
+    tokio::select! {
+        biased;
+        reason = reader => reason,
+        reason = writer => reason,
+    }
+}
+
+async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server>) -> String {
+    let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
+    // Passes appends to the engine. Dropping the queue tells the engine that no more appends will come.
+    let mut append_queue = None;
+    let mut registered: Option<InboundConnection> = None;
+    let mut peer_frames = None;
+    loop {
+        let frame = match input.next().await {
+            None => return "the peer closed the connection".to_owned(),
+            Some(Err(error)) => return error.to_string(),
+            Some(Ok(bytes)) => match Frame::decode(bytes) {
+                Ok(frame) => frame,
+                Err(error) => {
+                    tracing::warn!(target: "rpc", "a peer sent an invalid frame, closing its connection: {error}");
+                    return error.to_string();
+                }
+            },
+        };
+        let Body::Request(request) = frame.body else {
+            return "the peer sent an answer instead of a request".to_owned();
+        };
+        let header = frame.header;
+        let kind = request.kind();
+        if let Some(reason) = refusal(&header, &request, &server) {
+            crate::observe::counters::count(&server.local.counters.rpc_refused);
+            let refused = Response::Refused(reason);
+            if answers.send(header, kind, refused).await.is_none() {
+                return "answers can no longer be sent".to_owned();
+            }
+            continue;
+        }
+        if registered
+            .as_ref()
+            .is_none_or(|registered| registered.peer != header.from)
+        {
+            registered = Some(server.inbound.register(header.from));
+        }
+        note(&header, &request, &server);
+        if let Request::Hello(hello) = &request {
+            peer_frames = Some(hello.frames);
+        }
+        // The regular comparisons repeat the note, because broken connections can make the peer look older than it is.
+        if let (Request::Hello(_) | Request::History(_), Some(frames)) = (&request, peer_frames) {
+            server.local.peer_formats.note(header.from, frames);
+        }
+        match request {
+            Request::Append(append) => {
+                let queue = append_queue
+                    .get_or_insert_with(|| appends::start(server.replica.clone(), answers.clone()));
+                if queue.send((header, append)).await.is_err() {
+                    return "appends are no longer accepted".to_owned();
+                }
+            }
+            Request::Forward(forward) => {
+                // Queue the records here, so that they stay in order. Only the wait for the result runs in a task of
+                // its own.
+                let wait = handlers::forward(&server.replica, &server.local.lamport, forward, header.traced);
+                let answers = answers.clone();
+                crate::platform::runtime::spawn(async move {
+                    let response = Response::Forward(wait.await);
+                    answers.send(header, kind, response).await;
+                });
+            }
+            request => {
+                let Ok(slot) = slots.clone().acquire_owned().await else {
+                    return "the node is stopping".to_owned();
+                };
+                let (server, answers) = (server.clone(), answers.clone());
+                crate::platform::runtime::spawn(async move {
+                    let response = server.handlers.answer(request, header.from).await;
+                    answers.send(header, kind, response).await;
+                    drop(slot);
+                });
+            }
+        }
+    }
+}
+
+/// Returns the reason to refuse a frame. `None` if the frame is accepted.
+fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String> {
+    let (cluster, own) = server.local.identity.ids();
+    if matches!(request, Request::Probe(_) | Request::Join(_) | Request::Hello(_)) {
+        return None;
+    }
+    if header.cluster.is_none() || header.cluster != cluster {
+        let name = |id: Option<wiber_protocol::ids::ClusterId>| {
+            id.map_or("no cluster".to_owned(), |id| id.to_string())
+        };
+        return Some(format!(
+            "the frame is for cluster {}, this node is in {}",
+            name(header.cluster),
+            name(cluster)
+        ));
+    }
+    if header.target != Some(own) {
+        let target = header.target.unwrap_or(RaftId(0));
+        return Some(format!("the frame is for {target}, this node is {own}"));
+    }
+    // Nodes whose logs are damaged in different places repair each other before they start.
+    if server.replica.get().is_none() && !matches!(request, Request::Entries { .. }) {
+        return Some("this node is still starting".to_owned());
+    }
+    None
+}
+
+/// Counts and traces an accepted request, and updates the Lamport clock.
+fn note(header: &Header, request: &Request, server: &Server) {
+    let local = &server.local;
+    crate::observe::counters::count(&local.counters.rpc_received);
+    match request {
+        Request::Probe(probe) => server.names.learn(header.from, &probe.name),
+        Request::Join(join) => server.names.learn(header.from, &join.member.name),
+        Request::Hello(hello) => server.names.learn(header.from, &hello.member.name),
+        Request::Append(_) | Request::Heartbeat(_) => local.trace.heard_leader(),
+        _ => {}
+    }
+    let lamport = local.lamport.observe(header.lamport);
+    if header.traced {
+        let rpc = frames::message(request.kind(), header.rpc_id, Leg::Request);
+        let peer = server.names.of(header.from);
+        local.trace.message(
+            EventKind::Receive,
+            lamport,
+            &peer,
+            rpc,
+            frames::term_of(request),
+            |event| {
+                frames::describe_request(request, &local.trace, event);
+            },
+        );
+    }
+}
+
+async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, server: Arc<Server>) -> String {
+    while let Some(answer) = queue.recv().await {
+        let mut next = Some(answer);
+        while let Some(answer) = next {
+            if let Err(error) = out.feed(prepare(answer, &server).encode()).await {
+                return error.to_string();
+            }
+            next = queue.try_recv().ok();
+        }
+        if let Err(error) = out.flush().await {
+            return error.to_string();
+        }
+    }
+    "the connection is over".to_owned()
+}
+
+fn prepare(answer: Answer, server: &Server) -> Frame {
+    let Answer {
+        request,
+        kind,
+        response,
+    } = answer;
+    let local = &server.local;
+    let header = local.header(Some(request.from), request.rpc_id, request.traced);
+    if request.traced && !matches!(response, Response::Refused(_)) {
+        let rpc = frames::message(kind, request.rpc_id, Leg::Response);
+        let peer = server.names.of(request.from);
+        local
+            .trace
+            .message(EventKind::Send, header.lamport, &peer, rpc, 0, |event| {
+                frames::describe_response(&response, event);
+            });
+    }
+    Frame {
+        header,
+        body: Body::Response(response),
+    }
+}

@@ -1,0 +1,201 @@
+//! Repairs damage in this node's log with the copies of other nodes, as in Alagappan and others, "Protocol-Aware Recovery
+//! for Consensus-Based Storage" (FAST 2018).
+//!
+//! This file repairs an open log, and [`at_start`] one that does not open. [`scrubber`] finds damage before a reader
+//! does. [`lost_tail`] handles damage that cannot be told from an interrupted write.
+
+pub(crate) mod at_start;
+pub(crate) mod copies;
+pub(crate) mod lost_tail;
+pub(crate) mod scrubber;
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, mpsc},
+    time::{Instant, sleep, timeout},
+};
+use wiber_protocol::status::StorageStatus;
+use wiber_state::mutant::{self, Mutant};
+use wiber_storage::Gap;
+
+use crate::{
+    cluster::leadership::hand_over,
+    platform::runtime,
+    replica::{Replica, leader::Leader},
+    rpc::names::Names,
+};
+
+/// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// A node that has led with a damaged log for this time hands leadership over.
+const HANDOVER_AFTER: Duration = Duration::from_secs(5);
+
+/// What `/status` shows about damage, repairs and scrubbing.
+#[derive(Default)]
+pub(crate) struct Repairs(Mutex<StorageStatus>);
+
+impl Repairs {
+    /// Returns a status in which only the fields about damage are set.
+    pub(crate) fn status(&self) -> StorageStatus {
+        self.0.lock().clone()
+    }
+
+    /// Reports damage that cannot be repaired now. Logs each text once.
+    fn wait(&self, text: &str) {
+        let before = self.0.lock().damage.replace(text.to_owned());
+        if before.as_deref() != Some(text) {
+            tracing::error!(target: "storage", "{text}");
+        }
+    }
+
+    fn end_wait(&self) {
+        self.0.lock().damage = None;
+    }
+
+    /// Reports that `gap` was filled with the entries of `source`.
+    fn repaired(&self, gap: &Gap, source: &str) {
+        self.0.lock().repairs += 1;
+        let (what, file) = (describe(&gap.entries()), gap.file().display());
+        tracing::warn!(target: "storage", "repaired {what} in {file} from {source}; check this machine's disk");
+    }
+}
+
+fn describe(entries: &Range<u64>) -> String {
+    match entries.end - entries.start {
+        0 => "the header".to_owned(),
+        1 => format!("log entry {}", entries.start),
+        _ => format!("the log entries {} to {}", entries.start, entries.end - 1),
+    }
+}
+
+/// Why a gap is not filled.
+struct Unrepaired {
+    reason: String,
+    /// Whether nothing can be committed for as long as this node leads, and the others can elect a leader without it.
+    blocks_cluster: bool,
+}
+
+impl From<String> for Unrepaired {
+    fn from(reason: String) -> Self {
+        Self {
+            reason,
+            blocks_cluster: false,
+        }
+    }
+}
+
+/// Repairs the log whenever a read or the scrubber has found damage. If this node must end, sends the reason to `fatal`.
+pub(crate) async fn run(
+    replica: Arc<Replica>,
+    repairs: Arc<Repairs>,
+    names: Arc<Names>,
+    fatal: mpsc::Sender<String>,
+) {
+    let (log, found) = (replica.log.log(), Arc::new(Notify::new()));
+    let finding = found.clone();
+    log.on_damage(Box::new(move || finding.notify_one()));
+    while !mutant::is_broken(Mutant::DamageNotRepaired) {
+        let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_PAUSE, None, false);
+        while let Some(damage) = log.damage() {
+            let Err(Unrepaired {
+                reason,
+                blocks_cluster,
+            }) = repair(&replica, &repairs).await
+            else {
+                continue;
+            };
+            repairs.wait(&format!("{damage}; {reason}"));
+            leads_since = leads(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
+            let is_due = leads_since.is_some_and(|since| since.elapsed() >= HANDOVER_AFTER);
+            // Nodes that all have this damage must not pass leadership around for ever.
+            if is_due && (blocks_cluster || !has_handed_over) {
+                has_handed_over = true;
+                // After a timeout, this node still leads.
+                drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
+                if blocks_cluster && leads(&replica) {
+                    let reason = format!(
+                        "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets \
+                         the others go on. Start this node again"
+                    );
+                    return drop(fatal.send(reason).await);
+                }
+            }
+            sleep(pause).await;
+            pause = LONGEST_PAUSE.min(2 * pause);
+        }
+        repairs.end_wait();
+        found.notified().await;
+    }
+}
+
+/// Fills the first gap of each damaged segment. Fails with the reason if it fills none of them.
+async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> {
+    let log = replica.log.log().clone();
+    let gaps = runtime::blocking(move || log.find_gaps()).await.flatten();
+    let gaps = gaps.map_err(|error| format!("it cannot be repaired: {error}; replace the disk"))?;
+    let mut failures = Vec::new();
+    for gap in &gaps {
+        failures.extend(fill(replica, repairs, gap).await.err());
+    }
+    if gaps.is_empty() {
+        // A read can fail again for a reason that a scan does not find, such as a lack of file descriptors.
+        sleep(FIRST_PAUSE).await;
+    }
+    let has_failed = failures.len() == gaps.len();
+    failures
+        .into_iter()
+        .min_by_key(|failure| !failure.blocks_cluster)
+        .filter(|_| has_failed)
+        .map_or(Ok(()), Err)
+}
+
+async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unrepaired> {
+    let Range { start, end } = gap.entries();
+    let in_memory = replica.log.log().read_hot(start, end, usize::MAX);
+    let (patch, source) = if let Some(patch) = gap.patch(&in_memory.unwrap_or_default()) {
+        (patch, "this node's memory".to_owned())
+    } else {
+        let members: Vec<_> = replica
+            .other_members()
+            .into_iter()
+            .map(|(_, member)| member)
+            .collect();
+        let found = copies::find(&replica.links, &members, Some(gap), replica.timings).await;
+        found.map_err(|answers| Unrepaired {
+            blocks_cluster: blocks_cluster(replica, gap, &answers.silent),
+            reason: answers.way_out(),
+        })?
+    };
+    match replica.log.patch(patch).await {
+        Ok(true) => {
+            repairs.repaired(gap, &source);
+            Ok(())
+        }
+        Ok(false) => Err(
+            "the repair is repeated, because the log has changed or the disk is full"
+                .to_owned()
+                .into(),
+        ),
+        Err(error) => Err(format!("the repair failed: {error}").into()),
+    }
+}
+
+/// See [`Unrepaired::blocks_cluster`]. All other members except `silent` have answered that they lack the entries.
+fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
+    let entries = gap.entries();
+    let is_stuck = replica.raft.state(|state| {
+        let others = state.voters().filter(|id| *id != replica.own);
+        let answered = others
+            .filter_map(|id| state.member(id))
+            .filter(|member| !silent.contains(&member.name));
+        answered.count() * 2 > state.voters().count() && state.commit_index() < Some(entries.start)
+    });
+    is_stuck && !entries.is_empty() && leads(replica)
+}
+
+fn leads(replica: &Replica) -> bool {
+    matches!(replica.leader(), Leader::Own { .. })
+}

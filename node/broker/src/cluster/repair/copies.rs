@@ -1,0 +1,182 @@
+//! Asks other nodes for their copies of damaged log entries, and answers their questions.
+
+use std::{ops::Range, path::PathBuf, sync::Arc};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use wiber_protocol::{
+    entry::Entry,
+    ids::LogId,
+    membership::Member,
+    rpc::{EntriesReply, REPAIR_FRAMES, Request, Response},
+};
+use wiber_storage::{Disk, Gap, LogOptions, Patch, Stamp, StoredEntry};
+
+use crate::{
+    platform::runtime,
+    raft::APPEND_BYTES,
+    replica::{Replica, leader::Leader},
+    rpc::{link::Link, links::Links},
+    timings::Timings,
+};
+
+/// What the other nodes have answered if none of them could fill a gap.
+#[derive(Default)]
+pub(super) struct Answers {
+    /// The nodes that may have a copy, but did not answer.
+    pub(super) silent: Vec<String>,
+    /// Whether a node runs a version that cannot be asked.
+    pub(super) has_older: bool,
+    /// Whether a leader has answered. It has all committed entries.
+    pub(super) has_leader: bool,
+    /// The newest entry of all nodes that have answered.
+    pub(super) last: Option<LogId>,
+    /// The node that has this entry.
+    pub(super) longest: Option<String>,
+}
+
+impl Answers {
+    /// Says what an operator can do for a running node.
+    pub(super) fn way_out(&self) -> String {
+        if self.silent.is_empty() {
+            return "no other node can send a copy. Restart this node, which then says how to go on"
+                .to_owned();
+        }
+        format!(
+            "waiting for a copy from {}. Start these nodes. If they run and report the same damage, restore a backup",
+            self.silent.join(" or ")
+        )
+    }
+}
+
+/// One node's part in a repair.
+enum Offer {
+    Patch(Box<Patch>),
+    Lacks(EntriesReply),
+    Older,
+    Silent,
+}
+
+/// Asks all `members` for the entries of `gap`. Returns the first patch that fits, and the name of its source.
+pub(super) async fn find(
+    links: &Links,
+    members: &[Member],
+    gap: Option<&Gap>,
+    timings: &Timings,
+) -> Result<(Patch, String), Answers> {
+    let asked = members.iter().map(|member| async move {
+        let offer = ask(&links.to(member), gap, timings).await;
+        (member.name.clone(), offer)
+    });
+    let (mut offers, mut answers) = (asked.collect::<FuturesUnordered<_>>(), Answers::default());
+    while let Some((name, offer)) = offers.next().await {
+        match offer {
+            Offer::Patch(patch) => return Ok((*patch, name)),
+            Offer::Lacks(reply) => {
+                answers.has_leader |= reply.leads;
+                if reply.last > answers.last {
+                    (answers.last, answers.longest) = (reply.last, Some(name));
+                }
+            }
+            Offer::Older => answers.has_older = true,
+            Offer::Silent => answers.silent.push(name),
+        }
+    }
+    answers.silent.sort();
+    Err(answers)
+}
+
+async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
+    let Some(connected) = link.connected() else {
+        return Offer::Silent;
+    };
+    let Some(hello) = connected
+        .hello
+        .as_ref()
+        .filter(|hello| hello.frames >= REPAIR_FRAMES)
+    else {
+        return Offer::Older;
+    };
+    let Range { start, end } = gap.map_or(0..0, Gap::entries);
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    loop {
+        let from = start + entries.len() as u64;
+        let request = Request::Entries { from, to: end };
+        let Ok(Response::Entries(mut reply)) = link.call(request, Some(hello.raft_id), timings.append).await
+        else {
+            return Offer::Silent;
+        };
+        for sent in std::mem::take(&mut reply.entries) {
+            bytes += sent.len() as u64;
+            // Frames have no checksum, so the entry may have been damaged on its way.
+            let Ok(entry) = Entry::decode(sent.clone()) else {
+                return Offer::Silent;
+            };
+            let LogId { term, index } = entry.log_id;
+            entries.push(StoredEntry {
+                index,
+                term,
+                bytes: sent,
+            });
+        }
+        let next = start + entries.len() as u64;
+        if next == from || next >= end || bytes > LogOptions::MAX_SEGMENT_BYTES {
+            let Some(gap) = gap.cloned() else {
+                return Offer::Lacks(reply);
+            };
+            return match runtime::blocking(move || gap.patch(&entries)).await {
+                Ok(Some(patch)) => Offer::Patch(Box::new(patch)),
+                Ok(None) => Offer::Lacks(reply),
+                Err(_) => Offer::Silent,
+            };
+        }
+    }
+}
+
+/// Answers [`Request::Entries`] from an open log. Fails if this node has the first entry and cannot read it.
+pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, String> {
+    let read = replica.log.stored(wanted.start, wanted.end, APPEND_BYTES).await;
+    // Damage in a later entry must not hide the first one.
+    let read = match read {
+        Err(_) => {
+            replica
+                .log
+                .stored(wanted.start, wanted.start.saturating_add(1), 1)
+                .await
+        }
+        read => read,
+    };
+    let mut entries = read.map_err(|error| error.to_string())?;
+    if entries.first().is_some_and(|first| first.index != wanted.start) {
+        entries.clear();
+    }
+    Ok(Response::Entries(EntriesReply {
+        leads: matches!(replica.leader(), Leader::Own { .. }),
+        last: replica.log.last(),
+        entries: entries.into_iter().map(|entry| entry.bytes).collect(),
+    }))
+}
+
+/// The files of a log that is not open, perhaps because they are damaged in another place.
+#[derive(Clone)]
+pub(crate) struct ClosedLog {
+    pub dir: PathBuf,
+    pub disk: Arc<dyn Disk>,
+}
+
+impl ClosedLog {
+    /// Answers [`Request::Entries`]. Fails without entries, because it is unknown yet whether the log lacks them.
+    pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, String> {
+        let Self { dir, disk } = self.clone();
+        let read =
+            runtime::blocking(move || wiber_storage::read_closed(&dir, stamp, &*disk, wanted, APPEND_BYTES));
+        let entries = read.await.flatten().map_err(|error| error.to_string())?;
+        if entries.is_empty() {
+            return Err("this node is still starting".to_owned());
+        }
+        Ok(Response::Entries(EntriesReply {
+            leads: false,
+            last: None,
+            entries: entries.into_iter().map(|entry| entry.bytes).collect(),
+        }))
+    }
+}

@@ -1,0 +1,90 @@
+//! Creates a group or changes its settings before a member joins.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp, GroupSettings},
+    record::Record,
+    rpc::PublishOutcome,
+};
+
+use super::JoinError;
+use crate::{
+    replica::Replica,
+    timings::COMMIT_TIMEOUT,
+    write::{PublishResult, Stamper, Submission},
+};
+
+/// If other members change a group's settings at the same time, a member tries this many times to set its own. Then it
+/// accepts the current settings.
+const MAX_CHANGES: usize = 3;
+
+/// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NewGroup {
+    pub ack_timeout: Option<Duration>,
+    pub max_deliveries: Option<u32>,
+}
+
+impl NewGroup {
+    fn apply_to(self, settings: GroupSettings) -> GroupSettings {
+        let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        GroupSettings {
+            ack_timeout_ms: self.ack_timeout.map_or(settings.ack_timeout_ms, millis),
+            max_deliveries: self.max_deliveries.unwrap_or(settings.max_deliveries),
+        }
+    }
+}
+
+/// Creates a group that starts at `next_offset`. If the group exists, changes its settings to `requested` instead. This
+/// node must be the leader of `term`.
+pub(crate) async fn open(
+    replica: &Replica,
+    stamper: &Stamper,
+    term: u64,
+    (topic, group): (&str, &str),
+    next_offset: u64,
+    requested: NewGroup,
+) -> Result<(), JoinError> {
+    for _ in 0..MAX_CHANGES {
+        let found = replica
+            .state
+            .read()
+            .groups
+            .get(topic, group)
+            .map(|group| group.settings);
+        let action = match found {
+            None => GroupAction::Create {
+                next_offset,
+                settings: requested.apply_to(GroupSettings::default()),
+            },
+            Some(settings) if requested.apply_to(settings) == settings => return Ok(()),
+            Some(settings) => GroupAction::Configure {
+                settings: requested.apply_to(settings),
+            },
+        };
+        let op = GroupOp {
+            group: group.to_owned(),
+            action,
+        };
+        let record = stamper.group_op(&stamper.moment(), Arc::from(topic), op);
+        let decided = timeout(COMMIT_TIMEOUT, decide(replica, term, record)).await;
+        if decided.unwrap_or(Err(JoinError::Unknown))? == PublishOutcome::TooManyGroups {
+            return Err(JoinError::TooManyGroups);
+        }
+        // Another member may have changed or deleted the group, so check it again.
+    }
+    Ok(())
+}
+
+async fn decide(replica: &Replica, term: u64, record: Record) -> Result<PublishOutcome, JoinError> {
+    let (submission, result) = Submission::new(term, vec![record]);
+    replica.publisher.lead(submission).await;
+    match result.await {
+        Ok(PublishResult::Committed(outcomes)) => outcomes.first().copied().ok_or(JoinError::Unknown),
+        Ok(PublishResult::NotLeader) => Err(JoinError::NotLeader),
+        Ok(PublishResult::NoRoom) => Err(JoinError::NoRoom),
+        _ => Err(JoinError::Unknown),
+    }
+}

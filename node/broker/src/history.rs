@@ -1,0 +1,242 @@
+//! Compares the committed log of this node with those of the other members.
+//!
+//! The problem: a data folder that was restored from an old copy has forgotten entries and votes. Two such nodes can
+//! elect a leader and commit other entries in place of those that a third node has already committed. The Raft engine
+//! never notices this, because it assumes that committed entries are the same everywhere. The log ids do not tell the
+//! difference either: both histories may contain the same term and index with different contents.
+//!
+//! The method: [`crate::cluster::divergence::monitor`] asks each member for a hash over its committed log, once for each connection and then
+//! regularly. Until the answer is there, no message of the Raft engine is sent to the member. If the histories differ,
+//! none is ever sent or accepted, so neither node overwrites the other's entries. [`standing`] decides which side of
+//! such a conflict goes on: only the side that a majority supports.
+//!
+//! Retention deletes entries that another node may still have to compare. [`deleted`] remembers what is needed for that.
+
+mod answer;
+pub(crate) mod compare;
+pub(crate) mod deleted;
+pub(crate) mod standing;
+
+use std::{collections::BTreeMap, io, sync::Arc};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use wiber_protocol::ids::{LogId, RaftId};
+use wiber_state::mutant::{self, Mutant};
+
+use self::{deleted::DeletedEntries, standing::Standing};
+use crate::{
+    platform::runtime,
+    raft::{LogStore, PeerCheck},
+    rpc::{
+        link::{Connected, Link, LinkError, Presence},
+        names::Names,
+    },
+};
+
+/// The result of the last comparison with one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Comparison {
+    /// The connection on which the logs were compared, see [`Connected::number`].
+    pub(crate) connection: u64,
+    /// The last entry that the member had committed.
+    pub(crate) committed: Option<LogId>,
+    pub(crate) agreement: Agreement,
+}
+
+/// Whether two committed logs are the same, as far as both nodes have committed them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Agreement {
+    /// The logs are the same up to the entry `up_to`. `None` if they have no common entry that could be compared.
+    Same { up_to: Option<u64> },
+    /// The logs differ. `from` is the first entry that is known to differ.
+    Differs { from: u64 },
+}
+
+/// What this node knows about the committed logs of the other members.
+pub(crate) struct Histories {
+    pub(crate) log: LogStore,
+    pub(crate) deleted: Arc<DeletedEntries>,
+    pub(crate) names: Arc<Names>,
+    pub(crate) compared: watch::Sender<BTreeMap<RaftId, Comparison>>,
+    /// The newest entry that a leader has reported as committed, and this leader.
+    pub(crate) reported: Mutex<Option<(LogId, RaftId)>>,
+    /// `None` if no voter has another history.
+    pub(crate) conclusion: RwLock<Option<Conclusion>>,
+}
+
+/// What follows from a conflict between the members' committed logs.
+pub(crate) struct Conclusion {
+    pub(crate) standing: Standing,
+    /// What differs, what only this node has, and what to do.
+    pub(crate) text: String,
+}
+
+impl Conclusion {
+    pub(crate) fn is_outvoted(&self) -> bool {
+        matches!(self.standing, Standing::Outvoted(_))
+    }
+}
+
+impl Histories {
+    pub(crate) fn new(log: LogStore, deleted: DeletedEntries, names: Arc<Names>) -> Self {
+        Self {
+            log,
+            deleted: Arc::new(deleted),
+            names,
+            compared: watch::Sender::new(BTreeMap::new()),
+            reported: Mutex::new(None),
+            conclusion: RwLock::default(),
+        }
+    }
+
+    /// Returns a text about members with another history, if this node goes on without them.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let conclusion = self.conclusion.read();
+        let goes_on = |conclusion: &&Conclusion| matches!(conclusion.standing, Standing::Supported(_));
+        conclusion
+            .as_ref()
+            .filter(goes_on)
+            .map(|conclusion| conclusion.text.clone())
+    }
+
+    /// Returns whether this node may send messages to the peer. `None` if the logs were not compared on the link's
+    /// current connection yet.
+    fn decided(&self, link: &Link, peer: RaftId) -> Option<Result<(), LinkError>> {
+        let Some(connected) = link.connected() else {
+            return self.refusal(peer).map(|reason| Err(link.refused(reason)));
+        };
+        let found = self.compared.borrow().get(&peer).copied();
+        let found = found.filter(|found| found.connection == connected.number)?;
+        let reason = self.objection(&found, peer);
+        Some(reason.map_or(Ok(()), |reason| Err(link.refused(reason))))
+    }
+
+    /// Returns why this node must not lead the peer.
+    fn objection(&self, found: &Comparison, peer: RaftId) -> Option<String> {
+        if let Some(reason) = self.refusal(peer) {
+            return Some(reason);
+        }
+        let ahead = found.committed.filter(|committed| !self.log.has(*committed))?;
+        Some(self.lacks(ahead, peer))
+    }
+
+    pub(crate) fn lacks(&self, entry: LogId, member: RaftId) -> String {
+        let (name, index) = (self.names.of(member), entry.index);
+        format!("{name} has committed log entry {index}, which this node lacks")
+    }
+
+    /// Returns whether this node may become the leader: it lacks no committed entry, and a majority can have its history.
+    pub(crate) fn may_lead(&self) -> bool {
+        let conclusion = self.conclusion.read();
+        !conclusion.as_ref().is_some_and(Conclusion::is_outvoted) && self.missing().is_none()
+    }
+
+    /// Returns whether a candidate whose last entry is `last` lacks a committed entry that this node knows of, or may
+    /// lack one that this node has acknowledged and lost.
+    pub(crate) fn outranks(&self, last: Option<LogId>) -> bool {
+        self.known_committed().map(|(entry, _)| entry) > last || self.log.bound().is_above(last)
+    }
+
+    /// Stores that the committed entry `from` of this node contradicts an append of `peer`. Returns whether this is new.
+    pub(crate) fn note_conflict(&self, peer: RaftId, from: u64) -> bool {
+        let agreement = Agreement::Differs { from };
+        self.compared.send_if_modified(|compared| {
+            let found = compared.entry(peer).or_insert(Comparison {
+                connection: 0,
+                committed: None,
+                agreement: Agreement::Same { up_to: None },
+            });
+            let is_new = !matches!(found.agreement, Agreement::Differs { .. });
+            if is_new {
+                found.agreement = agreement;
+            }
+            is_new
+        })
+    }
+
+    /// Stores the last committed entry that `leader` has reported.
+    pub(crate) fn note_committed(&self, committed: Option<LogId>, leader: RaftId) {
+        let mut reported = self.reported.lock();
+        *reported = committed.map(|entry| (entry, leader)).max(*reported);
+    }
+
+    /// Saves what other nodes need to compare the log entries up to `last` after retention has deleted them.
+    pub(crate) async fn prepare_deletion(&self, last: u64) -> io::Result<()> {
+        let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
+        runtime::blocking(move || deleted.keep(&log, last)).await?
+    }
+
+    /// Returns the newest entry that is committed on any member, as far as this node knows, and that member. Members with
+    /// another history do not count.
+    pub(crate) fn known_committed(&self) -> Option<(LogId, RaftId)> {
+        if mutant::is_broken(Mutant::HistoriesNotCompared) {
+            return None;
+        }
+        let compared = self.compared.borrow();
+        let same = compared
+            .iter()
+            .filter(|(_, found)| matches!(found.agreement, Agreement::Same { .. }));
+        let newest = same.filter_map(|(id, found)| Some((found.committed?, *id))).max();
+        newest.max(*self.reported.lock())
+    }
+}
+
+impl PeerCheck for Histories {
+    /// Waits until the logs are compared on the current connection. Returns an error if they differ, or if the peer has
+    /// committed an entry that this node lacks.
+    async fn admit(&self, link: &Link, peer: RaftId) -> Result<(), LinkError> {
+        if let Some(decided) = self.decided(link, peer) {
+            return decided;
+        }
+        let mut presence = link.presence();
+        let mut compared = self.compared.subscribe();
+        loop {
+            // Mark both as seen before the check, so that no later change is missed.
+            let is_refused = *presence.borrow_and_update() == Presence::Refused;
+            compared.mark_unchanged();
+            if let Some(decided) = self.decided(link, peer) {
+                return decided;
+            }
+            if is_refused {
+                return Err(LinkError::NotConnected(self.names.of(peer)));
+            }
+            tokio::select! {
+                biased;
+                // The senders live as long as this node and the link, so the waits cannot fail.
+                _ = compared.changed() => {}
+                _ = presence.changed() => {}
+            }
+        }
+    }
+
+    /// While no majority shows which history is right, nodes with the same history continue to work together: the
+    /// members whose logs fit both histories then decide.
+    fn refusal(&self, peer: RaftId) -> Option<String> {
+        if let Some(conclusion) = &*self.conclusion.read()
+            && conclusion.is_outvoted()
+        {
+            return Some(conclusion.text.clone());
+        }
+        match self.compared.borrow().get(&peer)?.agreement {
+            Agreement::Differs { from } => Some(format!(
+                "the committed logs of the two nodes differ from entry {from} on"
+            )),
+            Agreement::Same { .. } => None,
+        }
+    }
+
+    /// A leader that lacks a committed entry would overwrite it. In a cluster without lost data, such a node could not win an election anyway.
+    fn missing(&self) -> Option<String> {
+        if self.log.tail_in_doubt().is_some() {
+            return Some("this node may have lost the last entries of its log".to_owned());
+        }
+        let (entry, member) = self.known_committed()?;
+        (!self.log.has(entry)).then(|| self.lacks(entry, member))
+    }
+}
+
+/// Returns whether the connected peer can compare histories. Released nodes close a connection on which they are asked.
+pub(crate) fn can_compare(connected: &Connected) -> bool {
+    connected.frames() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
+}

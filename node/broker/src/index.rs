@@ -1,0 +1,395 @@
+//! The index on disk: a snapshot of the state, and one file for each segment of later log entries.
+//!
+//! The snapshot contains the state at the *retention cut*, which is the newest log entry that retention deleted.
+//!
+//! A damaged segment is rebuilt from the log. A damaged snapshot cannot be rebuilt, because its log entries are
+//! deleted.
+//!
+//! A segment is written only after its log entries are flushed. So the index never reaches beyond the end of the log.
+
+mod cut_file;
+mod file;
+mod open;
+mod rebuild;
+mod room;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use wiber_protocol::{codec::DecodeError, ids::LogId};
+use wiber_storage::{Disk, DiskFile, Log, Stamp};
+
+pub(crate) use open::{Opened, open};
+pub(crate) use writer::IndexWriter;
+
+use wiber_folder::{
+    atomic_file::{Temporary, at, replace, sync_dir},
+    data_dir::CUT,
+};
+use wiber_state::{
+    Checkpoint, Remembered, SealedSegment, SegmentTables, Snapshot, StateLimits, Tables, WindowLimits,
+};
+
+/// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
+const CACHED_SEGMENTS: usize = 8;
+const SEGMENT_SUFFIX: &str = ".part";
+
+/// The reason why an index file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Damage {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Bad(#[from] DecodeError),
+    #[error("the index segment belongs to another cluster or Raft group")]
+    Foreign,
+    #[error("the file name is wrong: the index segment in the file begins at entry {0}")]
+    Misnamed(u64),
+}
+
+/// The index files in one directory. The lock `writing` allows only one writer at a time.
+pub(crate) struct Index {
+    dir: PathBuf,
+    disk: Arc<dyn Disk>,
+    stamp: Stamp,
+    limits: StateLimits,
+    /// The log that damaged segments are rebuilt from.
+    log: Log,
+    writing: Mutex<Written>,
+    /// The disk space that the next snapshot may need, in bytes.
+    expected_bytes: watch::Sender<u64>,
+    /// The size of the newest checkpoint that was encoded.
+    checkpoint_bytes: AtomicU64,
+    /// The checkpoint of the snapshot on disk, if it is known.
+    cut_checkpoint: Mutex<Option<Checkpoint>>,
+    /// Whether the [`IndexWriter`] is paused because the disk is full.
+    is_disk_full: AtomicBool,
+    /// Whether the disk had no space for the last snapshot that the leader sent.
+    is_snapshot_refused: AtomicBool,
+    /// The segments whose tables are cached, each with its first log index. The most recently read segment is last.
+    cached: Mutex<Vec<(u64, Tables)>>,
+}
+
+/// The snapshot on disk, and the disk space that is reserved for the next one.
+#[derive(Default)]
+struct Written {
+    /// The last log index that the snapshot on disk covers. `None` if there is no snapshot.
+    cut: Option<u64>,
+    /// The disk space reserved for the next snapshot, in bytes. This value never falls.
+    reserved_bytes: u64,
+}
+
+impl Index {
+    /// Writes a sealed segment to disk and flushes it. Does nothing if the snapshot on disk already covers the segment.
+    pub(crate) fn save(&self, segment: &SealedSegment) -> io::Result<()> {
+        let mut written = self.writing.lock();
+        if written.cut.is_some_and(|cut| segment.meta.first_index <= cut) {
+            return Ok(());
+        }
+        // Reserve space for retention's next snapshot first, because this segment may fill the disk.
+        let snapshot_bytes = segment.snapshot_bytes();
+        self.checkpoint_bytes
+            .store(snapshot_bytes - segment.bytes_after_checkpoint, Relaxed);
+        self.reserve_if_possible(&mut written, snapshot_bytes)?;
+        self.write(segment)
+    }
+
+    fn write(&self, segment: &SealedSegment) -> io::Result<()> {
+        let path = self.dir.join(segment_file_name(segment.meta.first_index));
+        replace(
+            &*self.disk,
+            &path,
+            &file::encode(segment, self.stamp),
+            Temporary::Anew,
+        )
+    }
+
+    /// Replaces all segments up to the log entry `at` with one snapshot. `at` must be the last entry of a segment.
+    /// `unsaved` contains those of the segments that are not on disk yet.
+    pub(crate) fn cut(
+        &self,
+        at: LogId,
+        cut_entry: Option<u64>,
+        unsaved: &[Arc<SealedSegment>],
+    ) -> io::Result<()> {
+        let mut written = self.writing.lock();
+        if written.cut.is_none_or(|cut| cut < at.index) {
+            let snapshot = self.state_before(at.index + 1, unsaved)?.at_cut(cut_entry);
+            self.write_cut(&mut written, &snapshot)?;
+        }
+        self.delete_segments(at.index)?;
+        self.renew_reservation(&mut written)
+    }
+
+    /// Replaces all index files with a snapshot from another node.
+    pub(crate) fn install(&self, snapshot: &Snapshot) -> io::Result<()> {
+        let mut written = self.writing.lock();
+        self.write_cut(&mut written, snapshot)?;
+        self.delete_segments(u64::MAX)?;
+        self.renew_reservation(&mut written)
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// Returns the tables of a sealed segment. Blocks if they must be read from the segment's file.
+    pub(crate) fn tables_of(&self, sealed: SegmentTables) -> io::Result<Tables> {
+        sealed.unsaved.map_or_else(|| self.tables(sealed.segment), Ok)
+    }
+
+    /// Returns the tables of the saved segment that starts at the log index `segment`. Rebuilds a missing or damaged
+    /// file. Fails with `NotFound` if retention deleted the segment. Blocks the thread while it reads the disk.
+    pub(crate) fn tables(&self, segment: u64) -> io::Result<Tables> {
+        let mut cached = self.cached.lock();
+        if let Some(at) = cached.iter().position(|(first, _)| *first == segment) {
+            let found = cached.remove(at);
+            let tables = found.1.clone();
+            cached.push(found);
+            return Ok(tables);
+        }
+        drop(cached);
+        let tables = match self.read_segment(segment, |header, file| header.tables(file)) {
+            Err(error) if needs_rebuild(&error) => {
+                let written = self.writing.lock();
+                if written.cut.is_some_and(|cut| segment <= cut) {
+                    return Err(not_found(format!(
+                        "retention deleted the index segment that begins at entry {segment}"
+                    )));
+                }
+                self.read_or_rebuild(segment, |header, file| header.tables(file))?
+            }
+            other => other?,
+        };
+        let mut cached = self.cached.lock();
+        if cached.len() >= CACHED_SEGMENTS {
+            cached.remove(0);
+        }
+        cached.push((segment, tables.clone()));
+        Ok(tables)
+    }
+
+    /// Returns the state before the log entry `first`, which must be the first entry of a segment.
+    fn state_before(&self, first: u64, unsaved: &[Arc<SealedSegment>]) -> io::Result<Snapshot> {
+        let mut before = self.snapshot()?;
+        let segments = self.segments_up_to(before.as_ref(), first, unsaved)?;
+        let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
+        let Some(&newest) = segments.last() else {
+            return Ok(before.unwrap_or_default());
+        };
+        let mut deltas = before
+            .as_mut()
+            .map(|cut| std::mem::take(&mut cut.deltas))
+            .unwrap_or_default();
+        for first in &segments {
+            deltas.push(match in_memory(*first) {
+                Some(segment) => segment.delta.clone(),
+                None => self.read_or_rebuild(*first, |header, file| header.delta(file))?.1,
+            });
+        }
+        let checkpoint = match in_memory(newest) {
+            Some(segment) => segment.after.clone(),
+            None => self.read_or_rebuild(newest, |header, file| header.checkpoint(file))?,
+        };
+        let ids_of = |first| match in_memory(first) {
+            Some(segment) => Ok(segment.ids.clone()),
+            None => self.ids_of(first),
+        };
+        let ids = remembered_ids(self.limits.window, checkpoint.clock_ms, &segments, ids_of, before)?;
+        Ok(Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        })
+    }
+
+    /// Returns the first log index of each segment between the retention cut and the log index `end`. Rebuilds missing
+    /// and damaged segment files. Fails if `end` is inside a segment. The caller must hold the lock `writing`.
+    fn segments_up_to(
+        &self,
+        cut: Option<&Snapshot>,
+        end: u64,
+        unsaved: &[Arc<SealedSegment>],
+    ) -> io::Result<Vec<u64>> {
+        let mut firsts = Vec::new();
+        let mut next = cut
+            .and_then(|cut| cut.checkpoint.applied)
+            .map_or(0, |cut| cut.index + 1);
+        while next < end {
+            firsts.push(next);
+            let in_memory = unsaved.iter().find(|segment| segment.meta.first_index == next);
+            let last = match in_memory {
+                Some(segment) => segment.meta.last,
+                None => self.read_or_rebuild(next, |header, _| Ok(header.meta.last))?,
+            };
+            next = last.index + 1;
+        }
+        if next == end {
+            Ok(firsts)
+        } else {
+            Err(no_segment_ends_before(end))
+        }
+    }
+
+    fn ids_of(&self, segment: u64) -> io::Result<Vec<Remembered>> {
+        self.read_or_rebuild(segment, |header, file| header.ids(file))
+    }
+
+    fn read_segment<T>(
+        &self,
+        first: u64,
+        read: impl Fn(&file::Header, &dyn DiskFile) -> Result<T, Damage>,
+    ) -> io::Result<T> {
+        let path = self.dir.join(segment_file_name(first));
+        let file = self.disk.open(&path).map_err(|e| at(&path, "cannot open", &e))?;
+        file::read_header(&*file, self.stamp)
+            .and_then(|header| match header.meta.first_index {
+                found if found != first => Err(Damage::Misnamed(found)),
+                _ => read(&header, &*file),
+            })
+            .map_err(|damage| damaged(&path, &damage))
+    }
+
+    /// Reads from a segment's file. If the file is missing or damaged, rebuilds it first. The caller must hold the lock
+    /// `writing`.
+    fn read_or_rebuild<T>(
+        &self,
+        first: u64,
+        read: impl Fn(&file::Header, &dyn DiskFile) -> Result<T, Damage>,
+    ) -> io::Result<T> {
+        match self.read_segment(first, &read) {
+            Err(error) if needs_rebuild(&error) => {
+                tracing::warn!(target: "storage", "rebuilding an index segment: {error}");
+                self.rebuild(first)?;
+                self.read_segment(first, read)
+            }
+            other => other,
+        }
+    }
+
+    /// Returns the first log index of each segment that has a file, in ascending order.
+    fn saved_segments(&self) -> io::Result<Vec<u64>> {
+        let names = self.disk.list(&self.dir);
+        let names = names.map_err(|e| at(&self.dir, "cannot list", &e))?;
+        let mut firsts: Vec<u64> = names
+            .iter()
+            .filter_map(|name| first_index_in_name(name))
+            .collect();
+        firsts.sort_unstable();
+        Ok(firsts)
+    }
+
+    /// Deletes the files of all segments that begin at or before `log_index`.
+    fn delete_segments(&self, log_index: u64) -> io::Result<()> {
+        let firsts = self.saved_segments()?;
+        self.remove(firsts.into_iter().filter(|first| *first <= log_index))
+    }
+
+    fn remove(&self, firsts: impl Iterator<Item = u64>) -> io::Result<()> {
+        let mut removed = false;
+        for first in firsts {
+            let path = self.dir.join(segment_file_name(first));
+            self.disk
+                .unlink(&path)
+                .map_err(|e| at(&path, "cannot delete", &e))?;
+            self.cached.lock().retain(|(cached, _)| *cached != first);
+            removed = true;
+        }
+        if removed {
+            sync_dir(&*self.disk, &self.dir)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Writes the snapshot into the disk space that is reserved for it.
+    fn write_cut(&self, written: &mut Written, snapshot: &Snapshot) -> io::Result<()> {
+        let bytes = snapshot.encode().map_err(invalid)?;
+        self.reserve_for_snapshot(written, bytes.len() as u64)?;
+        let replaced = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept);
+        if let Err(error) = replaced {
+            // The failed write may have left a partial file in the reserved disk space.
+            self.reset_reservation(written)?;
+            return Err(error);
+        }
+        *self.cut_checkpoint.lock() = Some(snapshot.checkpoint.clone());
+        written.cut = snapshot.checkpoint.applied.map(|at| at.index);
+        Ok(())
+    }
+
+    fn cut_path(&self) -> PathBuf {
+        self.dir.join(CUT)
+    }
+}
+
+/// Collects the message ids that a node must remember to recognize duplicates, oldest first.
+///
+/// `before` is the snapshot before the first segment. `clock_ms` is the replicated clock at the end of the last
+/// segment.
+fn remembered_ids(
+    window: WindowLimits,
+    clock_ms: u64,
+    segments: &[u64],
+    ids_of: impl Fn(u64) -> io::Result<Vec<Remembered>>,
+    before: Option<Snapshot>,
+) -> io::Result<Vec<Remembered>> {
+    let mut newest_first: Vec<Remembered> = Vec::new();
+    let of_segments = segments.iter().rev().map(|first| ids_of(*first));
+    let of_snapshot = before.map(|cut| Ok(cut.ids));
+    for ids in of_segments.chain(of_snapshot) {
+        for id in ids?.into_iter().rev() {
+            if id.is_expired(window.age_ms, clock_ms) || newest_first.len() == window.ids {
+                newest_first.reverse();
+                return Ok(newest_first);
+            }
+            newest_first.push(id);
+        }
+    }
+    newest_first.reverse();
+    Ok(newest_first)
+}
+
+/// Returns whether the error means that a segment's file is missing or damaged, so that the segment must be rebuilt.
+fn needs_rebuild(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
+}
+
+fn no_segment_ends_before(end: u64) -> io::Error {
+    not_found(format!("no index segment ends right before entry {end}"))
+}
+
+fn invalid(error: DecodeError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+fn not_found(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, text)
+}
+
+fn segment_file_name(first_index: u64) -> String {
+    format!("{first_index:020}{SEGMENT_SUFFIX}")
+}
+
+fn first_index_in_name(name: &str) -> Option<u64> {
+    let digits = name.strip_suffix(SEGMENT_SUFFIX)?;
+    let first = digits.parse().ok()?;
+    (segment_file_name(first) == name).then_some(first)
+}
+
+fn damaged(path: &Path, damage: &Damage) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{}: {damage}", path.display()),
+    )
+}

@@ -1,0 +1,126 @@
+//! Reserves disk space for the next snapshot, and limits the unsaved index segments in memory.
+//!
+//! Retention must write a snapshot before it can free disk space. A temporary file reserves the space for this snapshot
+//! in advance, so that retention works even on a full disk. The message ids in a snapshot take up to 40 MB.
+//!
+//! The reservation stays ahead of the state, because the log still accepts records when the disk has no free space left.
+//!
+//! After a restart, the old temporary file is deleted and not reused. A power failure during a rename may have left it
+//! as a second name of the current snapshot.
+
+use std::{io, sync::atomic::Ordering::Relaxed};
+
+use wiber_folder::atomic_file::{at, is_full, temporary};
+use wiber_state::{SealedSegment, State};
+
+use super::{Index, Written};
+
+/// If more jobs than this wait for the [`super::IndexWriter`], the node stops applying log entries. On a full disk,
+/// [`MAX_UNSAVED_BYTES`] applies instead.
+const MAX_JOBS: usize = 4;
+
+/// If the disk is full and the unsaved index segments in memory exceed this size in bytes, the node stops applying log
+/// entries.
+///
+/// A node that starts with a full disk can thus index about 10 GiB of log, or 600 MiB if the records are tiny. If its
+/// log is longer, the node cannot answer reads.
+const MAX_UNSAVED_BYTES: usize = 512 << 20;
+
+impl Index {
+    /// Reserves disk space for a snapshot of `size_bytes`, so that [`Index::install`] does not fail on a full disk.
+    pub(crate) fn make_room(&self, size_bytes: u64) -> io::Result<()> {
+        let reserved = self.reserve_for_snapshot(&mut self.writing.lock(), size_bytes);
+        self.is_snapshot_refused.store(reserved.is_err(), Relaxed);
+        reserved
+    }
+
+    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it.
+    pub(crate) fn expect(&self, state: &State) {
+        let needed_bytes = self.checkpoint_bytes.load(Relaxed) + state.bytes_after_checkpoint();
+        let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
+        self.expected_bytes.send_if_modified(|expected_bytes| {
+            let is_short = *expected_bytes < needed_bytes + ahead_bytes / 4 * 3;
+            if is_short {
+                *expected_bytes = needed_bytes + ahead_bytes;
+            }
+            is_short
+        });
+    }
+
+    /// Reserves the space that [`Self::expect`] has asked for. Fails on a full disk.
+    pub(super) fn reserve_expected(&self) -> io::Result<()> {
+        let expected_bytes = *self.expected_bytes.borrow();
+        self.reserve_for_snapshot(&mut self.writing.lock(), expected_bytes)
+    }
+
+    /// Returns whether the disk had no space for the last snapshot that the leader sent. The log may still have space.
+    pub(crate) fn is_snapshot_refused(&self) -> bool {
+        self.is_snapshot_refused.load(Relaxed)
+    }
+
+    /// Reserves at least `size_bytes` bytes of disk space for the next snapshot. If the disk is full, the call fails
+    /// and the earlier reservation stays.
+    pub(super) fn reserve_for_snapshot(&self, written: &mut Written, size_bytes: u64) -> io::Result<()> {
+        let path = temporary(&self.cut_path());
+        let file = match self.disk.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&path),
+            opened => opened,
+        };
+        let file = file.map_err(|e| at(&path, "cannot create", &e))?;
+        let wanted = size_bytes.max(written.reserved_bytes);
+        let Err(mut error) = file.reserve(wanted) else {
+            written.reserved_bytes = wanted;
+            return Ok(());
+        };
+        self.reset_reservation(written)?;
+        // The previous snapshot has used the reservation up. A full disk may still have space for a smaller one.
+        if size_bytes < wanted && is_full(&error) {
+            match file.reserve(size_bytes) {
+                Ok(()) => return Ok(()),
+                Err(again) => error = again,
+            }
+        }
+        Err(at(&path, "cannot reserve disk space for", &error))
+    }
+
+    /// Like [`Self::reserve_for_snapshot`], but returns `Ok` if the disk is full, because the callers try again later.
+    pub(super) fn reserve_if_possible(&self, written: &mut Written, size_bytes: u64) -> io::Result<()> {
+        match self.reserve_for_snapshot(written, size_bytes) {
+            Err(error) if !is_full(&error) => Err(error),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
+    pub(super) fn renew_reservation(&self, written: &mut Written) -> io::Result<()> {
+        self.expected_bytes.send_modify(|_| {});
+        self.reserve_if_possible(written, 0)
+    }
+
+    /// Restores the reservation after a snapshot or a larger reservation has failed: empties the temporary file and
+    /// reserves its previous size again.
+    pub(super) fn reset_reservation(&self, written: &Written) -> io::Result<()> {
+        let path = temporary(&self.cut_path());
+        let again = || {
+            let file = self.disk.open(&path)?;
+            file.set_len(0)?;
+            file.reserve(written.reserved_bytes)
+        };
+        match again() {
+            Err(error) if error.kind() != io::ErrorKind::NotFound && !is_full(&error) => {
+                Err(at(&path, "cannot release disk space of", &error))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns whether the node may apply more log entries now. If not, it must wait for the index writer.
+    pub(crate) fn may_go_on(&self, state: &State) -> bool {
+        state.jobs().0 <= MAX_JOBS
+            || self.is_disk_full.load(Relaxed) && unsaved_bytes(state) <= MAX_UNSAVED_BYTES
+    }
+}
+
+fn unsaved_bytes(state: &State) -> usize {
+    state.unsaved().map(SealedSegment::size_bytes).sum()
+}

@@ -1,0 +1,38 @@
+//! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. Start at [`Broker`].
+//! `ARCHITECTURE.md` describes the path of a message through these modules.
+
+#![allow(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a method of `RaftState` does not fit a closure that takes any lifetime"
+)]
+
+mod applied;
+mod broker;
+pub mod budget;
+pub mod clock;
+mod cluster;
+pub mod delivery;
+mod history;
+mod index;
+pub mod observe;
+pub mod platform;
+mod raft;
+pub mod read;
+mod replica;
+pub mod report;
+pub mod rights;
+mod rpc;
+mod timings;
+mod upkeep;
+pub mod write;
+
+pub use self::{
+    applied::deliveries::{Deliveries, Mailbox},
+    broker::{Broker, GroupRefusal, Joining, NO_LEADER, NOT_LOADED, Peer, Pending, Route, Start, Write},
+    cluster::{
+        membership::operator::{ChangeError, Operator},
+        new_cluster,
+    },
+    replica::{Replica, leader::Leader},
+    timings::Timings,
+};

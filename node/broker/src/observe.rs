@@ -1,0 +1,5 @@
+//! What a node counts and records while it works.
+
+pub mod counters;
+pub(crate) mod rates;
+pub mod trace;

@@ -1,0 +1,79 @@
+//! What a node counts, for `/metrics` and `/status`.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use wiber_protocol::status::Activity;
+use wiber_telemetry::metrics::Histogram;
+
+/// The counters since the process started. All of them only rise, except for those of open connections and waiting output.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// The number of committed records that clients published on this node.
+    pub publishes: AtomicU64,
+    /// The number of publishes that repeated an earlier record with the same id. They were answered with the offset of
+    /// that record.
+    pub duplicates: AtomicU64,
+    /// The number of publishes that were refused because an earlier record has the same id and different content.
+    pub conflicts: AtomicU64,
+    /// The number of records that this node forwarded to the leader and for which the leader returned a result.
+    pub forwarded: AtomicU64,
+    /// The number of publishes without a known result: they timed out, or the leader was lost.
+    pub timeouts: AtomicU64,
+    /// The number of records written to subscribers and to members of consumer groups.
+    pub delivered: AtomicU64,
+    pub connections_open: AtomicU64,
+    pub connections_total: AtomicU64,
+    /// The memory of the output that waits for the clients of all ports.
+    pub output_bytes: AtomicUsize,
+    /// The number of clients of all ports that were disconnected because they read too slowly.
+    pub slow_clients: AtomicU64,
+    /// The number of RPC frames accepted from other nodes.
+    pub rpc_received: AtomicU64,
+    /// The number of refused RPC requests: they were for another cluster or Raft id, or this node was still starting.
+    pub rpc_refused: AtomicU64,
+    /// The number of elections in which this node was a candidate.
+    pub elections_started: AtomicU64,
+    /// The number of times that this node noticed a new leader.
+    pub leader_changes: AtomicU64,
+    /// How often this node suspected a silent leader to have failed, before the election timeout had passed.
+    pub leaders_suspected: AtomicU64,
+    pub nats_connections_open: AtomicU64,
+    /// The number of messages that NATS clients published on this node.
+    pub nats_messages: AtomicU64,
+    /// The number of NATS messages that were dropped: the connection to another node was closed or too slow, or a
+    /// queue group had no member left.
+    pub nats_dropped: AtomicU64,
+    /// The number of NATS clients that were disconnected because they read too slowly.
+    pub nats_slow_consumers: AtomicU64,
+    /// The messages of streams that were sent to NATS clients.
+    pub nats_deliveries: AtomicU64,
+    /// For each record of this node's clients, the time until it was committed or timed out.
+    pub publish_times: Histogram,
+    /// For each batch that this node proposed, the time until it was applied.
+    pub commit_times: Histogram,
+    pub flush_times: Histogram,
+}
+
+impl Counters {
+    pub(crate) fn activity(&self) -> Activity {
+        Activity {
+            flushes: self.flush_times.total(),
+            publishes: self.publish_times.total(),
+            delivered: self.delivered.load(Relaxed),
+            clients: self.connections_open.load(Relaxed),
+        }
+    }
+}
+
+pub fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Relaxed);
+}
+
+pub fn count_many(counter: &AtomicU64, many: usize) {
+    counter.fetch_add(many as u64, Relaxed);
+}
+
+/// Subtracts 1 from `counter`, which must count things that are open now, such as [`Counters::connections_open`].
+pub fn uncount(counter: &AtomicU64) {
+    counter.fetch_sub(1, Relaxed);
+}

@@ -1,0 +1,77 @@
+//! Followed publishes: the publishes of which every node traces every step, whatever the load.
+//!
+//! The node that receives a publish decides. A follower tells the leader by tracing the forward RPC. The leader tells
+//! all nodes with a flag in the log entry.
+
+use std::ops::RangeInclusive;
+
+use wiber_protocol::{
+    event::{EventKind, RpcKind, TraceEvent},
+    rpc::PublishOutcome,
+};
+
+use super::Trace;
+
+/// Maximum number of followed entries that a node remembers. Later events of older entries are sampled like any other.
+const FOLLOWED_ENTRIES: usize = 256;
+
+impl Trace {
+    /// Decides whether the next submission of a client is followed.
+    pub fn follow_submission(&self) -> bool {
+        self.0.permits.follow(self.monotonic_us())
+    }
+
+    /// Remembers that the entry at `index` is followed. Forgets later entries, which this one has replaced.
+    pub(crate) fn follow_entry(&self, index: u64) {
+        let mut followed = self.0.followed.lock();
+        let earlier = followed.partition_point(|known| *known < index);
+        followed.truncate(earlier);
+        if followed.len() == FOLLOWED_ENTRIES {
+            followed.pop_front();
+        }
+        followed.push_back(index);
+    }
+
+    /// Returns whether any of these entries is followed.
+    pub fn follows(&self, entries: &RangeInclusive<u64>) -> bool {
+        let followed = self.0.followed.lock();
+        let newest = followed.iter().rfind(|index| *index <= entries.end());
+        newest.is_some_and(|index| index >= entries.start())
+    }
+
+    /// Like [`Self::allow_local`], but an event of a followed publish has priority.
+    pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
+        (is_followed && self.0.permits.followed_local(kind, self.monotonic_us())) || self.allow_local(kind)
+    }
+
+    /// Like [`Self::sample_rpc`], but an RPC of a followed publish has priority.
+    pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
+        (is_followed && self.0.permits.followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
+    }
+
+    /// Records an event about log entries, unless sampling omits it.
+    pub fn entries(
+        &self,
+        kind: EventKind,
+        term: u64,
+        entries: RangeInclusive<u64>,
+        fill: impl FnOnce(&mut TraceEvent),
+    ) {
+        if !entries.is_empty() && self.allow_step(kind, self.follows(&entries)) {
+            self.local(kind, term, |event| {
+                (event.first_index, event.log_index) = (Some(*entries.start()), Some(*entries.end()));
+                fill(event);
+            });
+        }
+    }
+}
+
+/// Returns the Lamport times of the first and the last record that was stored.
+pub fn record_lamports(outcomes: &[PublishOutcome]) -> Option<[u64; 2]> {
+    let mut stored = outcomes.iter().filter_map(|outcome| match outcome {
+        PublishOutcome::Published { lamport, .. } => Some(*lamport),
+        _ => None,
+    });
+    let first = stored.next()?;
+    Some([first, stored.next_back().unwrap_or(first)])
+}

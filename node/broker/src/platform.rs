@@ -1,0 +1,8 @@
+//! What a node needs from the machine and the operating system. A simulation provides its own implementations.
+
+pub mod faults;
+pub mod machine;
+pub mod pauses;
+pub mod probe_socket;
+pub mod runtime;
+pub mod transport;

@@ -1,0 +1,134 @@
+//! Injected faults of the network and the disk. They wrap a node's connections, its time probes and its disk, and exist
+//! only with `--allow-faults`.
+//!
+//! A node damages only what it sends. So each direction of a link has one owner, and no privileges are needed.
+
+mod connection;
+mod disk;
+mod probes;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+use rand::RngExt as _;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+use wiber_protocol::{
+    probe::name_crc,
+    status::{Fault, FaultKind},
+};
+
+pub use self::probes::FaultyProbes;
+use self::{
+    connection::FaultyTransport,
+    disk::{FlushDelay, Slow},
+};
+use super::{machine::Machine, runtime};
+
+/// Maximum number of faults of one node. Further faults are refused.
+const MAX_FAULTS: usize = 128;
+
+/// The faults that are in effect. Clones share them.
+#[derive(Clone, Default)]
+pub struct Faults {
+    injected: watch::Sender<Vec<Fault>>,
+    flush_delay: Arc<FlushDelay>,
+}
+
+/// A peer, identified by the checksum of its name, because time probes contain only the checksum.
+type Peer = u32;
+
+/// The faults of the link to one peer.
+#[derive(Default, PartialEq)]
+struct LinkFaults {
+    is_cut: bool,
+    delay: Duration,
+    loss_percent: u32,
+}
+
+impl LinkFaults {
+    /// Decides at random whether the link loses one packet.
+    fn loses_packet(&self) -> bool {
+        self.loss_percent > 0 && runtime::rng().random_range(0..100) < self.loss_percent
+    }
+}
+
+impl Machine {
+    /// Lets faults be injected into this machine's disk and network.
+    pub fn allow_faults(&mut self) {
+        let faults = Faults::default();
+        self.disk = Arc::new(Slow {
+            inner: self.disk.clone(),
+            delay: faults.flush_delay.clone(),
+        });
+        self.transport = Arc::new(FaultyTransport {
+            inner: self.transport.clone(),
+            faults: faults.clone(),
+        });
+        self.faults = Some(faults);
+    }
+}
+
+impl Faults {
+    pub(crate) fn injected(&self) -> Vec<Fault> {
+        self.injected.borrow().clone()
+    }
+
+    /// Injects, changes or heals one fault.
+    pub(crate) fn set(&self, fault: Fault) -> Result<(), String> {
+        fault.check()?;
+        if matches!(fault.kind, FaultKind::Clock | FaultKind::Freeze) {
+            return Err("`kind` must be `cut`, `delay`, `loss` or `disk`".to_owned());
+        }
+        let fits = self.injected.send_if_modified(|injected| {
+            if fault.amount != 0 && injected.len() >= MAX_FAULTS {
+                return false;
+            }
+            if fault.kind == FaultKind::Disk {
+                self.flush_delay.set(duration(&fault));
+            }
+            fault.apply_to(injected);
+            true
+        });
+        fits.then_some(())
+            .ok_or_else(|| format!("this node already has {MAX_FAULTS} faults: heal some first"))
+    }
+
+    fn link(&self, peer: Peer) -> LinkFaults {
+        let mut link = LinkFaults::default();
+        let injected = self.injected.borrow();
+        for fault in injected
+            .iter()
+            .filter(|fault| fault.to.as_deref().map(name_crc) == Some(peer))
+        {
+            match fault.kind {
+                FaultKind::Cut => link.is_cut = true,
+                FaultKind::Delay => link.delay = duration(fault),
+                FaultKind::Loss => link.loss_percent = fault.amount.unsigned_abs(),
+                FaultKind::Disk | FaultKind::Clock | FaultKind::Freeze => {}
+            }
+        }
+        link
+    }
+
+    /// Waits until the time that `due` computes from the link's faults, and for ever while it returns `None`. Computes
+    /// the time again whenever the faults change, so that healing takes effect at once.
+    async fn wait(&self, peer: Peer, due: impl Fn(&LinkFaults) -> Option<Instant>) {
+        let mut changes = self.injected.subscribe();
+        loop {
+            // `changed` cannot fail, because `self` contains the sender.
+            match due(&self.link(peer)) {
+                Some(due) if due <= Instant::now() => return,
+                Some(due) => _ = timeout_at(due, changes.changed()).await,
+                None => _ = changes.changed().await,
+            }
+        }
+    }
+}
+
+fn duration(fault: &Fault) -> Duration {
+    Duration::from_millis(fault.amount.unsigned_abs().into())
+}

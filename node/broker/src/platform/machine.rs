@@ -1,0 +1,65 @@
+//! A node's access to the disk, the network and threads. A simulation replaces them.
+
+use std::{path::Path, sync::Arc};
+
+use wiber_folder::atomic_file::{AtomicFiles, DiskFiles};
+use wiber_storage::{Disk, Log, LogOptions, Observer, OpenError, RealDisk, Recovered, Writer};
+
+use crate::platform::{
+    faults::Faults,
+    probe_socket::ProbeSocket,
+    transport::{Tcp, Transport},
+};
+
+/// The disk, the network and the threads that a node uses, either real or simulated. Clones share them.
+#[derive(Clone)]
+pub struct Machine {
+    pub disk: Arc<dyn Disk>,
+    pub transport: Arc<dyn Transport>,
+    /// Runs the log's writer in a simulation. `None` on a real machine, where the writer has its own thread.
+    pub drive: Option<Arc<dyn Fn(Writer) + Send + Sync>>,
+    /// The socket for time probes. If it is `None`, the node does not measure the clocks of other nodes.
+    pub probes: Option<Arc<dyn ProbeSocket>>,
+    /// The injected faults of `disk` and `transport`. `None` unless [`Self::allow_faults`] was called.
+    pub faults: Option<Faults>,
+}
+
+impl Machine {
+    /// Returns the real disk and the real network. `probes` is set later, when the node has opened its ports.
+    pub fn real() -> Self {
+        Self {
+            disk: Arc::new(RealDisk::new()),
+            transport: Arc::new(Tcp),
+            drive: None,
+            probes: None,
+            faults: None,
+        }
+    }
+
+    pub fn atomic_files(&self) -> Arc<dyn AtomicFiles> {
+        Arc::new(DiskFiles(self.disk.clone()))
+    }
+
+    /// Recovers the log in `dir` and starts the log's writer. Blocks the calling thread until the log is open.
+    pub(crate) fn open_log(
+        &self,
+        dir: &Path,
+        options: LogOptions,
+        observer: Arc<dyn Observer>,
+    ) -> Result<(Log, Recovered), OpenError> {
+        let Some(drive) = &self.drive else {
+            return Log::open(dir, options, self.disk.clone(), observer);
+        };
+        let (log, writer, recovered) = Log::open_driven(dir, options, self.disk.clone(), observer)?;
+        drive(writer);
+        Ok((log, recovered))
+    }
+}
+
+/// Returns an id that this machine keeps until the next boot, or 0 if the system has no boot id. Nodes with the same id
+/// read the same clock, unless the id is 0.
+pub fn machine_id() -> u64 {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let digits: String = boot.chars().filter(char::is_ascii_hexdigit).take(16).collect();
+    u64::from_str_radix(&digits, 16).unwrap_or(0)
+}

@@ -1,0 +1,117 @@
+//! Measures how long tasks keep their thread, and lets long work give way to others.
+//!
+//! A node may have a single worker thread. While one task runs, no heartbeat is sent and no client is answered. A task
+//! that waits for the state's lock also keeps its thread, so the measure covers the lock, too.
+
+use std::{
+    cell::Cell,
+    panic::Location,
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+
+/// No request and no log entry should keep a thread for longer.
+pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
+/// [`share_thread`] yields when a task has run for this long. Shorter pauses are not recorded.
+const TURN: Duration = Duration::from_micros(500);
+/// The longest pause is remembered for each of the last seconds.
+const SECONDS: usize = 60;
+
+static PAUSES: LazyLock<(Instant, Mutex<Pauses>)> =
+    LazyLock::new(|| (Instant::now(), Mutex::new(Pauses::new())));
+
+thread_local! {
+    /// When the running task got this thread. `None` in a simulation, whose runs must not depend on real time.
+    static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Runs one step of the task that was spawned at `origin`.
+pub(super) fn measure<T>(origin: &'static Location<'static>, step: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    BEGAN.set(Some(began));
+    let result = step();
+    BEGAN.set(None);
+    let pause = began.elapsed();
+    if pause > TURN {
+        merge_freed_memory();
+        record(origin, began.elapsed());
+    }
+    result
+}
+
+/// glibc merges the small blocks that were freed only at the next large allocation, all at once. After a million
+/// topics have lost their records in many short steps, that would stop some other task for 100 ms.
+fn merge_freed_memory() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4096)));
+}
+
+fn record(origin: &Location<'_>, pause: Duration) {
+    let (start, pauses) = &*PAUSES;
+    pauses.lock().add(start.elapsed().as_secs(), pause);
+    if pause > LONG_PAUSE {
+        tracing::debug!(target: "node", "the task from {origin} kept its thread for {} ms", pause.as_millis());
+    }
+}
+
+/// Lets other tasks run if this one has had its turn. Every loop whose length a user chooses calls this, because
+/// awaiting something that is ready does not give up the thread.
+pub async fn share_thread() {
+    if BEGAN.get().is_some_and(|began| began.elapsed() > TURN) {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Returns the longest pause of the last minute, and the number of long pauses since the process started.
+pub fn recent() -> (Duration, u64) {
+    let (start, pauses) = &*PAUSES;
+    let pauses = pauses.lock();
+    (pauses.longest(start.elapsed().as_secs()), pauses.long)
+}
+
+struct Pauses {
+    /// Each second with its longest pause, at the position `second % SECONDS`.
+    seconds: [(u64, Duration); SECONDS],
+    long: u64,
+}
+
+impl Pauses {
+    fn new() -> Self {
+        Self {
+            seconds: [(0, Duration::ZERO); SECONDS],
+            long: 0,
+        }
+    }
+
+    fn add(&mut self, second: u64, pause: Duration) {
+        let slot = &mut self.seconds[usize::try_from(second).unwrap_or(0) % SECONDS];
+        *slot = (second, pause).max(*slot);
+        self.long += u64::from(pause > LONG_PAUSE);
+    }
+
+    fn longest(&self, now: u64) -> Duration {
+        let recent = self
+            .seconds
+            .iter()
+            .filter(|(second, _)| second + SECONDS as u64 > now);
+        recent.map(|(_, pause)| *pause).max().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_pause_is_remembered_for_a_minute() {
+        let (mut pauses, ms) = (Pauses::new(), Duration::from_millis);
+        pauses.add(5, ms(30));
+        pauses.add(5, ms(2));
+        pauses.add(40, ms(7));
+        assert_eq!(pauses.longest(64), ms(30));
+        assert_eq!(pauses.longest(65), ms(7));
+        pauses.add(100, ms(1));
+        assert_eq!((pauses.longest(100), pauses.long), (ms(1), 1));
+    }
+}

@@ -1,0 +1,86 @@
+//! Why this node last stood for election, and which nodes voted for it. The engine reports neither. These notes only
+//! explain an election to people; no decision depends on them.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use wiber_protocol::ids::RaftId;
+
+use crate::clock::Elapsed;
+
+/// Why a node starts an election.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ElectionCause {
+    /// The leader's port refuses connections.
+    ProcessGone { leader: RaftId },
+    /// The leader sends nothing. `suspicion` is φ, if it is known.
+    Silent {
+        leader: RaftId,
+        silence: Elapsed,
+        suspicion: Option<f64>,
+    },
+    /// The leader asked this node to take over.
+    Handover { leader: RaftId },
+    /// The cluster is new.
+    First,
+    /// This node has heard no leader since its process started.
+    NoLeaderSinceStart,
+    /// This node has heard no leader of `term`.
+    NoWinner { term: u64 },
+    /// The election timeout passed, and nothing more is known.
+    Timeout,
+}
+
+/// The notes about this node's newest candidacy.
+#[derive(Debug, Default)]
+pub(crate) struct Candidacy {
+    cause: Mutex<Option<(u64, ElectionCause)>>,
+    votes: Mutex<(u64, BTreeSet<RaftId>)>,
+}
+
+impl Candidacy {
+    /// Notes why this node is about to start the election of `term`.
+    pub(crate) fn note_cause(&self, term: u64, cause: ElectionCause) {
+        *self.cause.lock() = Some((term, cause));
+    }
+
+    /// Returns `None` if the engine started the election of `term` after its own timeout.
+    pub(crate) fn cause(&self, term: u64) -> Option<ElectionCause> {
+        let (noted, cause) = (*self.cause.lock())?;
+        (noted == term).then_some(cause)
+    }
+
+    pub(super) fn note_vote(&self, term: u64, voter: RaftId) {
+        let (newest, voters) = &mut *self.votes.lock();
+        if term > *newest {
+            *newest = term;
+            voters.clear();
+        }
+        if term == *newest {
+            voters.insert(voter);
+        }
+    }
+
+    /// Returns the other nodes whose votes for `term` have arrived.
+    pub(crate) fn votes(&self, term: u64) -> Vec<RaftId> {
+        let (newest, voters) = &*self.votes.lock();
+        voters.iter().copied().filter(|_| *newest == term).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_count_only_for_their_own_term() {
+        let candidacy = Candidacy::default();
+        candidacy.note_cause(4, ElectionCause::Timeout);
+        assert!(candidacy.cause(4).is_some() && candidacy.cause(5).is_none());
+        for (term, voter) in [(4, 1), (5, 2), (4, 3)] {
+            candidacy.note_vote(term, RaftId(voter));
+        }
+        assert_eq!(candidacy.votes(5), [RaftId(2)]);
+        assert_eq!(candidacy.votes(6), []);
+    }
+}

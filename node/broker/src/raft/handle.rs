@@ -1,0 +1,262 @@
+//! The handle through which the rest of the node uses the Raft engine.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use openraft::{
+    ChangeMembers, ReadPolicy,
+    async_runtime::WatchReceiver,
+    errors::{
+        ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
+    },
+    raft::{Precondition, TransferLeaderRequest},
+};
+use wiber_protocol::{
+    ids::{LogId, RaftId, Vote},
+    membership::{Member, Membership},
+};
+use wiber_state::mutant::{self, Mutant};
+
+use super::{
+    LogStore, Network, PeerCheck, StateMachine, config,
+    confirmations::Confirmations,
+    convert::{self, from_log_id},
+    state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
+    types::{Engine, Metrics, Proposal, TypeConfig},
+};
+use crate::timings::Timings;
+
+/// Timeout for the snapshot in [`Raft::purge`]. After the timeout, the old log entries are kept until retention deletes
+/// records again.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The Raft engine of one replica. Clones share the engine.
+#[derive(Clone)]
+pub(crate) struct Raft(pub(super) Engine, Arc<Confirmations>);
+
+/// The reason why a request to the engine failed: the engine refused the request or has stopped.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct EngineError(String);
+
+impl EngineError {
+    pub(super) fn new(error: impl fmt::Display) -> Self {
+        Self(error.to_string())
+    }
+
+    /// Says why the engine refused a request that only a leader can do. `forward` is the part of `error` that says so, if
+    /// this is the reason.
+    fn of_leader(forward: Option<&ForwardToLeader<TypeConfig>>, error: impl fmt::Display) -> Self {
+        match forward.map(|forward| forward.reason) {
+            Some(ForwardReason::LeaseExpired) => Self::new("no majority answers this leader"),
+            Some(_) => Self::new("this node no longer leads"),
+            None => Self::new(error),
+        }
+    }
+}
+
+/// Returns the result of a request to write an entry, without the engine's types.
+fn committed<T>(
+    written: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
+) -> Result<(), EngineError> {
+    written
+        .map(|_| ())
+        .map_err(|error| EngineError::of_leader(error.forward_to_leader(), &error))
+}
+
+impl Raft {
+    /// Starts the engine. The engine then applies the committed log entries that the state does not contain yet.
+    pub(crate) async fn start(
+        own: RaftId,
+        timings: &Timings,
+        network: Network<impl PeerCheck>,
+        log: LogStore,
+        state_machine: StateMachine,
+    ) -> anyhow::Result<Self> {
+        let confirmations = network.confirmations.clone();
+        let engine = Engine::new(own.0, config(timings)?, network, log, state_machine);
+        Ok(Self(engine.await?, confirmations))
+    }
+
+    pub(crate) async fn stop(&self) -> Result<(), EngineError> {
+        self.0.shutdown().await.map_err(EngineError::new)
+    }
+
+    /// Calls `look` with the engine's current state. `look` must be quick, because the engine waits until it returns.
+    pub(crate) fn state<T>(&self, look: impl FnOnce(RaftState<'_>) -> T) -> T {
+        self.watch().read(look)
+    }
+
+    pub(crate) fn watch(&self) -> RaftStateWatch {
+        RaftStateWatch(self.0.metrics())
+    }
+
+    pub(crate) fn watch_leadership(&self) -> LeadershipWatch {
+        LeadershipWatch::new(self.0.server_metrics(), self.0.metrics())
+    }
+
+    /// Returns whether the log has an entry or this node has already voted. Then [`Self::initialize`] does nothing.
+    pub(crate) async fn is_initialized(&self) -> Result<bool, EngineError> {
+        self.0.is_initialized().await.map_err(EngineError::new)
+    }
+
+    /// Writes the membership `founding` as the first entry of an empty log. Does nothing if the log already has an
+    /// entry.
+    pub(crate) async fn initialize(&self, founding: &Membership) -> Result<(), EngineError> {
+        let members = founding.members.iter();
+        let members: BTreeMap<u64, Member> = members.map(|(id, member)| (id.0, member.clone())).collect();
+        match self.0.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(EngineError::new(error)),
+        }
+    }
+
+    /// Adds a member without a vote. Returns once the change is committed.
+    pub(crate) async fn add_learner(&self, id: RaftId, member: Member) -> Result<(), EngineError> {
+        let added = self.0.add_learner(id.0, member, false).await;
+        committed(added)
+    }
+
+    /// Removes members that have no vote. Returns once the change is committed. Fails if the membership is no longer
+    /// `known`, on which the caller based its decision.
+    pub(crate) async fn remove_learners(
+        &self,
+        learners: &BTreeSet<RaftId>,
+        known: &MembershipId,
+    ) -> Result<(), EngineError> {
+        self.change(ChangeMembers::RemoveNodes(raw(learners)), known)
+            .await
+    }
+
+    /// Makes `voters` the only voters and removes the former ones. Returns once the change is committed. Fails if the
+    /// membership is no longer `known`, on which the caller based its decision.
+    pub(crate) async fn set_voters(
+        &self,
+        voters: &BTreeSet<RaftId>,
+        known: &MembershipId,
+    ) -> Result<(), EngineError> {
+        self.change(ChangeMembers::ReplaceAllVoters(raw(voters)), known)
+            .await
+    }
+
+    /// Changes the addresses of members. Returns once the change is committed. Fails if the membership is no longer
+    /// `known`: the engine would add a member again that was removed in the meantime.
+    pub(crate) async fn set_addresses(
+        &self,
+        members: BTreeMap<RaftId, Member>,
+        known: &MembershipId,
+    ) -> Result<(), EngineError> {
+        let members = members.into_iter().map(|(id, member)| (id.0, member));
+        self.change(ChangeMembers::SetNodes(members.collect()), known)
+            .await
+    }
+
+    async fn change(
+        &self,
+        change: ChangeMembers<u64, Member>,
+        known: &MembershipId,
+    ) -> Result<(), EngineError> {
+        let is_unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: known.0,
+        };
+        let changed = self.0.change_membership_if(change, false, [is_unchanged]).await;
+        committed(changed)
+    }
+
+    /// Tells this leader that the log of `follower` may have lost entries that the follower had acknowledged. The leader
+    /// then sends them again. Without this, the engine fails when it notices the loss, or continues to count the lost
+    /// entries as stored. Does nothing if this node does not lead.
+    pub(crate) async fn allow_lost_entries(&self, follower: RaftId) -> Result<(), EngineError> {
+        let told = self.0.trigger().allow_next_revert(&follower.0, true).await;
+        // The inner error means that this node is not the leader, or that the follower was just removed.
+        told.map(drop).map_err(EngineError::new)
+    }
+
+    /// Asks `next` to become the leader. Returns before `next` is elected.
+    pub(crate) async fn transfer_leadership(&self, next: RaftId) -> Result<(), EngineError> {
+        let asked = self.0.trigger().transfer_leader(next.0).await;
+        asked.map_err(EngineError::new)
+    }
+
+    /// Starts an election with this node as the candidate, even if the leader still has a lease. If this node's vote is
+    /// no longer `vote`, returns `false` and starts no election.
+    pub(crate) async fn campaign(&self, own: RaftId, vote: Vote, last: Option<LogId>) -> bool {
+        let request = TransferLeaderRequest::new(convert::vote(vote), own.0, last.map(convert::log_id));
+        matches!(self.0.handle_transfer_leader(request).await, Ok(Ok(())))
+    }
+
+    /// Allows or forbids the engine to start elections after its own timeouts. [`Self::campaign`] is always allowed.
+    pub(crate) fn allow_elections(&self, are_allowed: bool) {
+        self.0.runtime_config().elect(are_allowed);
+        // The engine's timer is only needed for elections. It would wake an idle node 50 times a second.
+        self.0.runtime_config().tick(are_allowed);
+    }
+
+    /// Sends a heartbeat to every follower if this node leads. The engine sends none by itself, except for
+    /// [`Self::read_index`].
+    pub(crate) async fn send_heartbeats(&self) -> Result<(), EngineStopped> {
+        self.0.trigger().heartbeat().await.map_err(|_| EngineStopped)
+    }
+
+    /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is
+    /// applied. `max_wait` limits the wait for answers beyond those that the engine has counted.
+    pub(crate) async fn read_index(&self, max_wait: Duration) -> Result<LogId, EngineError> {
+        let read = self.1.ticket();
+        let at = self.engines_read_index().await?;
+        if !mutant::is_broken(Mutant::ReadConfirmedEarly) {
+            let (own, membership) = self.state(|state| (RaftId(*self.0.node_id()), state.membership()));
+            // The entry has the leader's term, because it is not older than the leader's first entry.
+            let confirmed = self.1.await_majority(own, at.term, read, &membership);
+            let confirmed = tokio::time::timeout(max_wait, confirmed).await;
+            confirmed.map_err(|_| EngineError::new("no majority answered"))?;
+        }
+        Ok(at)
+    }
+
+    async fn engines_read_index(&self) -> Result<LogId, EngineError> {
+        match self.0.get_read_log_id(ReadPolicy::ReadIndex).await {
+            Ok((read_log_id, _)) => Ok(from_log_id(read_log_id.log_id())),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                Err(EngineError::new("no majority answered"))
+            }
+            Err(error) => Err(EngineError::of_leader(error.forward_to_leader(), &error)),
+        }
+    }
+
+    /// Returns whether this node is the leader and has a valid lease from a majority.
+    pub(crate) async fn has_lease(&self) -> bool {
+        self.0.get_read_log_id(ReadPolicy::LeaseRead).await.is_ok()
+    }
+
+    /// Appends an entry to the log and waits until this node has applied the entry.
+    pub(crate) async fn write(&self, proposal: Proposal) -> Result<(), EngineError> {
+        let written = self.0.client_write(proposal).await;
+        committed(written)
+    }
+
+    /// Deletes this node's log up to the entry `at`. If no snapshot covers these entries, takes one first. If the
+    /// snapshot takes longer than [`SNAPSHOT_TIMEOUT`], deletes nothing and returns `Ok(false)`.
+    pub(crate) async fn purge(&self, at: LogId) -> Result<bool, EngineError> {
+        let covers = move |metrics: &Metrics| {
+            let snapshot = metrics.snapshot.as_ref();
+            snapshot.is_some_and(|last| last.index >= at.index)
+        };
+        if !covers(&self.0.metrics().borrow_watched()) {
+            self.0.trigger().snapshot().await.map_err(EngineError::new)?;
+            let wait = self.0.wait(Some(SNAPSHOT_TIMEOUT));
+            if wait.metrics(covers, "a snapshot at the cut").await.is_err() {
+                return Ok(false);
+            }
+        }
+        let purged = self.0.trigger().purge_log(at.index).await;
+        purged.map(|()| true).map_err(EngineError::new)
+    }
+}
+
+fn raw(ids: &BTreeSet<RaftId>) -> BTreeSet<u64> {
+    ids.iter().map(|id| id.0).collect()
+}

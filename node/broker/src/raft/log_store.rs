@@ -1,0 +1,416 @@
+//! Stores the Raft engine's log and votes in a [`wiber_storage::Log`].
+//!
+//! This node acknowledges an entry or a vote only after it is on disk. The newest entries are read from memory. Older
+//! entries are read from files, on the blocking pool, so that no runtime thread blocks.
+
+mod damage;
+
+use std::{
+    collections::VecDeque,
+    fmt::Debug,
+    io,
+    ops::{Bound, RangeBounds},
+    sync::Arc,
+};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::Stream;
+use openraft::{
+    OptionalSend, RaftLogReader,
+    storage::{IOFlushed, LogState, RaftLogStorage},
+};
+use parking_lot::RwLock;
+use tokio::sync::oneshot;
+use wiber_folder::log_version::raise_version_for;
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    entry::Entry,
+    event::EventKind,
+    ids,
+    status::{EntryMark, TAIL_ENTRIES},
+};
+use wiber_state::mutant::{self, Mutant};
+use wiber_storage::{Done, Log, Recovered, StoredEntry};
+
+use self::damage::LostBound;
+use super::{
+    convert,
+    entry::LogEntry,
+    log_trace,
+    types::{LogId, TypeConfig, Vote},
+};
+use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
+
+/// Maximum size of the entries in one `AppendEntries` request, in bytes. A single entry may be larger, because a
+/// request has at least one entry.
+pub(crate) const APPEND_BYTES: usize = 1 << 20;
+/// Maximum size of the log entries that the engine reads at once in order to apply them, in bytes.
+const APPLY_BYTES: usize = 4 << 20;
+
+/// The replicated log as the engine's log store. Clones share the log.
+#[derive(Clone)]
+pub(crate) struct LogStore {
+    log: Log,
+    shared: Arc<Shared>,
+    names: Arc<Names>,
+    trace: Trace,
+}
+
+struct Shared {
+    vote: RwLock<Option<Vote>>,
+    committed: RwLock<Option<LogId>>,
+    /// The sizes of the newest entries, at most [`TAIL_ENTRIES`]. The dashboard uses them to draw the end of the log.
+    tail: RwLock<VecDeque<EntryMark>>,
+    lost_from: Option<u64>,
+    bound: LostBound,
+}
+
+impl LogStore {
+    pub(crate) fn new(log: Log, recovered: &Recovered, names: Arc<Names>, trace: Trace) -> io::Result<Self> {
+        let vote = recovered
+            .vote
+            .clone()
+            .map(decode_vote)
+            .transpose()
+            .map_err(invalid)?;
+        let committed = recovered
+            .committed
+            .map(|(term, index)| convert::log_id(ids::LogId { term, index }));
+        let shared = Shared {
+            vote: RwLock::new(vote),
+            committed: RwLock::new(committed),
+            tail: RwLock::new(VecDeque::new()),
+            lost_from: recovered.lost.map(|lost| lost.from),
+            bound: LostBound::of(recovered.lost),
+        };
+        let store = Self {
+            log,
+            shared: Arc::new(shared),
+            names,
+            trace,
+        };
+        if let Some((_, last)) = recovered.last {
+            let first = last.saturating_sub(TAIL_ENTRIES as u64 - 1);
+            let mut next = first;
+            while next <= last {
+                let entries = store.log.read(next, last + 1, APPLY_BYTES)?;
+                let Some(newest) = entries.last() else { break };
+                next = newest.index + 1;
+                store.mark(&entries.into_iter().map(decode).collect::<io::Result<Vec<_>>>()?);
+            }
+        }
+        Ok(store)
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// Returns the last entry, whether it is flushed or not.
+    pub(crate) fn last(&self) -> Option<ids::LogId> {
+        self.log.last().map(|(term, index)| ids::LogId { term, index })
+    }
+
+    /// Returns the last entry that this node knows to be committed and has in its log.
+    pub(crate) fn committed(&self) -> Option<ids::LogId> {
+        convert::from_log_ids(self.shared.committed.read().as_ref())
+    }
+
+    /// Returns the index of the last entry that is committed and on this node's disk.
+    pub(crate) fn durable_committed(&self) -> Option<u64> {
+        Some(self.committed()?.index.min(self.log.flushed_index()?))
+    }
+
+    /// Returns whether the log has, or once had, the entry `at`.
+    pub(crate) fn has(&self, at: ids::LogId) -> bool {
+        let is_purged = self.log.purged().is_some_and(|(_, purged)| at.index <= purged);
+        is_purged || self.log.term_of(at.index) == Some(at.term)
+    }
+
+    /// Returns the index of the first entry of `term`, or the index after the last entry if there is none.
+    pub(crate) fn first_of_term(&self, term: u64) -> u64 {
+        let end = self.log.last().map_or(0, |(_, index)| index + 1);
+        let runs = self.log.terms(0, end);
+        runs.into_iter()
+            .find(|(_, found)| *found == term)
+            .map_or(end, |(start, _)| start)
+    }
+
+    /// Returns the term of this node's last vote.
+    pub(crate) fn voted_term(&self) -> u64 {
+        self.shared
+            .vote
+            .read()
+            .map_or(0, |vote| convert::from_vote(&vote).term)
+    }
+
+    /// Stores that the entries up to `applied` are committed. The saved commit index can be older than the saved state.
+    pub(crate) fn note_applied(&self, applied: Option<ids::LogId>) {
+        let mut committed = self.shared.committed.write();
+        *committed = applied.map(convert::log_id).max(*committed);
+    }
+
+    /// Returns the sizes of the newest entries, oldest first.
+    pub(crate) fn tail(&self) -> Vec<EntryMark> {
+        self.shared.tail.read().iter().copied().collect()
+    }
+
+    /// Checks for `/readyz` whether the disk accepts writes.
+    pub(crate) async fn probe(&self) -> io::Result<()> {
+        let (done, wait) = done();
+        self.log.probe(done);
+        flushed(wait).await
+    }
+
+    fn mark(&self, entries: &[LogEntry]) {
+        let mut tail = self.shared.tail.write();
+        for entry in entries {
+            let encoded = entry.encode();
+            if tail.len() == TAIL_ENTRIES {
+                tail.pop_front();
+            }
+            tail.push_back(EntryMark {
+                index: encoded.log_id.index,
+                term: encoded.log_id.term,
+                records: entry.records(),
+                bytes: u32::try_from(encoded.bytes().len()).unwrap_or(u32::MAX),
+                checksum: Some(encoded.checksum()),
+            });
+        }
+    }
+
+    /// Reads the stored entries `from..to`. Stops after `max_bytes`, but returns at least one entry if there is any.
+    pub(crate) async fn stored(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        if let Some(entries) = self.log.read_hot(from, to, max_bytes) {
+            return Ok(entries);
+        }
+        let log = self.log.clone();
+        runtime::blocking(move || log.read(from, to, max_bytes)).await?
+    }
+
+    /// Waits until the entries are intact.
+    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
+        loop {
+            if let Some(entries) = self.try_read(from, to, max_bytes).await? {
+                return Ok(entries);
+            }
+        }
+    }
+
+    fn bounds(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
+        let from = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(start) => start + 1,
+            Bound::Unbounded => 0,
+        };
+        let from = from.max(self.log.purged().map_or(0, |(_, index)| index + 1));
+        let end = self.log.last().map_or(0, |(_, index)| index + 1);
+        let to = match range.end_bound() {
+            Bound::Included(last) => (last + 1).min(end),
+            Bound::Excluded(to) => (*to).min(end),
+            Bound::Unbounded => end,
+        };
+        (from, to)
+    }
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<LogEntry>, io::Error> {
+        let (mut next, to) = self.bounds(&range);
+        let mut entries = Vec::new();
+        while next < to {
+            let segment = self.read(next, to, APPLY_BYTES).await?;
+            let Some(last) = segment.last() else { break };
+            next = last.log_id.index() + 1;
+            entries.extend(segment);
+        }
+        Ok(entries)
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(*self.shared.vote.read())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+        // Without entries, the engine sends a heartbeat and asks again.
+        Ok(self.try_read(start, end, APPEND_BYTES).await?.unwrap_or_default())
+    }
+
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (mut next, to) = self.bounds(&range);
+        let store = self.clone();
+        async_stream::try_stream! {
+            while next < to {
+                let segment = store.read(next, to, APPLY_BYTES).await?;
+                let Some(last) = segment.last() else { break };
+                next = last.log_id.index() + 1;
+                for entry in segment {
+                    yield entry;
+                }
+            }
+        }
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let log_id = |(term, index)| convert::log_id(ids::LogId { term, index });
+        Ok(LogState {
+            last_purged_log_id: self.log.purged().map(log_id),
+            last_log_id: self.log.last().map(log_id),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Self::LogReader {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let (done, wait) = done();
+        self.log.save_vote(encode_vote(vote), done);
+        flushed(wait).await?;
+        *self.shared.vote.write() = Some(*vote);
+        let cast = convert::from_vote(vote);
+        // The trace shows only how this node voted. A committed vote says who won the election.
+        if !cast.committed {
+            let candidate = self.names.of(cast.voted_for);
+            self.trace.local(EventKind::Vote, cast.term, |event| {
+                event.detail = Some(format!("votes for {candidate} in term {}", cast.term));
+                event.peer = Some(candidate);
+            });
+        }
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        let before = std::mem::replace(&mut *self.shared.committed.write(), committed);
+        if let Some(log_id) = committed {
+            let log_id = convert::from_log_id(&log_id);
+            let first = before.map_or(0, |before| before.index() + 1);
+            self.trace
+                .entries(EventKind::Commit, self.voted_term(), first..=log_id.index, |_| {});
+            self.log.save_committed(log_id.term, log_id.index);
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        // After a crash, the log may end before the stored commit index. Then ignore that index, so that the engine
+        // does not try to apply missing entries.
+        let last = self.log.last().map(|(_, index)| index);
+        Ok((*self.shared.committed.read())
+            .filter(|committed| last.is_some_and(|last| committed.index() <= last)))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = LogEntry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<LogEntry> = entries.into_iter().map(LogEntry::encoded).collect();
+        for entry in &entries {
+            raise_version_for(&self.log, &entry.encode());
+        }
+        let stored = entries.iter().map(|entry| stored(&entry.encode())).collect();
+        self.mark(&entries);
+        log_trace::appended(&self.trace, &entries);
+        self.log
+            .append(stored, Box::new(move |result| callback.io_completed(result)))
+    }
+
+    async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let last =
+            last_log_id.map(|log_id| log_id.index() + u64::from(mutant::is_broken(Mutant::TruncateOffByOne)));
+        // The engine never does this with the log of a healthy cluster. So another node has committed other entries, and
+        // this node may have the only copy of its own.
+        if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
+            return Err(io::Error::other(format!(
+                "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \
+                 history of committed entries; see \"Two histories\" in docs/operations.md",
+                committed.index
+            )));
+        }
+        log_trace::truncated(&self.trace, self.voted_term(), last, self.log.last());
+        let (done, wait) = done();
+        self.log.truncate_after(last, done);
+        self.shared
+            .tail
+            .write()
+            .retain(|mark| last.is_some_and(|last| mark.index <= last));
+        flushed(wait).await
+    }
+
+    async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        let log_id = convert::from_log_id(&log_id);
+        let (done, wait) = done();
+        self.log.purge(log_id.term, log_id.index, done);
+        self.shared.tail.write().retain(|mark| mark.index > log_id.index);
+        flushed(wait).await
+    }
+}
+
+pub(super) fn done() -> (Done, oneshot::Receiver<io::Result<()>>) {
+    let (sender, receiver) = oneshot::channel();
+    // The send may fail while the engine stops. Then nobody needs the result.
+    (Box::new(move |result| drop(sender.send(result))), receiver)
+}
+
+pub(super) async fn flushed(wait: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+    wait.await
+        .map_err(|_| io::Error::other("the log's writer has stopped"))?
+}
+
+pub(super) fn stored(entry: &Entry) -> StoredEntry {
+    StoredEntry {
+        index: entry.log_id.index,
+        term: entry.log_id.term,
+        bytes: entry.bytes().clone(),
+    }
+}
+
+fn decode(stored: StoredEntry) -> io::Result<LogEntry> {
+    LogEntry::from_encoded(Entry::decode_stored(stored.bytes).map_err(invalid)?)
+}
+
+fn invalid(error: DecodeError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+pub(super) fn encode_vote(vote: &Vote) -> Bytes {
+    let vote = convert::from_vote(vote);
+    let mut out = BytesMut::with_capacity(17);
+    out.put_u64_le(vote.term);
+    out.put_u64_le(vote.voted_for.0);
+    out.put_u8(u8::from(vote.committed));
+    out.freeze()
+}
+
+/// See [`wiber_storage::LogOptions::term_of_vote`].
+pub(crate) fn term_of_vote(bytes: &[u8]) -> u64 {
+    decode_vote(Bytes::copy_from_slice(bytes)).map_or(u64::MAX, |vote| convert::from_vote(&vote).term)
+}
+
+fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let vote = ids::Vote {
+        term: reader.u64("vote term")?,
+        voted_for: ids::RaftId(reader.u64("voted for")?),
+        committed: reader.flag("vote committed")?,
+    };
+    reader.finish("vote")?;
+    Ok(convert::vote(vote))
+}

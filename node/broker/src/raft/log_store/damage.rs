@@ -1,0 +1,121 @@
+//! Lets reads of the log wait for a repair, and remembers how far a damaged end of the log may have reached.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use wiber_protocol::ids::LogId;
+use wiber_state::mutant::{self, Mutant};
+use wiber_storage::{LostTail, Patch, StoredEntry};
+
+use super::{LogEntry, LogStore, decode, done, flushed};
+
+/// A read that has found damage waits this long for the repair, and looks this often.
+const REPAIR_WAIT: Duration = Duration::from_secs(1);
+const REPAIR_LOOK: Duration = Duration::from_millis(5);
+
+/// The highest log id that entries removed by recovery can have had. `repair::lost_tail` lowers it.
+pub(crate) struct LostBound(Mutex<Option<LogId>>);
+
+impl LostBound {
+    pub(crate) fn of(lost: Option<LostTail>) -> Self {
+        let lost = lost.filter(|_| !mutant::is_broken(Mutant::LostTailForgotten));
+        Self(Mutex::new(lost.map(
+            |LostTail {
+                 last: (term, index), ..
+             }| LogId { term, index },
+        )))
+    }
+
+    /// Returns whether a log that ends at `last` may lack entries that this node has acknowledged.
+    pub(crate) fn is_above(&self, last: Option<LogId>) -> bool {
+        *self.0.lock() > last
+    }
+
+    pub(crate) fn lower_to(&self, last: Option<LogId>) {
+        let mut bound = self.0.lock();
+        *bound = last.min(*bound);
+    }
+}
+
+impl LogStore {
+    /// Returns how far the log may have reached before recovery removed its end.
+    pub(crate) fn bound(&self) -> &LostBound {
+        &self.shared.bound
+    }
+
+    /// Returns the first removed entry while the log may lack entries that this node has acknowledged.
+    pub(crate) fn tail_in_doubt(&self) -> Option<u64> {
+        self.shared
+            .lost_from
+            .filter(|_| self.bound().is_above(self.last()))
+    }
+
+    /// See [`Log::settle_lost_tail`].
+    pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
+        let (done, wait) = done();
+        self.log.settle_lost_tail(done);
+        flushed(wait).await
+    }
+
+    /// Returns whether the patch was written, see [`Log::patch`].
+    pub(crate) async fn patch(&self, patch: Patch) -> io::Result<bool> {
+        let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
+        self.log.patch(patch, Arc::clone(&is_written), done);
+        flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
+    }
+
+    /// Call this after a failed read. Returns whether the read should be repeated, because it has found damage that is
+    /// repaired now.
+    pub(crate) async fn await_repair(&self, error: &io::Error) -> bool {
+        if !wiber_storage::is_damage(error) {
+            return false;
+        }
+        let repaired = async {
+            loop {
+                tokio::time::sleep(REPAIR_LOOK).await;
+                if self.log.damage().is_none() {
+                    return;
+                }
+            }
+        };
+        // This wait is rare. The box keeps its timers out of the memory of every subscription.
+        Box::pin(tokio::time::timeout(REPAIR_WAIT, repaired))
+            .await
+            .is_ok()
+    }
+
+    /// Like [`Self::stored`], but waits a moment for the repair of damaged entries.
+    pub(crate) async fn repaired(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
+        loop {
+            match self.stored(from, to, max_bytes).await {
+                Err(error) if self.await_repair(&error).await => {}
+                read => return read,
+            }
+        }
+    }
+
+    /// Returns `None` while the entries are damaged. An error would stop the engine.
+    pub(super) async fn try_read(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> io::Result<Option<Vec<LogEntry>>> {
+        match self.repaired(from, to, max_bytes).await {
+            Err(error) if wiber_storage::is_damage(&error) => Ok(None),
+            read => read?.into_iter().map(decode).collect::<io::Result<_>>().map(Some),
+        }
+    }
+}

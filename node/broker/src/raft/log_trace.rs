@@ -1,0 +1,43 @@
+//! The trace events of changes to the log.
+
+use wiber_protocol::event::EventKind;
+
+use super::{convert, entry::LogEntry, types::Payload};
+use crate::observe::trace::Trace;
+
+pub(super) fn appended(trace: &Trace, entries: &[LogEntry]) {
+    let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+        return;
+    };
+    for entry in entries.iter().filter(|entry| is_followed(entry)) {
+        trace.follow_entry(entry.log_id.index());
+    }
+    let last = convert::from_log_id(&last.log_id);
+    trace.entries(
+        EventKind::Append,
+        last.term,
+        first.log_id.index()..=last.index,
+        |event| {
+            event.records = Some(entries.iter().map(LogEntry::records).sum());
+        },
+    );
+}
+
+fn is_followed(entry: &LogEntry) -> bool {
+    match &entry.payload {
+        Payload::Normal(proposal) => proposal.trace.1,
+        // The first entry of a term ends the replay of its election.
+        Payload::Blank | Payload::Membership(_) => true,
+    }
+}
+
+/// Records that the entries after `kept` are discarded. `end` is the term and the index of the log's last entry.
+pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
+    let Some((_, last)) = end else { return };
+    let first = kept.map_or(0, |kept| kept + 1);
+    trace.entries(EventKind::Fault, term, first..=last, |event| {
+        event.detail = Some(format!(
+            "discards its log from entry {first} on, which was never committed"
+        ));
+    });
+}

@@ -1,0 +1,356 @@
+//! Connects the Raft engine to the other nodes.
+//!
+//! Heartbeats and votes may take the engine's whole time limit (`hard_ttl`). The engine itself ends them after that.
+//!
+//! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
+
+use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream};
+use openraft::{
+    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    base::{BoxFuture, BoxStream},
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::RPCOption,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    },
+};
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    rpc::{self, AppendReply, Request, Response, SnapshotChunk, TransferReply},
+};
+
+use super::{
+    Candidacy, append_stream,
+    confirmations::Confirmations,
+    convert,
+    snapshot_data::SnapshotData,
+    types::{LogId, Snapshot, TypeConfig, Vote},
+};
+use crate::rpc::{
+    link::{Link, LinkError},
+    links::Links,
+};
+
+/// The size of the chunks in which a snapshot is sent, in bytes.
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
+/// The last chunk is answered after the snapshot is installed. The timeout grows by a second for this many bytes.
+const INSTALLED_BYTES_PER_S: u64 = 2 << 20;
+
+/// Decides whether a message of the engine may be sent to a peer.
+pub(crate) trait PeerCheck: Send + Sync + 'static {
+    /// Waits until this node may send messages of the Raft engine to `peer`. Returns an error if it must not lead the
+    /// peer. The caller must limit the wait.
+    fn admit(&self, link: &Link, peer: RaftId) -> impl Future<Output = Result<(), LinkError>> + Send;
+
+    /// Returns why no message of the Raft engine may pass between this node and `peer`.
+    fn refusal(&self, peer: RaftId) -> Option<String>;
+
+    /// Returns which committed entry this node lacks, if any. Then the node must not become the leader.
+    fn missing(&self) -> Option<String>;
+
+    /// Sends a request to `peer` once [`Self::admit`] allows it. Waits up to `max_wait` for the answer.
+    fn call(
+        &self,
+        link: &Link,
+        peer: RaftId,
+        request: Request,
+        max_wait: Duration,
+    ) -> impl Future<Output = Result<Response, LinkError>> + Send {
+        async move {
+            let answered = async {
+                self.admit(link, peer).await?;
+                link.answer(link.send(request, Some(peer)).await).await
+            };
+            let answer = tokio::time::timeout(max_wait, answered).await;
+            answer.unwrap_or_else(|_| Err(link.timed_out(max_wait)))
+        }
+    }
+}
+
+/// Creates the engine's connections to peers from the shared links.
+pub(crate) struct Network<C> {
+    pub links: Arc<Links>,
+    pub check: Arc<C>,
+    pub candidacy: Arc<Candidacy>,
+    pub(super) confirmations: Arc<Confirmations>,
+    /// See [`crate::timings::Timings::append`].
+    pub append_timeout: Duration,
+}
+
+impl<C> Network<C> {
+    pub(crate) fn new(links: Arc<Links>, check: Arc<C>, append_timeout: Duration) -> Self {
+        Self {
+            links,
+            check,
+            candidacy: Arc::default(),
+            confirmations: Arc::default(),
+            append_timeout,
+        }
+    }
+}
+
+impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
+    type Network = Peer<C>;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> Peer<C> {
+        Peer {
+            link: self.links.to(node),
+            check: self.check.clone(),
+            candidacy: self.candidacy.clone(),
+            confirmations: self.confirmations.clone(),
+            target: RaftId(target),
+            append_timeout: self.append_timeout,
+            is_heartbeat: false,
+            snapshot: None,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Peer<C> {
+        Peer {
+            is_heartbeat: true,
+            ..self.new_client(target, node).await
+        }
+    }
+}
+
+/// The engine's connection to one member.
+pub(crate) struct Peer<C> {
+    pub(super) link: Link,
+    pub(super) check: Arc<C>,
+    candidacy: Arc<Candidacy>,
+    pub(super) confirmations: Arc<Confirmations>,
+    pub(super) target: RaftId,
+    append_timeout: Duration,
+    /// Whether this connection sends heartbeats, which need not wait for earlier appends.
+    is_heartbeat: bool,
+    /// The snapshot that is being sent, with its last entry. It is kept for further attempts.
+    snapshot: Option<(Option<LogId>, Bytes)>,
+}
+
+pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+
+pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
+    match error {
+        // The engine tries again soon after this kind of error, because the peer may still be running.
+        LinkError::Timeout { .. } | LinkError::Broken(_) => RPCError::Network(NetworkError::new(error)),
+        LinkError::NotConnected(_)
+        | LinkError::Full(_)
+        | LinkError::Refused { .. }
+        | LinkError::Mismatch(_) => RPCError::Unreachable(Unreachable::new(error)),
+    }
+}
+
+impl<C: PeerCheck> Peer<C> {
+    async fn call(&self, request: Request, max_wait: Duration) -> Rpc<Response> {
+        let answer = self.check.call(&self.link, self.target, request, max_wait).await;
+        answer.map_err(|error| failed(&error))
+    }
+
+    pub(super) fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Request {
+        let append = convert::from_append(request);
+        if self.is_heartbeat {
+            Request::Heartbeat(append)
+        } else {
+            Request::Append(append)
+        }
+    }
+
+    async fn load(&mut self, snapshot: &Snapshot) -> Result<Bytes, LinkError> {
+        let last = snapshot.meta.last_log_id;
+        let kept = self.snapshot.take().filter(|(kept, _)| *kept == last);
+        if !self.link.is_connected() {
+            return Err(LinkError::NotConnected(self.link.address().name));
+        }
+        let loaded = match kept {
+            Some((_, bytes)) => Ok(bytes),
+            None => {
+                snapshot
+                    .snapshot
+                    .clone()
+                    .load(convert::from_log_ids(last.as_ref()))
+                    .await
+            }
+        };
+        let bytes = loaded.map_err(|error| self.link.refused(error.to_string()))?;
+        self.snapshot = Some((last, bytes.clone()));
+        Ok(bytes)
+    }
+
+    fn mismatch<T>(&self) -> Rpc<T> {
+        Err(failed(&self.link.mismatch()))
+    }
+
+    async fn ask_vote(
+        &self,
+        wrap: fn(rpc::VoteRequest) -> Request,
+        request: VoteRequest<TypeConfig>,
+        max_wait: Duration,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
+        if let Some(reason) = self.check.missing() {
+            return Err(failed(&self.link.refused(reason)));
+        }
+        let request = wrap(rpc::VoteRequest {
+            vote: convert::from_vote(&request.vote),
+            last: convert::from_log_ids(request.last_log_id.as_ref()),
+            leadership_transfer: request.leadership_transfer,
+        });
+        match self.call(request, max_wait).await? {
+            Response::Vote(reply) | Response::PreVote(reply) => Ok(VoteResponse::new(
+                convert::vote(reply.vote),
+                reply.last.map(convert::log_id),
+                reply.granted,
+            )),
+            _ => self.mismatch(),
+        }
+    }
+}
+
+impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+        let last = request
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(request.prev_log_id);
+        match self.call(self.append(request), option.soft_ttl()).await? {
+            Response::Append(AppendReply::Stored(log_id)) => {
+                let log_id = log_id.map(convert::log_id);
+                Ok(if log_id == last {
+                    AppendEntriesResponse::Success
+                } else {
+                    AppendEntriesResponse::PartialSuccess(log_id)
+                })
+            }
+            Response::Append(AppendReply::Conflict(_)) => Ok(AppendEntriesResponse::Conflict),
+            Response::Append(AppendReply::HigherVote(vote)) => {
+                Ok(AppendEntriesResponse::HigherVote(convert::vote(vote)))
+            }
+            _ => self.mismatch(),
+        }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let answers: BoxStream<'s, _> = if self.is_heartbeat {
+            Box::pin(append_stream::answers(self, input, option.hard_ttl()))
+        } else {
+            let appends = append_stream::without_replaced_notices(input);
+            Box::pin(append_stream::answers(self, appends, self.append_timeout))
+        };
+        async move { Ok(answers) }.boxed()
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
+        let term = convert::from_vote(&request.vote).term;
+        let response = self.ask_vote(Request::Vote, request, option.hard_ttl()).await?;
+        if response.vote_granted {
+            self.candidacy.note_vote(term, self.target);
+        }
+        Ok(response)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
+        self.ask_vote(Request::PreVote, request, option.hard_ttl()).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let mut cancel = pin!(cancel);
+        let mut rest = self.load(&snapshot).await.map_err(|error| failed(&error))?;
+        let total_bytes = rest.len() as u64;
+        let max_wait = option.soft_ttl() + Duration::from_secs(total_bytes / INSTALLED_BYTES_PER_S);
+        loop {
+            let offset = total_bytes - rest.len() as u64;
+            let data = rest.split_to(rest.len().min(SNAPSHOT_CHUNK_BYTES));
+            let chunk = SnapshotChunk {
+                vote: convert::from_vote(&vote),
+                last: convert::from_log_ids(snapshot.meta.last_log_id.as_ref()),
+                membership_log_id: convert::from_log_ids(snapshot.meta.last_membership.log_id().as_ref()),
+                membership: convert::from_membership(snapshot.meta.last_membership.membership()),
+                total_bytes,
+                offset,
+                data,
+            };
+            let response = tokio::select! {
+                biased;
+                closed = &mut cancel => return Err(closed.into()),
+                response = self.call(Request::Snapshot(chunk), max_wait) => response?,
+            };
+            let Response::Snapshot(seen) = response else {
+                return Err(failed(&self.link.mismatch()).into());
+            };
+            let seen = convert::vote(seen);
+            if seen > vote || rest.is_empty() {
+                return Ok(SnapshotResponse::new(seen));
+            }
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
+        let request = Request::Transfer(rpc::TransferRequest {
+            from_leader: convert::from_vote(request.from_leader()),
+            to: RaftId(*request.to_node_id()),
+            last: convert::from_log_ids(request.last_log_id()),
+        });
+        // The next leader may have committed entries that this node lacks, so `admit` would not let the request pass.
+        if let Some(reason) = self.check.refusal(self.target) {
+            return Err(failed(&self.link.refused(reason)));
+        }
+        let answer = self
+            .link
+            .call(request, Some(self.target), option.soft_ttl())
+            .await;
+        match answer.map_err(|error| failed(&error))? {
+            Response::Transfer(TransferReply::Accepted) => Ok(Ok(())),
+            Response::Transfer(TransferReply::VoteChanged { expected, actual }) => {
+                Ok(Err(TransferLeaderError::VoteChanged {
+                    expected: convert::vote(expected),
+                    actual: convert::vote(actual),
+                }))
+            }
+            Response::Transfer(TransferReply::LogNotFlushed { expected, actual }) => {
+                let log_id =
+                    |id: Option<wiber_protocol::ids::LogId>| -> Option<LogId> { id.map(convert::log_id) };
+                Ok(Err(TransferLeaderError::LogNotFlushed {
+                    expected: log_id(expected),
+                    actual: log_id(actual),
+                }))
+            }
+            _ => self.mismatch(),
+        }
+    }
+}

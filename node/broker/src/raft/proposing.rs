@@ -1,0 +1,93 @@
+//! Passes new log entries to the Raft engine, which replicates them.
+
+use futures_util::FutureExt;
+use openraft::{
+    alias::OneshotReceiverOf,
+    errors::{ClientWriteError, ForwardReason},
+    impls::ProgressResponder,
+    raft::ClientWriteResult,
+};
+use tokio::task::unconstrained;
+use wiber_protocol::rpc::PublishOutcome;
+
+use super::{
+    convert::leader_of,
+    handle::Raft,
+    state::EngineStopped,
+    types::{Proposal, TypeConfig},
+};
+
+/// The final result of a proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// The entry is committed and this node has applied it. Contains the outcome of each record.
+    Applied(Vec<PublishOutcome>),
+    /// The entry was not appended, because this node is no longer the leader of the term.
+    NotLeader,
+    /// The entry was not appended, because no majority has answered the leader recently. A retry may succeed soon.
+    NoLease,
+    /// The result is unknown, because the engine stopped or because this node dropped the entry to follow a new
+    /// leader's log. The entry may still be committed.
+    Unknown,
+}
+
+impl From<ClientWriteResult<TypeConfig>> for Decision {
+    fn from(result: ClientWriteResult<TypeConfig>) -> Self {
+        match result {
+            Ok(response) => Self::Applied(response.data.outcomes),
+            Err(ClientWriteError::ForwardToLeader(refused))
+                if refused.reason == ForwardReason::LeaseExpired =>
+            {
+                Self::NoLease
+            }
+            Err(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
+            Err(_) => Self::Unknown,
+        }
+    }
+}
+
+/// A proposal that the engine has handled: it is decided, or its entry is appended and not yet committed.
+pub(crate) enum Proposed {
+    Decided(Decision),
+    /// The entry is in this node's log, but not yet committed.
+    Appended(OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>),
+}
+
+impl Proposed {
+    /// Waits for the final result of the proposal.
+    pub(crate) async fn decision(self) -> Decision {
+        match self {
+            Self::Decided(decision) => decision,
+            Self::Appended(applied) => applied.await.map_or(Decision::Unknown, Decision::from),
+        }
+    }
+}
+
+impl Raft {
+    /// Appends an entry to the log as the leader of `term`, without waiting for the commit. Consecutive calls keep
+    /// their order.
+    pub(crate) async fn propose(&self, proposal: Proposal, term: u64) -> Result<Proposed, EngineStopped> {
+        let (responder, mut applied) = ProgressResponder::complete_only();
+        let write = self.0.write(proposal).with_leader(leader_of(term));
+        write.responder(responder).await.map_err(|_| EngineStopped)?;
+        // The engine answers this empty request only after it has handled the proposal.
+        self.0.with_raft_state(|_| ()).await.map_err(|_| EngineStopped)?;
+        Ok(match unconstrained(&mut applied).now_or_never() {
+            Some(answer) => Proposed::Decided(answer.map_or(Decision::Unknown, Decision::from)),
+            None => Proposed::Appended(applied),
+        })
+    }
+
+    /// Appends an entry as the leader of `term`, and waits for the result.
+    pub(crate) async fn commit(&self, proposal: Proposal, term: u64) -> Decision {
+        match self.propose(proposal, term).await {
+            Ok(proposed) => proposed.decision().await,
+            Err(EngineStopped) => Decision::Unknown,
+        }
+    }
+
+    /// Returns whether `term` is still the latest term that this node knows.
+    pub(crate) fn votes_in(&self, term: u64) -> bool {
+        self.watch_leadership().voted_term() == term
+    }
+}

@@ -1,0 +1,149 @@
+//! Passes the requests of other nodes to the Raft engine and returns the answers in the protocol's types.
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest};
+use wiber_protocol::{
+    entry::Entry,
+    ids::Vote,
+    rpc::{
+        AppendReply, AppendRequest, SnapshotChunk, TransferReply, TransferRequest, VoteReply, VoteRequest,
+    },
+};
+
+use super::{
+    convert::{from_log_id, from_log_ids, from_vote, log_id, membership, vote},
+    entry::LogEntry,
+    handle::{EngineError, Raft},
+    snapshot_data::SnapshotData,
+    state::EngineStopped,
+    types::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+};
+
+/// An append request whose entries are decoded and whose checksums are verified.
+pub(crate) struct DecodedAppend(openraft::raft::AppendEntriesRequest<TypeConfig>);
+
+impl DecodedAppend {
+    /// Decodes the entries of `append`. Fails if an entry is damaged or cannot be decoded.
+    pub(crate) fn decode(append: AppendRequest) -> Result<Self, String> {
+        let mut entries = Vec::with_capacity(append.entries.len());
+        for bytes in append.entries {
+            let entry = Entry::decode(bytes).map_err(|error| error.to_string())?;
+            entries.push(LogEntry::from_encoded(entry).map_err(|error| error.to_string())?);
+        }
+        Ok(Self(openraft::raft::AppendEntriesRequest {
+            vote: vote(append.vote),
+            prev_log_id: append.prev.map(log_id),
+            leader_commit: append.leader_commit.map(log_id),
+            entries,
+        }))
+    }
+
+    pub(crate) fn vote(&self) -> Vote {
+        from_vote(&self.0.vote)
+    }
+}
+
+impl Raft {
+    pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
+        let reply = self.0.vote(vote_request(request)).await;
+        reply.map(|reply| vote_reply(&reply)).map_err(stopped)
+    }
+
+    pub(crate) async fn pre_vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
+        let reply = self.0.pre_vote(vote_request(request)).await;
+        reply.map(|reply| vote_reply(&reply)).map_err(stopped)
+    }
+
+    /// Handles the message in which a leader names its successor, which may be this node or another one.
+    pub(crate) async fn accept_transfer(
+        &self,
+        request: &TransferRequest,
+    ) -> Result<TransferReply, EngineError> {
+        let request =
+            TransferLeaderRequest::new(vote(request.from_leader), request.to.0, request.last.map(log_id));
+        let reply = self.0.handle_transfer_leader(request).await.map_err(stopped)?;
+        Ok(match reply {
+            Ok(()) => TransferReply::Accepted,
+            Err(TransferLeaderError::VoteChanged { expected, actual }) => TransferReply::VoteChanged {
+                expected: from_vote(&expected),
+                actual: from_vote(&actual),
+            },
+            Err(TransferLeaderError::LogNotFlushed { expected, actual }) => TransferReply::LogNotFlushed {
+                expected: from_log_ids(expected.as_ref()),
+                actual: from_log_ids(actual.as_ref()),
+            },
+        })
+    }
+
+    /// Handles a single append, such as a heartbeat.
+    pub(crate) async fn append(&self, append: DecodedAppend) -> Result<AppendReply, EngineError> {
+        let prev = append.0.prev_log_id;
+        Ok(match self.0.append_entries(append.0).await.map_err(stopped)? {
+            AppendEntriesResponse::Success => AppendReply::Stored(from_log_ids(prev.as_ref())),
+            AppendEntriesResponse::PartialSuccess(log_id) => {
+                AppendReply::Stored(from_log_ids(log_id.as_ref()))
+            }
+            AppendEntriesResponse::Conflict => {
+                let prev = prev.ok_or_else(|| EngineError::new("a conflict without a previous entry"))?;
+                AppendReply::Conflict(from_log_id(&prev))
+            }
+            AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(from_vote(&vote)),
+        })
+    }
+
+    /// Stores appends in order, and replies to each one when its entries are on disk. The stream of replies ends after
+    /// the first append that could not be stored.
+    pub(crate) fn append_stream(
+        &self,
+        appends: impl Stream<Item = DecodedAppend> + Send + 'static,
+    ) -> impl Stream<Item = Result<AppendReply, EngineStopped>> + Send {
+        let replies = self.0.stream_append(appends.map(|append| append.0));
+        replies.map(|reply| match reply {
+            Ok(Ok(log_id)) => Ok(AppendReply::Stored(from_log_ids(log_id.as_ref()))),
+            Ok(Err(StreamAppendError::Conflict(log_id))) => Ok(AppendReply::Conflict(from_log_id(&log_id))),
+            Ok(Err(StreamAppendError::HigherVote(vote))) => Ok(AppendReply::HigherVote(from_vote(&vote))),
+            Err(_) => Err(EngineStopped),
+        })
+    }
+
+    /// Replaces this node's state with the leader's snapshot `data`, which `chunk` describes. Returns this node's vote.
+    pub(crate) async fn install_snapshot(
+        &self,
+        chunk: &SnapshotChunk,
+        data: Bytes,
+    ) -> Result<Vote, EngineError> {
+        let snapshot = Snapshot {
+            meta: SnapshotMeta {
+                last_log_id: chunk.last.map(log_id),
+                last_membership: StoredMembership::new(
+                    chunk.membership_log_id.map(log_id),
+                    membership(&chunk.membership).map_err(stopped)?,
+                ),
+            },
+            snapshot: SnapshotData::InMemory(data),
+        };
+        let installed = self.0.install_full_snapshot(vote(chunk.vote), snapshot).await;
+        installed
+            .map(|response| from_vote(&response.vote))
+            .map_err(stopped)
+    }
+}
+
+fn stopped(error: impl std::fmt::Display) -> EngineError {
+    EngineError::new(format_args!("the engine stopped: {error}"))
+}
+
+fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
+    let mut request = openraft::raft::VoteRequest::new(vote(from.vote), from.last.map(log_id));
+    request.leadership_transfer = from.leadership_transfer;
+    request
+}
+
+fn vote_reply(from: &openraft::raft::VoteResponse<TypeConfig>) -> VoteReply {
+    VoteReply {
+        vote: from_vote(&from.vote),
+        last: from_log_ids(from.last_log_id.as_ref()),
+        granted: from.vote_granted,
+    }
+}

@@ -1,0 +1,33 @@
+//! The contents of a snapshot, which may be hundreds of megabytes.
+//!
+//! The engine asks for the snapshot at its start, at each cut, and before each attempt to reach a lagging follower. It
+//! applies no entry meanwhile. So it gets only a reference, and the file is read when a follower is there to receive it.
+
+use std::{io, sync::Arc};
+
+use bytes::Bytes;
+use wiber_protocol::ids::LogId;
+
+use crate::{index::Index, platform::runtime};
+
+#[derive(Clone)]
+pub(crate) enum SnapshotData {
+    InMemory(Bytes),
+    OnDisk(Arc<Index>),
+}
+
+impl SnapshotData {
+    /// Returns the encoded state after the entry `last`. Fails if a later cut has replaced the file.
+    pub(super) async fn load(self, last: Option<LogId>) -> io::Result<Bytes> {
+        match self {
+            Self::InMemory(bytes) => Ok(bytes),
+            Self::OnDisk(index) => {
+                runtime::blocking(move || match index.snapshot_file()? {
+                    Some((snapshot, bytes)) if snapshot.checkpoint.applied == last => Ok(bytes),
+                    _ => Err(io::Error::other("a newer snapshot has replaced this one")),
+                })
+                .await?
+            }
+        }
+    }
+}

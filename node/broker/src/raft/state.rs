@@ -1,0 +1,251 @@
+//! Read access to the state of the Raft engine, in the protocol's types.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use openraft::{
+    Instant, ServerState, alias::WatchReceiverOf, async_runtime::WatchReceiver, metrics::RaftServerMetrics,
+};
+use wiber_protocol::{
+    ids::{RaftId, Vote},
+    membership::{Member, Membership},
+    status::{MemberStatus, Role},
+};
+
+use super::{
+    convert::{from_membership, from_vote},
+    types::{LogId, Metrics, TypeConfig},
+};
+
+/// Identifies a membership by the log entry that contains it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MembershipId(pub(super) Option<LogId>);
+
+/// The state of the Raft engine at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct RaftState<'a>(&'a Metrics);
+
+impl<'a> RaftState<'a> {
+    pub(crate) fn term(self) -> u64 {
+        self.0.current_term
+    }
+
+    pub(crate) fn vote(self) -> Vote {
+        from_vote(&self.0.vote)
+    }
+
+    /// Returns the last known leader. It may be this node, and it may have failed.
+    pub(crate) fn leader(self) -> Option<RaftId> {
+        self.0.current_leader.map(RaftId)
+    }
+
+    pub(crate) fn is_leader(self) -> bool {
+        self.0.current_leader == Some(self.0.id)
+    }
+
+    /// Returns this node's role. The winner of an election stays a [`Role::Candidate`] until its vote is on disk,
+    /// because it cannot accept publishes before that.
+    pub(crate) fn role(self) -> Role {
+        match self.0.state {
+            ServerState::Leader if self.is_leader() => Role::Leader,
+            ServerState::Leader | ServerState::Candidate => Role::Candidate,
+            ServerState::Follower => Role::Follower,
+            ServerState::Learner | ServerState::Shutdown => Role::Learner,
+        }
+    }
+
+    pub(crate) fn last_log_index(self) -> Option<u64> {
+        self.0.last_log_index
+    }
+
+    /// Returns the index of the newest entry that this node knows to be committed.
+    pub(crate) fn commit_index(self) -> Option<u64> {
+        self.0.local_committed.map(|at| at.index)
+    }
+
+    pub(crate) fn membership(self) -> Membership {
+        from_membership(self.0.membership_config.membership())
+    }
+
+    /// Returns the index of the log entry that contains the membership. 0 for the founding membership.
+    pub(crate) fn membership_index(self) -> u64 {
+        let set_by = self.0.membership_config.log_id();
+        set_by.as_ref().map_or(0, |log_id| log_id.index)
+    }
+
+    pub(crate) fn membership_id(self) -> MembershipId {
+        MembershipId(*self.0.membership_config.log_id())
+    }
+
+    /// Returns whether this node knows that its membership is committed.
+    pub(crate) fn is_membership_committed(self) -> bool {
+        self.commit_index() >= Some(self.membership_index())
+    }
+
+    pub(crate) fn members(self) -> impl Iterator<Item = (RaftId, &'a Member)> {
+        let nodes = self.0.membership_config.membership().nodes();
+        nodes.map(|(id, member)| (RaftId(*id), member))
+    }
+
+    /// Returns the members, sorted by name, as nodes report them.
+    pub(crate) fn member_list(self) -> Vec<MemberStatus> {
+        let voters: BTreeSet<RaftId> = self.voters().collect();
+        let mut members: Vec<MemberStatus> = self
+            .members()
+            .map(|(raft_id, member)| MemberStatus {
+                id: member.name.clone(),
+                raft_id,
+                host: member.host.clone(),
+                port: member.port,
+                voter: voters.contains(&raft_id),
+            })
+            .collect();
+        members.sort_by(|a, b| (&a.id, a.raft_id).cmp(&(&b.id, b.raft_id)));
+        members
+    }
+
+    pub(crate) fn member(self, id: RaftId) -> Option<&'a Member> {
+        self.0.membership_config.membership().get_node(&id.0)
+    }
+
+    pub(crate) fn voters(self) -> impl Iterator<Item = RaftId> {
+        self.0.membership_config.membership().voter_ids().map(RaftId)
+    }
+
+    /// During a membership change, returns the voters after the change. Otherwise returns `None`.
+    pub(crate) fn next_voters(self) -> Option<BTreeSet<RaftId>> {
+        let sets = self.0.membership_config.membership().get_joint_config();
+        let last = sets.last().filter(|_| sets.len() > 1)?;
+        Some(last.iter().copied().map(RaftId).collect())
+    }
+
+    /// Returns whether this node replicates its log to followers. Only a leader does.
+    pub(crate) fn is_replicating(self) -> bool {
+        self.0.replication.is_some()
+    }
+
+    /// Returns the newest log index that the follower `id` is known to have. `None` if this node does not lead or has
+    /// no answer from the follower yet.
+    pub(crate) fn match_index(self, id: RaftId) -> Option<u64> {
+        let followers = self.0.replication.as_ref()?;
+        let matched = followers.get(&id.0)?.as_ref()?;
+        Some(matched.index)
+    }
+
+    /// Returns the time since the follower `id` last acknowledged a heartbeat of this leader. `None` if this node does
+    /// not lead or has no acknowledgement from `id` yet.
+    pub(crate) fn since_ack(self, id: RaftId) -> Option<Duration> {
+        let followers = self.0.heartbeat.as_ref()?;
+        let acked = followers.get(&id.0)?.as_ref()?;
+        Some(acked.elapsed())
+    }
+
+    /// Returns the time since a majority last acknowledged this leader. `None` if this node does not lead or no
+    /// majority has acknowledged it yet. A leader without other voters is always acknowledged.
+    pub(crate) fn since_quorum_ack(self) -> Option<Duration> {
+        if self.is_leader() && self.voters().eq([RaftId(self.0.id)]) {
+            return Some(Duration::ZERO);
+        }
+        self.0.last_quorum_acked.as_ref().map(|at| at.elapsed())
+    }
+
+    /// Returns why the engine has stopped. `None` while the engine runs.
+    pub(crate) fn failure(self) -> Option<String> {
+        let running = self.0.running_state.as_ref();
+        running.err().map(ToString::to_string)
+    }
+}
+
+/// A copy of the engine's state. Reading the copy does not block the engine.
+pub(crate) struct RaftStateCopy(Metrics);
+
+impl RaftStateCopy {
+    pub(crate) fn get(&self) -> RaftState<'_> {
+        RaftState(&self.0)
+    }
+}
+
+/// The Raft engine has stopped. Callers that wait for the engine get this error.
+#[derive(Debug, thiserror::Error)]
+#[error("the Raft engine has stopped")]
+pub(crate) struct EngineStopped;
+
+/// A handle that reads the engine's state and waits for its changes.
+pub(crate) struct RaftStateWatch(pub(super) WatchReceiverOf<TypeConfig, Metrics>);
+
+impl RaftStateWatch {
+    /// Calls `look` with the engine's current state. `look` must be quick, because the engine waits until it returns.
+    pub(crate) fn read<T>(&self, look: impl FnOnce(RaftState<'_>) -> T) -> T {
+        look(RaftState(&self.0.borrow_watched()))
+    }
+
+    pub(crate) fn copy(&self) -> RaftStateCopy {
+        RaftStateCopy(self.0.borrow_watched().clone())
+    }
+
+    /// Waits until the engine's state changes.
+    pub(crate) async fn changed(&mut self) -> Result<(), EngineStopped> {
+        self.0.changed().await.map_err(|_| EngineStopped)
+    }
+
+    /// Waits until `condition` returns `Some` for the engine's state, and returns the value.
+    pub(crate) async fn wait_for<T>(
+        &mut self,
+        condition: impl Fn(RaftState<'_>) -> Option<T>,
+    ) -> Result<T, EngineStopped> {
+        loop {
+            if let Some(value) = self.read(&condition) {
+                return Ok(value);
+            }
+            self.changed().await?;
+        }
+    }
+}
+
+/// Waits for a new vote, leader, role or membership. A [`RaftStateWatch`] would also wake its task several times for every
+/// log entry.
+pub(crate) struct LeadershipWatch {
+    leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    state: WatchReceiverOf<TypeConfig, Metrics>,
+    /// Whether a change was seen and not reported yet. This makes [`Self::changed`] safe to cancel.
+    is_changed: bool,
+}
+
+impl LeadershipWatch {
+    pub(super) fn new(
+        leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+        state: WatchReceiverOf<TypeConfig, Metrics>,
+    ) -> Self {
+        Self {
+            leadership,
+            state,
+            is_changed: false,
+        }
+    }
+
+    /// Waits until the engine's vote, leader, role or membership changes. [`RaftState`] then shows the change.
+    pub(crate) async fn changed(&mut self) -> Result<(), EngineStopped> {
+        if !self.is_changed {
+            self.leadership.changed().await.map_err(|_| EngineStopped)?;
+            self.is_changed = true;
+        }
+        // The engine reports the leadership first. Another thread can see it before the rest of the state.
+        while !self.is_in_state() {
+            self.state.changed().await.map_err(|_| EngineStopped)?;
+        }
+        self.is_changed = false;
+        Ok(())
+    }
+
+    fn is_in_state(&self) -> bool {
+        let leadership = self.leadership.borrow_watched().clone();
+        let state = self.state.borrow_watched();
+        (state.vote, state.state, state.current_leader)
+            == (leadership.vote, leadership.state, leadership.current_leader)
+            && state.membership_config == leadership.membership_config
+    }
+
+    /// Returns the term of this node's latest vote.
+    pub(super) fn voted_term(&self) -> u64 {
+        self.leadership.borrow_watched().vote.leader_id.term
+    }
+}

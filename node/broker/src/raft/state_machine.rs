@@ -1,0 +1,270 @@
+//! The Raft engine's state machine, on top of [`wiber_state::State`]. It decodes committed entries, applies them,
+//! and passes the results to publishers and subscribers.
+
+use std::{collections::BTreeMap, io, sync::Arc};
+
+use futures_util::{Stream, TryStreamExt};
+use openraft::{
+    OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
+};
+use parking_lot::{RwLock, RwLockWriteGuard};
+use tokio::sync::Notify;
+use wiber_folder::log_version::raise_version_for;
+use wiber_protocol::{
+    entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
+};
+use wiber_state::{
+    Applied, Change, State,
+    mutant::{self, Mutant},
+};
+
+use super::{
+    convert,
+    log_store::{done, flushed},
+    snapshot_data::SnapshotData,
+    types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+};
+use crate::{
+    applied::{deliveries::Deliveries, watermark::Watermarks},
+    clock::Lamport,
+    index::Index,
+    observe::{
+        rates::{Amount, Rates},
+        trace::{Trace, record_lamports},
+    },
+    platform::{pauses::share_thread, runtime},
+};
+
+/// The applied state, and the channels that report its changes. Only the Raft engine changes the state. Other tasks
+/// read it.
+#[derive(Clone)]
+pub(crate) struct StateMachine {
+    pub state: Arc<RwLock<State>>,
+    pub index: Arc<Index>,
+    pub watermarks: Arc<Watermarks>,
+    pub deliveries: Arc<Deliveries>,
+    pub rates: Arc<Rates>,
+    pub lamport: Arc<Lamport>,
+    pub trace: Trace,
+    /// Wakes the index writer.
+    pub work: Arc<Notify>,
+    /// Notified when the index writer has finished a job.
+    pub done: Arc<Notify>,
+}
+
+/// Counts the records and bytes that a batch added to each topic.
+fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, Amount> {
+    let mut amounts: BTreeMap<&Arc<str>, Amount> = BTreeMap::new();
+    for (record, outcome) in batch.records.iter().zip(&applied.outcomes) {
+        if matches!(outcome, PublishOutcome::Published { .. }) {
+            let amount = amounts.entry(&record.topic).or_default();
+            amount.records += 1;
+            amount.bytes += record.body.len() as u64;
+        }
+    }
+    amounts
+}
+
+impl StateMachine {
+    async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
+        let at = entry.log_id;
+        // An older version may have appended the entry, without knowing what it needs.
+        raise_version_for(self.index.log(), entry);
+        // Decode the entry before locking the state, so that readers of the state wait less.
+        let change = Change::decode(entry).map_err(invalid)?;
+        let (mut applied, mut is_unfinished, lamport, garbage) = {
+            let mut state = self.state.write();
+            let applied = state.begin(at, entry.bytes().len() as u64, &change);
+            (applied, state.is_walking(), state.lamport, state.take_garbage())
+        };
+        while is_unfinished {
+            tokio::task::yield_now().await;
+            let mut state = self.state.write();
+            state.walk_on();
+            is_unfinished = state.is_walking();
+            // Without this, readers on other threads would not get the lock before the next step.
+            RwLockWriteGuard::unlock_fair(state);
+        }
+        if self.state.read().is_segment_full() {
+            // Sealing takes as long as a large entry.
+            share_thread().await;
+            self.state.write().finish();
+        }
+        if !garbage.is_empty() {
+            runtime::spawn(runtime::blocking(move || drop(garbage)));
+        }
+        if matches!(change, Change::Records(_)) {
+            // Later events of this node must get higher Lamport times than these records.
+            self.lamport.observe(lamport);
+        }
+        self.trace
+            .entries(EventKind::Apply, at.term, at.index..=at.index, |event| {
+                event.records = u32::try_from(applied.outcomes.len()).ok();
+                event.record_lamports = record_lamports(&applied.outcomes);
+            });
+        if let Change::Records(batch) = &change {
+            self.deliveries
+                .applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
+            // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
+            let touched = published(batch, &applied);
+            self.rates
+                .add(touched.iter().map(|(topic, amount)| (*topic, *amount)));
+            self.watermarks.touch(
+                touched
+                    .keys()
+                    .copied()
+                    .chain(&applied.trimmed)
+                    .map(|topic| &**topic),
+                |topic| self.state.read().topics.high_watermark(topic),
+            );
+        }
+        self.watermarks.advance(at.index);
+        Ok(applied)
+    }
+
+    /// Waits while too many index segments are in memory. The index writer writes them to disk meanwhile.
+    async fn await_index_writer(&self) {
+        loop {
+            let done = self.done.notified();
+            let (has_work, may_go_on) = {
+                let state = self.state.read();
+                (state.jobs().0 > 0, self.index.may_go_on(&state))
+            };
+            if has_work {
+                self.work.notify_one();
+            }
+            if may_go_on {
+                return;
+            }
+            done.await;
+        }
+    }
+
+    async fn cut_snapshot(&self) -> io::Result<Option<Snapshot>> {
+        if mutant::is_broken(Mutant::SnapshotAtLastApplied) {
+            return self.snapshot_at_last_applied();
+        }
+        let index = self.index.clone();
+        let checkpoint = runtime::blocking(move || index.cut_checkpoint()).await??;
+        let data = SnapshotData::OnDisk(self.index.clone());
+        checkpoint
+            .map(|checkpoint| with_meta(&checkpoint, data))
+            .transpose()
+    }
+}
+
+impl StateMachine {
+    /// Returns a snapshot of the latest state. Only the deliberate bug [`Mutant::SnapshotAtLastApplied`] uses it.
+    fn snapshot_at_last_applied(&self) -> io::Result<Option<Snapshot>> {
+        let state = self.state.read();
+        let snapshot = state.cut.map(|_| state.snapshot().at_cut(state.cut_entry));
+        snapshot.map(|snapshot| to_engine(&snapshot)).transpose()
+    }
+}
+
+pub(super) fn to_engine(snapshot: &wiber_state::Snapshot) -> io::Result<Snapshot> {
+    let bytes = snapshot.encode().map_err(invalid)?;
+    with_meta(&snapshot.checkpoint, SnapshotData::InMemory(bytes))
+}
+
+fn with_meta(checkpoint: &wiber_state::Checkpoint, data: SnapshotData) -> io::Result<Snapshot> {
+    Ok(Snapshot {
+        meta: SnapshotMeta {
+            last_log_id: checkpoint.applied.map(convert::log_id),
+            last_membership: stored_membership(&checkpoint.membership)?,
+        },
+        snapshot: data,
+    })
+}
+
+fn stored_membership(
+    (set_by, membership): &(Option<ids::LogId>, Membership),
+) -> io::Result<StoredMembership> {
+    Ok(StoredMembership::new(
+        set_by.map(convert::log_id),
+        convert::membership(membership)?,
+    ))
+}
+
+fn invalid(error: wiber_protocol::codec::DecodeError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let state = self.state.read();
+        Ok((
+            state.applied.map(convert::log_id),
+            stored_membership(&state.membership)?,
+        ))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let applied = self.apply_one(&entry.encode()).await?;
+            if let Some(responder) = responder {
+                responder.send(applied);
+            }
+            self.await_index_writer().await;
+            share_thread().await;
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
+        let last = convert::from_log_ids(meta.last_log_id.as_ref());
+        let data = data.load(last).await?;
+        let snapshot =
+            runtime::blocking(move || wiber_state::Snapshot::decode(&data).map_err(invalid)).await??;
+        let applied = snapshot.checkpoint.applied;
+        if applied != last {
+            let text = format!(
+                "the snapshot contains the state at {applied:?}, but was sent as one at {:?}",
+                meta.last_log_id
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        if snapshot.is_format_2() {
+            let (done, wait) = done();
+            self.index.log().raise_version(snapshot.log_format(), done);
+            flushed(wait).await?;
+        }
+        let index = self.index.clone();
+        let limits = self.state.read().limits;
+        let state = runtime::blocking(move || {
+            index.install(&snapshot)?;
+            State::restore(limits, snapshot, []).map_err(invalid)
+        });
+        let state = state.await??;
+        let old = std::mem::replace(&mut *self.state.write(), state);
+        runtime::spawn(runtime::blocking(move || drop(old)));
+        self.watermarks.reset(applied.map_or(0, |at| at.index));
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        self.cut_snapshot().await
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+
+    /// Builds a snapshot of the state at the retention cut, not of the newest state. A node that installs a snapshot
+    /// never gets the records before it, so a newer snapshot would lose records.
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+        let no_cut = || io::Error::other("there is no snapshot before retention has deleted records");
+        self.cut_snapshot().await?.ok_or_else(no_cut)
+    }
+}

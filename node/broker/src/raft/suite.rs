@@ -1,0 +1,232 @@
+//! Tests of the Raft engine with the real log on a real disk.
+//!
+//! The storage tests of `openraft` expect a snapshot to contain the latest state, but a node's own snapshots are older. So the tests use
+//! the state machine `SnapshotsLatest`.
+
+use std::{io, sync::Arc, time::Duration};
+
+use futures_util::Stream;
+use openraft::{
+    OptionalSend, RaftSnapshotBuilder, StorageError,
+    storage::{EntryResponder, RaftLogStorage, RaftStateMachine},
+    testing::log::{StoreBuilder, Suite},
+};
+use parking_lot::RwLock;
+use tempfile::TempDir;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wiber_folder::atomic_file::OsFiles;
+use wiber_protocol::{
+    config::NetworkKind,
+    entry::{Entry, EntryKind},
+    ids::{GroupId, RaftId},
+    membership::Membership,
+};
+use wiber_state::{Snapshot, StateLimits};
+use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
+
+use super::{
+    LogStore, Network, PeerCheck, Raft, StateMachine,
+    snapshot_data::SnapshotData,
+    state_machine::to_engine,
+    types::{self, LogId, SnapshotMeta, StoredMembership, TypeConfig},
+};
+use crate::{
+    clock::{ClusterClock, Lamport, SystemClock},
+    index::{self, IndexWriter},
+    observe::{rates::Rates, trace::Trace},
+    rpc::{
+        link::{Link, LinkError},
+        links::tests::{at, links},
+    },
+    timings::Timings,
+};
+
+/// A state machine for the tests, whose snapshots contain the latest state.
+#[derive(Clone)]
+struct SnapshotsLatest(StateMachine);
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotsLatest {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> Result<types::Snapshot, io::Error> {
+        let snapshot = {
+            let state = self.0.state.read();
+            if state.applied.is_none() {
+                return to_engine(&Snapshot::default());
+            }
+            state.snapshot().at_cut(None)
+        };
+        self.0.index.install(&snapshot)?;
+        self.0.clone().build_snapshot().await
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        self.0.applied_state().await
+    }
+
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        self.0.apply(entries).await
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
+        self.0.install_snapshot(meta, data).await
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<types::Snapshot>, io::Error> {
+        self.0.get_current_snapshot().await
+    }
+}
+
+struct Builder;
+
+impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, SnapshotsLatest), StorageError<TypeConfig>> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let lamport = Arc::new(Lamport::open(&folder.path().join("lamport"), OsFiles).expect("a clock"));
+        let trace = Trace::new(
+            "n1".into(),
+            0,
+            ClusterClock::alone(Arc::new(SystemClock::new())),
+            lamport.clone(),
+            1,
+        );
+        let stamp = Stamp::default();
+        let disk = Arc::new(RealDisk::default());
+        let (log, recovered) = Log::open(
+            &folder.path().join("log"),
+            LogOptions::new(stamp),
+            disk.clone(),
+            Arc::new(NoObserver),
+        )
+        .expect("a log");
+        let every_entry = StateLimits {
+            segment_bytes: u64::MAX,
+            segment_entries: 1,
+            ..StateLimits::default()
+        };
+        let opened =
+            index::open(folder.path().join("index"), disk, stamp, every_entry, &log).expect("an index");
+        let store = LogStore::new(log, &recovered, Arc::default(), trace.clone()).expect("a store");
+        let machine = StateMachine {
+            state: Arc::new(RwLock::new(opened.state)),
+            index: Arc::new(opened.index),
+            watermarks: Arc::default(),
+            deliveries: Arc::default(),
+            rates: Arc::new(Rates::new(Arc::new(SystemClock::new()))),
+            lamport,
+            trace,
+            work: Arc::default(),
+            done: Arc::default(),
+        };
+        let writer = IndexWriter {
+            state: machine.state.clone(),
+            index: machine.index.clone(),
+            work: machine.work.clone(),
+            done: machine.done.clone(),
+            // All entries count as flushed. Otherwise, the index writer would wait for the flush of entries that the
+            // suite never writes to the log.
+            flushed: watch::Sender::new(Some(u64::MAX)).subscribe(),
+            cut: watch::Sender::new(None),
+        };
+        tokio::spawn(writer.run(CancellationToken::new()));
+        Ok((folder, store, SnapshotsLatest(machine)))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_and_the_state_machine_pass_the_engines_test_suite() {
+    if let Err(error) = Suite::test_all(Builder).await {
+        panic!("{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn committed_entries_are_never_truncated() {
+    let (_folder, mut store, _) = Builder.build().await.expect("a store");
+    let entry = |index| {
+        let log_id = wiber_protocol::ids::LogId { term: 1, index };
+        let entry = Entry::encode(GroupId(0), log_id, EntryKind::Blank, (0, false), &[]);
+        StoredEntry {
+            index,
+            term: 1,
+            bytes: entry.bytes().clone(),
+        }
+    };
+    let stored = store.log().append((0..10).map(entry).collect(), Box::new(|_| {}));
+    stored.expect("a log that takes entries");
+    let at = |index| Some(LogId::new_term_index(1, index));
+    store.save_committed(at(5)).await.expect("a log");
+    for refused in [None, at(0), at(4)] {
+        let error = store
+            .truncate_after(refused)
+            .await
+            .expect_err("committed entries");
+        assert!(error.to_string().contains("refused to delete"), "{error}");
+        assert_eq!(store.log().last(), Some((1, 9)));
+    }
+    store.truncate_after(at(5)).await.expect("uncommitted entries");
+    assert_eq!(store.log().last(), Some((1, 5)));
+}
+
+/// Allows all messages.
+struct NoCheck;
+
+impl PeerCheck for NoCheck {
+    async fn admit(&self, _link: &Link, _peer: RaftId) -> Result<(), LinkError> {
+        Ok(())
+    }
+
+    fn refusal(&self, _peer: RaftId) -> Option<String> {
+        None
+    }
+
+    fn missing(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Regression: a member was removed while its new address was about to be stored, and so became a member again.
+#[tokio::test]
+async fn a_new_address_does_not_bring_a_removed_member_back() {
+    let (_folder, log, machine) = Builder.build().await.expect("a store");
+    let network = Network {
+        candidacy: Arc::default(),
+        confirmations: Arc::default(),
+        links: Arc::new(links()),
+        check: Arc::new(NoCheck),
+        append_timeout: Duration::from_secs(1),
+    };
+    let (own, moved) = (RaftId(1), RaftId(2));
+    let timings = Timings::of(NetworkKind::Lan);
+    let raft = Raft::start(own, timings, network, log, machine.0).await;
+    let raft = raft.expect("an engine");
+    let founding = Membership {
+        voter_sets: vec![[own].into()],
+        members: [(own, at("n1"))].into(),
+    };
+    raft.initialize(&founding).await.expect("a new cluster");
+    let is_ready = |state: super::RaftState<'_>| state.is_leader() && state.is_membership_committed();
+    let ready = |state: super::RaftState<'_>| is_ready(state).then_some(());
+    raft.watch().wait_for(ready).await.expect("a leader");
+    raft.add_learner(moved, at("n2")).await.expect("a new member");
+    let known = |state: super::RaftState<'_>| state.member(moved).map(|_| state.membership_id());
+    let known = raft.watch().wait_for(known).await.expect("a new member");
+    let removed = raft.remove_learners(&[moved].into(), &known).await;
+    removed.expect("a removed member");
+    let stored = raft.set_addresses([(moved, at("n2"))].into(), &known).await;
+    stored.expect_err("the membership has changed");
+    assert_eq!(raft.state(|state| state.members().count()), 1);
+}

@@ -1,0 +1,206 @@
+//! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
+//!
+//! Records that cleaning has copied are read from their chunks.
+//!
+//! Entries in memory are read at once. Files are read on the blocking pool.
+
+mod matching;
+mod page;
+mod pattern_start;
+mod places;
+mod retained;
+mod seek;
+
+use std::{io, time::Duration};
+
+use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
+use tokio::time::timeout;
+use wiber_protocol::{codec::DecodeError, entry::Entry};
+use wiber_state::{Committed, Position, Query, Selection, Start, State, expand, expand_each};
+use wiber_storage::Log;
+
+use self::page::Page;
+use super::live::LiveReader;
+use crate::{
+    platform::{pauses::share_thread, runtime},
+    replica::Replica,
+};
+
+pub(crate) use matching::LogPlace;
+pub(crate) use retained::may_have_expired;
+
+/// Maximum number of log entries that one search in the index returns.
+const POSITIONS: usize = 256;
+/// Clients read records in pages. A page is full when its records reach this size, in bytes.
+pub const PAGE_BYTES: usize = 1 << 20;
+/// Maximum size of one read from the log, in bytes.
+const READ_BYTES: usize = 1 << 20;
+/// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why records could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The first requested record is before the topic's start, or the topic's offsets have begun at 1 again.
+    ///
+    /// In a single topic, the offsets `start` to `end` can still be read. For a topic pattern, `start` and `end` are
+    /// Lamport times, and only the records after `start` can still be read.
+    #[error("these records are deleted; {start} to {end} can be read")]
+    OutOfRange { start: u64, end: u64 },
+    /// See [`State::is_complete`].
+    #[error("this node is still receiving older records from the leader; try again or use another node")]
+    Incomplete,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl Replica {
+    /// Returns the stored records of `topic` from `offset` on, at most `limit` records. Stops when the records reach
+    /// `max_bytes`. Returns no records only if the topic has none at or after `offset`.
+    pub async fn fetch(
+        &self,
+        topic: &str,
+        offset: u64,
+        limit: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<Committed>, FetchError> {
+        let query = Query {
+            limit: limit as u64,
+            ..Query::new(topic, Start::At(offset))
+        };
+        Ok(self.query(&query, max_bytes).await?.0)
+    }
+
+    /// Selects records and reads them until they reach `max_bytes`. Also returns the unread rest of the selection. Returns
+    /// no records only if none were selected.
+    pub async fn query(
+        &self,
+        query: &Query<'_>,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        loop {
+            let selection = self.select(query).await?;
+            let (records, unread) = self.read_selected(query.topic, selection, max_bytes).await?;
+            if !records.is_empty() || unread.is_empty() {
+                return Ok((records, unread));
+            }
+        }
+    }
+
+    pub async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {
+        let state = self.complete_state().await?;
+        state.select(query).ok_or_else(|| FetchError::OutOfRange {
+            start: state.topics.log_start_offset(query.topic),
+            end: state.topics.high_watermark(query.topic),
+        })
+    }
+
+    /// Reads selected records until they reach `max_bytes`, and returns them with the unread rest. Stops before a record
+    /// that was deleted after the selection and has left the log. The caller must then select again.
+    pub async fn read_selected(
+        &self,
+        topic: &str,
+        selection: Selection,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        if selection.is_empty() {
+            share_thread().await;
+            return Ok((Vec::new(), selection));
+        }
+        let mut page = Page::new(topic, selection, max_bytes);
+        // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
+        tokio::task::yield_now().await;
+        while !page.is_full() {
+            let (source, first_index) = {
+                let state = self.complete_state().await?;
+                (page.source(&state), state.first_index())
+            };
+            let Some(source) = source else { break };
+            let (next, mut read) = (page.unread.next_offset(), Ok(()));
+            if let Some(source) = page.add_hot(self.log.log(), source)? {
+                let reader = self.live_reader();
+                let cold = runtime::blocking(move || (page.add_cold(&reader, source), page));
+                (read, page) = cold.await?;
+            }
+            if read.is_ok() && page.unread.next_offset() == next {
+                if !page.is_next_stored(&self.state.read()) {
+                    break;
+                }
+                let text =
+                    format!("offset {next} of {topic} is missing from the log, although it was not deleted");
+                read = Err(io::Error::new(io::ErrorKind::NotFound, text));
+            }
+            self.unless_cut(first_index, read).await?;
+            share_thread().await;
+        }
+        Ok((page.records, page.unread))
+    }
+
+    /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.
+    async fn complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
+        loop {
+            if let Some(state) = Some(self.state.read()).filter(|state| state.is_complete()) {
+                return Ok(state);
+            }
+            if !self.await_state(State::is_complete).await {
+                return Err(FetchError::Incomplete);
+            }
+        }
+    }
+
+    /// Reads files about log entries from `first_index` on. See [`Self::unless_cut`] for the result.
+    async fn read_files<T: Send + 'static>(
+        &self,
+        first_index: u64,
+        read: impl FnOnce(&LiveReader) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<Option<T>> {
+        let reader = self.live_reader();
+        let read = runtime::blocking(move || read(&reader)).await?;
+        self.unless_cut(first_index, read).await
+    }
+
+    /// Returns `None` if a read failed because a cut has deleted the entry `first_index`, or because of damage that is
+    /// repaired now. The caller must then look its records up again.
+    async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
+        match read {
+            Err(error) if self.log.await_repair(&error).await => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // A snapshot replaces the files first, and then the state.
+                let is_cut = self.await_state(|state| state.first_index() > first_index).await;
+                if is_cut { Ok(None) } else { Err(error) }
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// Returns whether the state satisfies `condition` within [`SNAPSHOT_TIMEOUT`].
+    async fn await_state(&self, condition: impl Fn(&State) -> bool) -> bool {
+        let mut applied = self.watermarks.applied();
+        let satisfied = applied.wait_for(|_| condition(&self.state.read()));
+        // This wait is rare. The box keeps its timer out of the memory of every subscription.
+        Box::pin(timeout(SNAPSHOT_TIMEOUT, satisfied)).await.is_ok()
+    }
+
+    /// Returns the records of `topic` in the log entry at `position`, or `None` if the entry is not in memory.
+    pub(crate) fn hot_records(
+        &self,
+        position: &Position,
+        topic: &str,
+    ) -> Result<Option<Vec<Committed>>, FetchError> {
+        let Some(bytes) = hot(self.log.log(), position.note.log_index) else {
+            return Ok(None);
+        };
+        let entry = Entry::decode_stored(bytes).map_err(damaged)?;
+        Ok(Some(expand(&entry, position, topic).map_err(damaged)?))
+    }
+}
+
+/// Returns a log entry if it is in memory.
+fn hot(log: &Log, index: u64) -> Option<Bytes> {
+    Some(log.read_hot(index, index + 1, READ_BYTES)?.pop()?.bytes)
+}
+
+fn damaged(error: DecodeError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

@@ -1,0 +1,193 @@
+//! Reading the records of all topics that match a pattern, in log order.
+
+use std::{io, sync::Arc};
+
+use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
+use wiber_state::{Age, Matched, Matching, State};
+
+use super::{Committed, FetchError, damaged, expand_each, hot};
+use crate::{read::live::LiveReader, replica::Replica};
+
+/// Without the help of the index, one step reads this many bytes of log entries.
+const SCAN_BYTES: usize = 128 << 10;
+
+/// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
+/// times up to `lamport`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogPlace {
+    pub next_index: u64,
+    pub lamport: u64,
+    /// The last step of retention that is known to have deleted nothing that the reader needs.
+    pub(super) checked: Option<Age>,
+}
+
+/// The next records of matching topics: either where they are, or the records themselves. Both lists are empty only at
+/// the end of the log.
+#[derive(Default)]
+pub(crate) struct Matches {
+    /// Log entries in order. Some of their records may be deleted.
+    pub entries: Vec<Matched>,
+    /// Stored records in order, from a chunk or from a scan of the log.
+    pub records: Vec<Committed>,
+    /// The address at which the next search starts.
+    pub next: u64,
+    /// Whether `next` is the end of the log.
+    pub is_end: bool,
+}
+
+impl LogPlace {
+    /// Returns whether the reader may skip the records that `state` has deleted. Otherwise retention has taken another
+    /// step, and the reader must call [`Replica::matching`] first.
+    pub(crate) fn is_checked(&self, state: &State) -> bool {
+        self.checked == state.ages.expired && state.is_complete()
+    }
+}
+
+impl Replica {
+    /// Finds the next matching records after `place`, in up to `limit` log entries. Moves `place` past the addresses
+    /// without such records.
+    ///
+    /// # Errors
+    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted records that the reader
+    /// needs.
+    pub(crate) async fn matching(
+        &self,
+        pattern: &Pattern,
+        place: &mut LogPlace,
+        limit: usize,
+    ) -> Result<Matches, FetchError> {
+        loop {
+            self.check_retention(pattern, place).await?;
+            if let Some(mut found) = self.search(pattern, place.next_index, limit).await? {
+                found.records.retain(|committed| {
+                    committed.lamport > place.lamport && pattern.matches(&committed.record.topic)
+                });
+                let state = self.state.read();
+                if !place.is_checked(&state) {
+                    continue;
+                }
+                state.drop_dead(&mut found.entries);
+                if !found.entries.is_empty() || !found.records.is_empty() {
+                    return Ok(found);
+                }
+                place.next_index = found.next;
+                if found.is_end {
+                    return Ok(found);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Searches one index segment, one chunk or a few log entries. The records are those of all topics. Returns `None` if
+    /// the log was cut in the meantime.
+    async fn search(
+        &self,
+        pattern: &Pattern,
+        from: u64,
+        limit: usize,
+    ) -> Result<Option<Matches>, FetchError> {
+        let (found, first_index, uncleaned, end) = {
+            let state = self.complete_state().await?;
+            let found = state.find_matching(pattern, from, limit);
+            (
+                found,
+                state.first_index(),
+                state.chunks.uncleaned,
+                state.next_index(),
+            )
+        };
+        let of_entries = move |(entries, next)| Matches {
+            entries,
+            next,
+            is_end: next >= end,
+            records: Vec::new(),
+        };
+        let of_records = move |live: Vec<Copied>, next| Matches {
+            records: live.into_iter().filter_map(Committed::of_copy).collect(),
+            ..of_entries((Vec::new(), next))
+        };
+        let is_in_memory = matches!(found, Matching::Here { .. });
+        let read = move |reader: &LiveReader| {
+            Ok(match found {
+                Matching::Here { entries, next } => of_entries((entries, next)),
+                Matching::InSegment {
+                    tables,
+                    segment_ranges,
+                } => of_entries(reader.index.tables_of(tables)?.matching(
+                    &segment_ranges,
+                    from.max(uncleaned),
+                    limit,
+                )),
+                Matching::InChunk(chunk) => of_records(reader.in_chunk(chunk)?, chunk.last_index + 1),
+                Matching::Unindexed { first, last } => {
+                    let (entries, mut live) = (reader.entries(first, last, SCAN_BYTES)?, Vec::new());
+                    for entry in &entries {
+                        live.extend(reader.in_entry(entry)?);
+                    }
+                    of_records(live, first + entries.len() as u64)
+                }
+            })
+        };
+        if is_in_memory {
+            return Ok(Some(read(&self.live_reader())?));
+        }
+        Ok(self.read_files(first_index, read).await?)
+    }
+
+    /// Returns the matching records of a log entry, or `None` if the entry is not in memory.
+    pub(crate) fn hot_matched(&self, matched: &Matched) -> Result<Option<Vec<Committed>>, FetchError> {
+        match hot(self.log.log(), matched.note.log_index) {
+            Some(bytes) => Ok(Some(expand_matched(
+                &Entry::decode_stored(bytes).map_err(damaged)?,
+                matched,
+            )?)),
+            None => Ok(None),
+        }
+    }
+
+    /// Reads log entries from files and returns the matching records of each entry. Stops when the entries reach
+    /// `max_bytes`, but reads at least one. Returns an empty list if the log was cut there in the meantime.
+    pub(crate) async fn cold_matched(
+        &self,
+        entries: Vec<Matched>,
+        max_bytes: usize,
+    ) -> Result<Vec<Vec<Committed>>, FetchError> {
+        let first = entries.first().map_or(0, |matched| matched.note.log_index);
+        let read = move |reader: &LiveReader| {
+            let (mut all, mut bytes) = (Vec::new(), 0);
+            for matched in &entries {
+                let entry = reader.entry(matched.note.log_index)?;
+                bytes += entry.bytes().len();
+                all.push(expand_matched(&entry, matched)?);
+                if bytes >= max_bytes {
+                    break;
+                }
+            }
+            Ok(all)
+        };
+        Ok(self.read_files(first, read).await?.unwrap_or_default())
+    }
+}
+
+fn expand_matched(entry: &Entry, matched: &Matched) -> io::Result<Vec<Committed>> {
+    let mut next: Vec<u64> = matched.topics.iter().map(|(_, base)| *base).collect();
+    // The last topic that was searched for, and its position. The next record often has the same topic.
+    let mut last: Option<(Arc<str>, usize)> = None;
+    let offset = |topic: &Arc<str>| {
+        let at = match &last {
+            Some((known, at)) if known == topic => *at,
+            _ => {
+                let found = matched
+                    .topics
+                    .binary_search_by(|(name, _)| name.cmp(topic))
+                    .ok()?;
+                last = Some((topic.clone(), found));
+                found
+            }
+        };
+        next[at] += 1;
+        Some(next[at] - 1)
+    };
+    expand_each(entry, &matched.note, offset).map_err(damaged)
+}

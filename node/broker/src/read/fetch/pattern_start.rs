@@ -1,0 +1,184 @@
+//! Finds the position at which the reader of a pattern starts.
+
+use wiber_protocol::pattern::Pattern;
+use wiber_state::Topic;
+
+use super::{Committed, FetchError, LogPlace, damaged, expand_each};
+use crate::{read::live::LiveReader, replica::Replica};
+
+impl Replica {
+    /// Returns the position before the oldest stored record that matches.
+    pub(crate) async fn place_of_start(&self, pattern: &Pattern) -> Result<LogPlace, FetchError> {
+        let checked = self.complete_state().await?.ages.expired;
+        let mut place = LogPlace {
+            checked,
+            ..LogPlace::default()
+        };
+        if let Some(age) = checked {
+            let may_be_older = |topic: &Topic| {
+                topic.settings().is_some() && topic.records() > 0 && topic.created_index <= age.last_index
+            };
+            if !self.any_topic(pattern, may_be_older).await {
+                (place.next_index, place.lamport) = (age.last_index + 1, age.lamport);
+            }
+        }
+        Ok(place)
+    }
+
+    /// Returns the position before the log entry `log_index`, or before the first remaining entry if that one is deleted.
+    pub(crate) async fn place_before(&self, log_index: u64) -> Result<LogPlace, FetchError> {
+        let next_index = log_index.max(self.first_kept());
+        let lamport = self.lamport_before(next_index).await?;
+        Ok(LogPlace {
+            next_index,
+            lamport,
+            checked: None,
+        })
+    }
+
+    /// Returns the position from which to read the records after the Lamport time `lamport`.
+    ///
+    /// # Errors
+    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
+    pub(crate) async fn place_after(&self, pattern: &Pattern, lamport: u64) -> Result<LogPlace, FetchError> {
+        let mut place = LogPlace {
+            lamport,
+            ..LogPlace::default()
+        };
+        self.check_retention(pattern, &mut place).await?;
+        self.with_address(place).await
+    }
+
+    /// Returns the position from which to read whatever retention has kept after the Lamport time `lamport`.
+    pub(crate) async fn place_of_kept(
+        &self,
+        pattern: &Pattern,
+        lamport: u64,
+    ) -> Result<LogPlace, FetchError> {
+        let start = self.place_of_start(pattern).await?;
+        self.with_address(LogPlace {
+            lamport: lamport.max(start.lamport),
+            ..start
+        })
+        .await
+    }
+
+    /// Finds the address that belongs to the Lamport time of `place`.
+    async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
+        let lamport = place.lamport;
+        place.next_index = self.entry_after(lamport).await?;
+        // This test comes second, so that it also notices a cut during the search.
+        if lamport < self.lamport_of_cut().await? {
+            let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
+            place.next_index = older.map_or(0, |older| older.log_id.index);
+        }
+        Ok(place)
+    }
+
+    /// Returns the position from which to read the records that were published at or after the cluster time
+    /// `corrected_us`.
+    ///
+    /// The log is not sorted exactly by time, so a few of these records may come before that position.
+    ///
+    /// # Errors
+    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
+    pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
+        let is_older = |record: &Committed| record.record.corrected_us < corrected_us;
+        let older = loop {
+            let first_index = self.complete_state().await?.first_index();
+            match self.last_in_entries(first_index, is_older).await? {
+                _ if self.first_kept() > first_index => {}
+                None => break self.last_in_chunks(is_older).await?,
+                older => break older,
+            }
+        };
+        let mut place = LogPlace::default();
+        if let Some(older) = &older {
+            (place.next_index, place.lamport) = (older.log_id.index, older.lamport);
+        }
+        self.check_retention(pattern, &mut place).await?;
+        match older {
+            Some(_) => Ok(place),
+            None => self.place_of_start(pattern).await,
+        }
+    }
+
+    /// Finds the last record that `is_older`, by a binary search in the log entries from `first` on.
+    async fn last_in_entries(
+        &self,
+        mut first: u64,
+        is_older: impl Fn(&Committed) -> bool,
+    ) -> Result<Option<Committed>, FetchError> {
+        let (mut beyond, mut last) = (self.state.read().next_index(), None);
+        while first < beyond {
+            let middle = first.midpoint(beyond);
+            let records = self.first_records(middle, beyond).await?;
+            match records.into_iter().take_while(&is_older).last() {
+                Some(older) => (first, last) = (older.log_id.index.max(middle) + 1, Some(older)),
+                None => beyond = middle,
+            }
+        }
+        Ok(last)
+    }
+
+    /// Finds the last record that `is_older`, by a binary search in the chunks.
+    async fn last_in_chunks(
+        &self,
+        is_older: impl Fn(&Committed) -> bool,
+    ) -> Result<Option<Committed>, FetchError> {
+        let (mut first, mut beyond, mut last) = (0, self.state.read().chunks.uncleaned, None);
+        while first < beyond {
+            let middle = u64::midpoint(first, beyond);
+            let records = self.first_copies(middle).await?;
+            match records.into_iter().take_while(&is_older).last() {
+                Some(older) => (first, last) = (older.log_id.index + 1, Some(older)),
+                None => beyond = middle,
+            }
+        }
+        Ok(last)
+    }
+
+    /// Returns the first copied records from the address `from` on, all from one chunk.
+    async fn first_copies(&self, mut from: u64) -> Result<Vec<Committed>, FetchError> {
+        loop {
+            let (chunk, first_index) = {
+                let state = self.complete_state().await?;
+                (state.chunks.starting_at(from).next(), state.first_index())
+            };
+            let Some(chunk) = chunk else { return Ok(Vec::new()) };
+            let read = self.read_files(first_index, move |reader| reader.messages_in_chunk(chunk));
+            let Some(mut records) = read.await? else { continue };
+            records.retain(|record| record.log_id.index >= from);
+            if !records.is_empty() {
+                return Ok(records);
+            }
+            from = chunk.last_index + 1;
+        }
+    }
+
+    /// Returns the accepted records of the first log entry in `from..end` that has any, without their offsets.
+    async fn first_records(&self, mut from: u64, end: u64) -> Result<Vec<Committed>, FetchError> {
+        while from < end {
+            let index = self.entry_with_records(from).await?;
+            from = index.max(from) + 1;
+            if index >= end {
+                break;
+            }
+            let Ok(note) = self.note(index).await? else { break };
+            if note.log_index != index {
+                continue;
+            }
+            let read = move |reader: &LiveReader| {
+                expand_each(&reader.entry(index)?, &note, |_| Some(0)).map_err(damaged)
+            };
+            if let Some(records) = self
+                .read_files(index, read)
+                .await?
+                .filter(|records| !records.is_empty())
+            {
+                return Ok(records);
+            }
+        }
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,102 @@
+//! The read index: before a node answers a strong read, it must apply the log up to this index. A majority confirms it.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::timeout;
+use wiber_protocol::{
+    ids::{LogId, RaftId},
+    membership::Member,
+    rpc::{ReadIndexReply, Request, Response},
+};
+
+use crate::replica::{Replica, leader::Leader};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadIndexError {
+    #[error("no leader is known")]
+    NoLeader,
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Replica {
+    /// Waits until this node has applied every entry that was committed when the call began. Fails after
+    /// [`crate::timings::Timings::read_index`].
+    pub async fn await_read_index(&self) -> Result<(), ReadIndexError> {
+        let mut missing = "no majority answered in time";
+        let answered = async {
+            let read_index = self.read_index().await?;
+            missing = if self.log.log().has_disk_space() && !self.index.is_snapshot_refused() {
+                "this node does not have the newest messages yet"
+            } else {
+                "the disk is full, so this node does not have the newest messages"
+            };
+            self.await_applied(read_index.index).await;
+            Ok(())
+        };
+        let answered = timeout(self.timings.read_index, answered).await;
+        answered.unwrap_or_else(|_| Err(ReadIndexError::Failed(missing.to_owned())))
+    }
+
+    /// Returns the id of the newest committed entry, at the time of the call or later.
+    pub async fn read_index(&self) -> Result<LogId, ReadIndexError> {
+        match self.leader() {
+            Leader::Own { .. } => self.own_read_index().await,
+            Leader::Other { id, member, .. } => self.leaders_read_index(id, &member).await,
+            Leader::Unknown => Err(ReadIndexError::NoLeader),
+        }
+    }
+
+    /// Returns the read index for the start of a subscription, unless no majority answers in time. It also finds a leader
+    /// that this node does not hear.
+    pub(crate) async fn start_index(&self) -> Option<LogId> {
+        let asked = async {
+            match self.leader() {
+                Leader::Own { .. } => self.own_read_index().await.ok(),
+                _ => Some(self.find_read_index().await?.0),
+            }
+        };
+        timeout(self.timings.subscription_start, asked).await.ok()?
+    }
+
+    /// Asks the leader for the read index, or all other members if the leader is unknown. Also returns who has answered.
+    pub(crate) async fn find_read_index(&self) -> Option<(LogId, RaftId, Member)> {
+        let asked = match self.leader() {
+            Leader::Other { id, member, .. } => vec![(id, member)],
+            Leader::Own { .. } | Leader::Unknown => self.other_members(),
+        };
+        let ask = |(id, member)| async move {
+            Some((self.leaders_read_index(id, &member).await.ok()?, id, member))
+        };
+        let answers: FuturesUnordered<_> = asked.into_iter().map(ask).collect();
+        answers.filter_map(std::future::ready).next().await
+    }
+
+    /// Asks a majority for the read index, as the leader. Fails if this node is not the leader.
+    pub(crate) async fn own_read_index(&self) -> Result<LogId, ReadIndexError> {
+        if self.heartbeats_paused.load(Ordering::Relaxed) {
+            return Err(ReadIndexError::Failed("no majority answered".to_owned()));
+        }
+        let confirmed = self.raft.read_index(self.timings.lease()).await;
+        confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
+    }
+
+    /// Asks the member `id` for the read index. Fails unless that member is the leader.
+    pub(crate) async fn leaders_read_index(
+        &self,
+        id: RaftId,
+        member: &Member,
+    ) -> Result<LogId, ReadIndexError> {
+        let link = self.links.to(member);
+        let answer = link
+            .call(Request::ReadIndex, Some(id), self.timings.read_index)
+            .await;
+        match answer.map_err(|error| ReadIndexError::Failed(error.to_string()))? {
+            Response::ReadIndex(ReadIndexReply::Ready(log_id)) => Ok(log_id),
+            Response::ReadIndex(ReadIndexReply::NotLeader) => Err(ReadIndexError::NoLeader),
+            Response::ReadIndex(ReadIndexReply::Failed(reason)) => Err(ReadIndexError::Failed(reason)),
+            _ => Err(ReadIndexError::Failed(link.mismatch().to_string())),
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Turns committed records into the bytes that a port sends, once for all subscribers of a topic or pattern.
+//!
+//! Subscribers of a busy topic need the same lines at about the same time. Without a cache, the node would read and
+//! format each entry separately for every subscriber. A hundred subscribers would then use most of a CPU core.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use wiber_protocol::ids::LogId;
+use wiber_state::Committed;
+
+use super::fetch::FetchError;
+
+/// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
+/// first. A thousand subscribers are several hundred entries apart on a busy node.
+const MAX_CACHED: usize = 1_024;
+const MAX_CACHED_BYTES: usize = 16 << 20;
+
+/// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
+/// choose its lines by the current state.
+#[derive(Debug)]
+pub(super) struct Lines {
+    pub log_id: LogId,
+    pub records: Vec<Formatted>,
+    bytes: Bytes,
+}
+
+/// A record in [`Lines`].
+#[derive(Debug)]
+pub(super) struct Formatted {
+    pub topic: Arc<str>,
+    pub offset: u64,
+    pub lamport: u64,
+    /// The position at which the record's line ends.
+    end: usize,
+}
+
+impl Lines {
+    /// Formats the records of one log entry. Returns `None` if there are no records.
+    pub(super) fn of(records: &[Committed], write: WriteRecord) -> Option<Self> {
+        let mut out = Vec::new();
+        let format = |committed: &Committed| {
+            write(committed, &mut out);
+            Formatted {
+                topic: committed.record.topic.clone(),
+                offset: committed.offset,
+                lamport: committed.lamport,
+                end: out.len(),
+            }
+        };
+        Some(Self {
+            log_id: records.last()?.log_id,
+            records: records.iter().map(format).collect(),
+            bytes: out.into(),
+        })
+    }
+
+    /// Returns the first lines of a range of `records`, and their number. The range must not be empty. The lines have at
+    /// most `max_bytes` together, unless the first one alone is longer.
+    pub(super) fn text(&self, range: Range<usize>, max_bytes: usize) -> (&[u8], usize) {
+        let start = self.records[..range.start].last().map_or(0, |before| before.end);
+        let records = &self.records[range];
+        let count = records
+            .partition_point(|record| record.end - start <= max_bytes)
+            .max(1);
+        (&self.bytes[start..records[count - 1].end], count)
+    }
+}
+
+/// Appends a record in the form of a port.
+pub(crate) type WriteRecord = fn(&Committed, &mut Vec<u8>);
+
+/// One output form of records, with a cache of its newest lines.
+pub struct Renderer {
+    pub(super) write: WriteRecord,
+    cache: Mutex<CachedLines>,
+}
+
+#[derive(Debug, Default)]
+struct CachedLines {
+    /// The lines by log index, and then by topic or pattern.
+    lines: BTreeMap<u64, BTreeMap<String, Arc<Lines>>>,
+    count: usize,
+    bytes: usize,
+}
+
+impl Renderer {
+    pub fn new(write: WriteRecord) -> Self {
+        Self {
+            write,
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Returns the lines of a log entry for a topic or pattern. If they are not cached, formats what `read` returns.
+    pub(super) fn lines(
+        &self,
+        log_index: u64,
+        topic: &str,
+        read: impl FnOnce() -> Result<Option<Vec<Committed>>, FetchError>,
+    ) -> Result<Option<Arc<Lines>>, FetchError> {
+        if let Some(lines) = self.get(log_index, topic) {
+            return Ok(Some(lines));
+        }
+        let lines = read()?
+            .and_then(|records| Lines::of(&records, self.write))
+            .map(Arc::new);
+        Ok(lines.inspect(|lines| self.put(topic, lines.clone())))
+    }
+
+    fn get(&self, log_index: u64, topic: &str) -> Option<Arc<Lines>> {
+        self.cache.lock().lines.get(&log_index)?.get(topic).cloned()
+    }
+
+    fn put(&self, topic: &str, lines: Arc<Lines>) {
+        let kept = &mut *self.cache.lock();
+        kept.count += 1;
+        kept.bytes += lines.bytes.len();
+        let of_entry = kept.lines.entry(lines.log_id.index).or_default();
+        if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
+            kept.forget(&replaced);
+        }
+        while (kept.count > MAX_CACHED || kept.bytes > MAX_CACHED_BYTES)
+            && let Some((_, oldest)) = kept.lines.pop_first()
+        {
+            for lines in oldest.values() {
+                kept.forget(lines);
+            }
+        }
+    }
+}
+
+impl CachedLines {
+    fn forget(&mut self, lines: &Lines) {
+        self.count -= 1;
+        self.bytes -= lines.bytes.len();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::record::Record;
+
+    use super::*;
+
+    const MSG: WriteRecord = |committed, out| committed.view().write_msg(out);
+
+    fn records(first_offset: u64, count: u64, body_len: usize) -> Vec<Committed> {
+        (first_offset..first_offset + count)
+            .map(|offset| Committed {
+                record: Record {
+                    topic: "t".into(),
+                    id: format!("id{offset}"),
+                    client_id: false,
+                    node: "n1".into(),
+                    ts_us: 0,
+                    corrected_us: 0,
+                    error_bound_us: 0,
+                    synchronised: false,
+                    lamport: offset,
+                    headers: Vec::new(),
+                    body: vec![b'x'; body_len].into(),
+                    ..Record::default()
+                },
+                offset,
+                lamport: offset,
+                log_id: LogId {
+                    term: 1,
+                    index: first_offset,
+                },
+            })
+            .collect()
+    }
+
+    #[test]
+    fn lines_are_returned_for_any_range() {
+        let lines = Lines::of(&records(5, 3, 1), MSG).expect("there are records");
+        let ids = |range| -> Vec<String> {
+            let (text, count) = lines.text(range, usize::MAX);
+            let text = std::str::from_utf8(text).expect("UTF-8");
+            assert_eq!(text.lines().count(), count);
+            let id = |line: &str| line.split(' ').nth(2).map(str::to_owned);
+            text.lines().filter_map(id).collect()
+        };
+        assert_eq!(ids(0..3), ["id5", "id6", "id7"]);
+        assert_eq!(ids(1..2), ["id6"]);
+        assert_eq!(ids(2..3), ["id7"]);
+        assert!(Lines::of(&[], MSG).is_none());
+    }
+
+    #[test]
+    fn lines_stop_at_the_byte_limit_but_there_is_at_least_one() {
+        let lines = Lines::of(&records(5, 3, 100), MSG).expect("there are records");
+        let line = lines.bytes.len() / 3;
+        for (first, max_bytes, count) in [(0, 0, 1), (0, 2 * line, 2), (1, 3 * line, 2)] {
+            let expected = &lines.bytes[first * line..][..count * line];
+            assert_eq!(lines.text(first..3, max_bytes), (expected, count));
+        }
+    }
+
+    #[test]
+    fn the_cache_drops_the_oldest_lines_and_distinguishes_topics() {
+        let cache = Renderer::new(MSG);
+        let cached = |first: u64, len| Arc::new(Lines::of(&records(first, 1, len), MSG).expect("a record"));
+        cache.put("t", cached(1, 10));
+        assert!(cache.get(1, "t").is_some());
+        assert!(cache.get(1, "u").is_none());
+        let after = MAX_CACHED as u64 + 2;
+        for index in 2..after {
+            cache.put("t", cached(index, 10));
+        }
+        assert!(cache.get(1, "t").is_none(), "the cache is one over its limit");
+        for index in after..after + 2 {
+            cache.put("t", cached(index, 10 << 20));
+        }
+        assert!(cache.get(after, "t").is_none() && cache.get(after + 1, "t").is_some());
+    }
+}

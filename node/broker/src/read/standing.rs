@@ -1,0 +1,58 @@
+//! Finds out whether this node keeps up with the leader.
+
+use tokio::time::timeout;
+use wiber_protocol::membership::Member;
+
+use crate::replica::{Replica, leader::Leader};
+
+const DISK_FULL: &str = "the disk is full, so this node does not get the newest messages";
+
+/// The result of one check.
+pub enum Finding {
+    /// This node has applied everything that was committed when the check began.
+    Current,
+    /// The leader works, but this node cannot follow it, for this reason.
+    Behind(Member, &'static str),
+    Undecided,
+}
+
+impl Replica {
+    /// Asks the leader for a read index, and waits a moment until this node has applied that entry.
+    pub async fn check_standing(&self) -> Finding {
+        if self.out_of_service().is_some() {
+            return Finding::Undecided;
+        }
+        if let Leader::Own { .. } = self.leader() {
+            return match self.await_read_index().await {
+                Ok(()) => Finding::Current,
+                Err(_) => Finding::Undecided,
+            };
+        }
+        if let Some((read_index, id, leader)) = self.find_read_index().await {
+            // Such a follower catches up now and then, because it takes retention's entries with all records before them.
+            if self.disk_space.is_left_behind_by(id) {
+                return Finding::Behind(leader, DISK_FULL);
+            }
+            let applied = timeout(self.timings.read_index, self.await_applied(read_index.index)).await;
+            return match applied {
+                _ if self.leader() == Leader::Unknown => {
+                    Finding::Behind(leader, "this node gets nothing from the leader")
+                }
+                Ok(()) => Finding::Current,
+                Err(_) if self.log.log().has_disk_space() => {
+                    Finding::Behind(leader, "this node does not have the newest messages")
+                }
+                Err(_) => Finding::Behind(leader, DISK_FULL),
+            };
+        }
+        let is_heard = self
+            .leader_silence()
+            .is_some_and(|silence| silence.ran < self.timings.lease());
+        match self.leader() {
+            Leader::Other { id, member, .. } if is_heard && !self.links.reaches(id, &member) => {
+                Finding::Behind(member, "this node cannot connect to the leader")
+            }
+            _ => Finding::Undecided,
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! This node's replica of a Raft group: the engine, the log, the index and the applied state. A process has one replica
+//! today, but nothing here assumes that it is the only one.
+
+#[cfg(feature = "lab")]
+mod inspection;
+pub(crate) mod leader;
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use tokio::{sync::watch, time::Instant};
+use wiber_protocol::{
+    config::NodeSpec,
+    ids::RaftId,
+    line::{GroupLine, NodesLine},
+    membership::Member,
+};
+use wiber_state::State;
+
+use crate::{
+    applied::{deliveries::Deliveries, watermark::Watermarks},
+    clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
+    history::Histories,
+    index::Index,
+    observe::rates::Rates,
+    raft::{Candidacy, LogStore, Raft},
+    rpc::{inbound::Inbound, links::Links},
+    timings::Timings,
+    write::{Publisher, disk_space::DiskSpace, log_format::LogFormat},
+};
+
+pub struct Replica {
+    pub(crate) own: RaftId,
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) log_format: Arc<LogFormat>,
+    pub(crate) disk_space: Arc<DiskSpace>,
+    pub(crate) index: Arc<Index>,
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) watermarks: Arc<Watermarks>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    /// A recent summary of each replicated NATS consumer, with the offset of its first undelivered message.
+    pub(crate) nats_consumers: Mutex<Vec<(GroupLine, u64)>>,
+    pub(crate) rates: Arc<Rates>,
+    pub(crate) publisher: Publisher,
+    pub(crate) links: Arc<Links>,
+    /// The comparisons of this node's committed log with those of the other members.
+    pub(crate) histories: Arc<Histories>,
+    pub(crate) inbound: Inbound,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) cluster_clock: Arc<ClusterClock>,
+    /// Whether local reads may begin. True once this node has applied all entries that were committed when the process
+    /// started, or after a timeout (see `read::catch_up`).
+    pub(crate) caught_up: watch::Sender<bool>,
+    /// The replicated clock. While this node is the leader, it takes the times of new log entries from this clock.
+    pub(crate) leader_clock: Arc<LeaderClock>,
+    /// Why this node takes part in nothing although it is in a cluster.
+    pub(crate) out_of_service: watch::Sender<OutOfService>,
+    pub(crate) timings: &'static Timings,
+    pub(crate) started: Instant,
+    /// The time in which this node has run. A node that gets no processor time must not blame others for the silence.
+    pub(crate) running: RunningTime,
+    pub(crate) candidacy: Arc<Candidacy>,
+    /// The time of the last message from a leader. `None` before the first one.
+    pub(crate) leader_heard: Mutex<Option<Mark>>,
+    /// Whether this node leads without the answers of a majority. Then it accepts no records.
+    pub(crate) majority_lost: AtomicBool,
+    /// Whether this leader sends no heartbeats, so that others can elect a leader that reaches a majority.
+    pub(crate) heartbeats_paused: AtomicBool,
+    /// Whether the node is about to stop the engine. Then the node refuses the requests of peers.
+    pub(crate) stopping: AtomicBool,
+    /// The number of backups that are reading the log. Retention waits for them before it deletes entries.
+    pub(crate) backups: watch::Sender<usize>,
+}
+
+/// The reasons why a node takes part in nothing although it is in a cluster. Each can hold without the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OutOfService {
+    /// The leader says that this node is not a member.
+    pub not_a_member: Option<String>,
+    /// Other members have committed other log entries than this node.
+    pub two_histories: Option<String>,
+    /// Other nodes in `cluster.yaml` run in another cluster.
+    pub other_cluster: Option<String>,
+}
+
+impl OutOfService {
+    /// Returns the reason that the administrator should know first. `None` while the node is in service.
+    pub(crate) fn reason(&self) -> Option<&String> {
+        let reasons = [&self.two_histories, &self.other_cluster, &self.not_a_member];
+        reasons.into_iter().find_map(Option::as_ref)
+    }
+}
+
+/// A shared slot for the node's replica. The slot is empty until the node is a member of a cluster and has opened its
+/// log. Then the slot is filled once and never changes again.
+#[derive(Clone)]
+pub(crate) struct ReplicaCell(Arc<watch::Sender<Option<Arc<Replica>>>>);
+
+impl Default for ReplicaCell {
+    fn default() -> Self {
+        Self(Arc::new(watch::Sender::new(None)))
+    }
+}
+
+impl ReplicaCell {
+    pub(crate) fn get(&self) -> Option<Arc<Replica>> {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn set(&self, replica: Arc<Replica>) {
+        self.0.send_replace(Some(replica));
+    }
+
+    /// Waits until the replica exists.
+    pub(crate) async fn filled(&self) -> Arc<Replica> {
+        let mut cell = self.0.subscribe();
+        let replica = cell
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|replica| replica.clone());
+        replica.expect("the sender lives as long as the cell")
+    }
+}
+
+impl Replica {
+    /// Locks the replicated state for reading. Applying the log waits until the guard is dropped.
+    pub fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    pub fn timings(&self) -> &'static Timings {
+        self.timings
+    }
+
+    /// Returns a receiver that is notified after each applied entry.
+    pub fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.watermarks.applied()
+    }
+
+    /// Returns a receiver that is notified when the topic changes.
+    pub fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
+        self.watermarks.topic(topic)
+    }
+
+    pub fn deliveries(&self) -> &Arc<Deliveries> {
+        &self.deliveries
+    }
+
+    /// Returns why the cluster refuses a request that needs a newer log format.
+    pub fn format_refusal(&self) -> String {
+        self.log_format.refusal()
+    }
+
+    /// Returns whether local reads may begin, see [`Self::await_caught_up`].
+    pub fn is_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
+    /// Returns the cluster's id and its members by name, at the addresses that this node knows for them.
+    pub fn nodes(&self) -> Option<NodesLine> {
+        let members: Vec<_> = self
+            .raft
+            .state(|state| state.members().map(|(_, member)| member.clone()).collect());
+        // In a copy of a cluster, the stored addresses are those of the original.
+        let current = members.iter().filter_map(|member| self.links.current(member));
+        let mut nodes: Vec<_> = current
+            .map(|Member { name: id, host, port }| NodeSpec { id, host, port })
+            .collect();
+        nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        let cluster_id = self.links.cluster_id()?.to_string();
+        Some(NodesLine { cluster_id, nodes })
+    }
+
+    /// Returns the names of the voters, and for each whether it is this node.
+    pub fn voters(&self) -> Vec<(String, bool)> {
+        let members = self.raft.state(|state| state.member_list()).into_iter();
+        members
+            .filter(|member| member.voter)
+            .map(|member| (member.id, member.raft_id == self.own))
+            .collect()
+    }
+
+    /// Waits until [`Self::other_members`] differ from `known`. Returns `None` when the node stops.
+    pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
+        let mut leadership = self.raft.watch_leadership();
+        loop {
+            let members = self.other_members();
+            if members != known {
+                return Some(members);
+            }
+            leadership.changed().await.ok()?;
+        }
+    }
+
+    /// Returns why this node takes part in nothing. `None` while it takes part.
+    pub fn out_of_service(&self) -> Option<String> {
+        self.out_of_service.borrow().reason().cloned()
+    }
+
+    /// Returns all voters and learners except this node.
+    pub fn other_members(&self) -> Vec<(RaftId, Member)> {
+        self.raft.state(|state| {
+            let others = state.members().filter(|(id, _)| *id != self.own);
+            others.map(|(id, member)| (id, member.clone())).collect()
+        })
+    }
+
+    /// Waits until this node has applied the log entry at `index`.
+    pub(crate) async fn await_applied(&self, index: u64) {
+        let mut applied = self.watermarks.applied();
+        // The wait cannot fail, because the sender lives as long as the replica.
+        drop(
+            applied
+                .wait_for(|at| *at >= index && self.applied_index() >= index)
+                .await,
+        );
+    }
+
+    /// Waits until the node has caught up after its start, or until a timeout (see [`Self::caught_up`]). Without this
+    /// wait, local reads could miss acknowledged records.
+    pub async fn await_caught_up(&self) {
+        // The wait cannot fail, because the sender lives as long as the replica.
+        drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
+    }
+
+    /// Waits until the time since the start is the next multiple of `period`. Regular tasks that wait like this wake an
+    /// idle node together instead of one by one.
+    pub(crate) async fn await_period(&self, period: Duration) {
+        let now = Instant::now();
+        let passed = Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos());
+        tokio::time::sleep_until(now - passed + period).await;
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.state.read().applied.map_or(0, |at| at.index)
+    }
+}

@@ -1,0 +1,37 @@
+//! What the simulation's oracles and scenarios may see of a replica, beyond what a port sees.
+
+use wiber_protocol::ids::{LogId, RaftId};
+use wiber_storage::Log;
+
+use super::Replica;
+
+impl Replica {
+    pub fn own(&self) -> RaftId {
+        self.own
+    }
+
+    pub fn log(&self) -> &Log {
+        self.log.log()
+    }
+
+    pub fn last_entry(&self) -> Option<LogId> {
+        self.log.last()
+    }
+
+    pub fn committed(&self) -> Option<LogId> {
+        self.log.committed()
+    }
+
+    /// Returns the entry that this node has removed from the end of its log, until it has settled that with the others.
+    pub fn tail_in_doubt(&self) -> Option<u64> {
+        self.log.tail_in_doubt()
+    }
+
+    /// Returns the round-trip time of each measured link.
+    pub fn round_trips_ms(&self) -> Vec<f64> {
+        let members = self.other_members().into_iter();
+        members
+            .filter_map(|(_, member)| self.links.get(&member)?.rtt_ms())
+            .collect()
+    }
+}

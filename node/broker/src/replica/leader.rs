@@ -1,0 +1,159 @@
+//! The leader that this node knows, and how the node detects that the leader is lost.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use wiber_protocol::{ids::RaftId, membership::Member};
+
+use crate::{clock::Elapsed, replica::Replica, rpc::link::Presence};
+
+/// After so many of the longest election timeouts without a message from the leader, a node reports that it knows no
+/// leader.
+const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
+/// So many heartbeats must be missing before a node may suspect that the leader has failed.
+const SUSPICIOUS_HEARTBEATS: u32 = 3;
+/// The leader counts as lost when the suspicion (φ) reaches this value. Only one in a hundred million live leaders
+/// would be silent for so long.
+const SUSPICION_THRESHOLD: f64 = 8.0;
+/// Minimum pause between two checks whether the leader has failed.
+const SUSPICION_CHECK_PAUSE: Duration = Duration::from_millis(20);
+
+/// The leader that this node knows: this node itself, another node, or none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Leader {
+    Own { term: u64 },
+    Other { id: RaftId, member: Member, term: u64 },
+    Unknown,
+}
+
+/// How this node detected that the leader is lost.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum LeaderLoss {
+    /// The leader's process has ended: its port refuses connections, and it has no open connection to this node.
+    Process,
+    /// The leader's process may be running, but it sends neither heartbeats nor answers to time probes.
+    Silent { suspicion: f64 },
+}
+
+impl Replica {
+    /// Returns the leader to which clients should be sent.
+    pub fn leader(&self) -> Leader {
+        match self.followed() {
+            // A leader that has been silent for long may have failed, so clients are not sent to it.
+            Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
+            // A leader that has completed its own removal hears of no successor.
+            Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
+            leader => leader,
+        }
+    }
+
+    /// Returns whether a leader is known, and, if that is this node, whether a majority answers it.
+    pub fn has_working_leader(&self) -> bool {
+        !self.majority_lost.load(Relaxed) && self.leader() != Leader::Unknown
+    }
+
+    pub fn leader_name(&self) -> Option<String> {
+        match self.leader() {
+            Leader::Own { .. } => Some(self.links.hello().member.name),
+            Leader::Other { member, .. } => Some(member.name),
+            Leader::Unknown => None,
+        }
+    }
+
+    /// Returns why this node has no leader, if it waits for a member that does not run and has entries that this node
+    /// lacks. Only restored data folders make this possible.
+    pub(crate) fn why_no_leader(&self) -> Option<String> {
+        if self.leader() != Leader::Unknown || self.out_of_service().is_some() {
+            return None;
+        }
+        let (id, lacks) = self.histories.lacks_entry_of()?;
+        let member = self.raft.state(|state| state.member(id).cloned());
+        if member.is_some_and(|member| self.links.reaches(id, &member)) {
+            return None;
+        }
+        Some(format!(
+            "{lacks}, so this node neither leads nor votes. Start that member again. If it is lost for good, restart this \
+             node, which then goes on without the entry"
+        ))
+    }
+
+    /// Returns the leader that the engine follows, even if that leader has been silent for long.
+    pub fn followed(&self) -> Leader {
+        self.raft.state(|state| {
+            let term = state.term();
+            match state.leader() {
+                Some(id) if id == self.own => Leader::Own { term },
+                Some(id) => state.member(id).map_or(Leader::Unknown, |member| Leader::Other {
+                    id,
+                    member: self.links.current(member).unwrap_or_else(|| member.clone()),
+                    term,
+                }),
+                None => Leader::Unknown,
+            }
+        })
+    }
+
+    /// Returns whether the leader has sent anything recently.
+    pub(crate) fn hears_leader(&self) -> bool {
+        let longest = self.timings.election_timeout_max * UNKNOWN_AFTER_TIMEOUTS;
+        self.leader_silence()
+            .is_some_and(|silence| silence.ran <= longest)
+    }
+
+    /// Stores the current time as the time of the last message from the leader.
+    pub(crate) fn heard_from_leader(&self) {
+        let mark = self.running.mark(self.clock.monotonic_us());
+        *self.leader_heard.lock() = Some(mark);
+    }
+
+    /// Returns the time since the last message from a leader. `None` if this node has heard no leader since it started.
+    pub(crate) fn leader_silence(&self) -> Option<Elapsed> {
+        let heard = (*self.leader_heard.lock())?;
+        Some(self.running.since(heard, self.clock.monotonic_us()))
+    }
+
+    /// Waits until this node detects that the leader is lost, and returns how. Returns `None` when the node stops.
+    pub(crate) async fn await_loss(&self, id: RaftId, member: &Member) -> Option<LeaderLoss> {
+        tokio::select! {
+            biased;
+            ended = self.await_no_process(id, member) => ended.map(|()| LeaderLoss::Process),
+            suspicion = self.await_suspected(&member.name) => Some(LeaderLoss::Silent { suspicion }),
+        }
+    }
+
+    /// Waits until the leader is suspected to have failed, and returns the suspicion (φ). Missing answers to time
+    /// probes raise the suspicion.
+    async fn await_suspected(&self, name: &str) -> f64 {
+        let suspicious = self.timings.heartbeat * SUSPICIOUS_HEARTBEATS;
+        loop {
+            let mut rest = suspicious;
+            if let Some(Elapsed { ran, starved }) = self.leader_silence() {
+                // After a time in which this node did not run, the next heartbeat may take a whole interval.
+                let longest = suspicious + starved.min(self.timings.heartbeat);
+                rest = longest.saturating_sub(ran);
+                if rest.is_zero()
+                    && let Some(suspicion) = self.cluster_clock.suspicion(name, starved)
+                    && suspicion >= SUSPICION_THRESHOLD
+                {
+                    return suspicion;
+                }
+            }
+            tokio::time::sleep(rest.max(SUSPICION_CHECK_PAUSE)).await;
+        }
+    }
+
+    /// Waits until the process of `member` seems to have ended: its address refuses connections, and it has no open
+    /// connection to this node. Returns `None` when this node stops.
+    async fn await_no_process(&self, id: RaftId, member: &Member) -> Option<()> {
+        let mut presence = self.links.to(member).presence();
+        loop {
+            presence
+                .wait_for(|presence| *presence == Presence::Refused)
+                .await
+                .ok()?;
+            self.inbound.await_none_from(id).await;
+            if *presence.borrow() == Presence::Refused {
+                return Some(());
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Reports changes of this node's role and of the leader, in the log output, the trace, the
+//! metrics and `/status`.
+
+mod reasons;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::mpsc, time::Instant};
+use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
+
+use crate::{
+    clock::BEAT, observe::counters::count, raft::RaftState, replica::Replica, report::status::StatusBoard,
+};
+
+/// For this time after a change of leadership, the task checks every change of the engine's state, so that the events
+/// of an election get exact times. Otherwise it checks once per [`BEAT`].
+const ATTENTIVE: Duration = Duration::from_millis(500);
+
+/// The Raft state that was last reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Seen {
+    role: Role,
+    term: u64,
+    leader: Option<RaftId>,
+    /// The last leader that this node knew, and its term.
+    last_leader: Option<(RaftId, u64)>,
+}
+
+/// Reports changes until the engine stops. If the engine fails, sends the reason to `fatal`, which stops the node.
+pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Sender<String>) {
+    let mut watch = replica.raft.watch();
+    let mut leadership = replica.raft.watch_leadership();
+    let mut attentive_until = Instant::now() + ATTENTIVE;
+    let mut is_running = true;
+    let mut service = replica.out_of_service.subscribe();
+    let mut seen = Seen::default();
+    let mut logged: Vec<String> = Vec::new();
+    loop {
+        let copy = watch.copy();
+        let now = copy.get();
+        if let Some(reason) = now.failure() {
+            drop(fatal.send(reason).await);
+            return;
+        }
+        if !is_running {
+            return;
+        }
+        board.names.learn_all(&now.membership());
+        report(&replica, &board, &mut seen, now);
+        let explain = |difference| {
+            format!("{difference}; editing cluster.yaml does not change the membership, `wiber members` does")
+        };
+        let differences = board.differences(now).into_iter().map(explain);
+        let differences: Vec<String> = differences.chain(board.moved()).collect();
+        for difference in differences.iter().filter(|one| !logged.contains(one)) {
+            tracing::warn!(target: "node", "{difference}");
+        }
+        logged = differences;
+        board.touch();
+        is_running = tokio::select! {
+            biased;
+            changed = leadership.changed() => {
+                attentive_until = Instant::now() + ATTENTIVE;
+                changed.is_ok()
+            }
+            changed = watch.changed(), if Instant::now() < attentive_until => changed.is_ok(),
+            changed = service.changed() => changed.is_ok(),
+            () = replica.await_period(BEAT) => true,
+        };
+    }
+}
+
+fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftState<'_>) {
+    let leader = state
+        .leader()
+        .filter(|_| state.is_leader() || replica.hears_leader());
+    let now = Seen {
+        role: state.role(),
+        term: state.term(),
+        leader,
+        last_leader: leader.map(|id| (id, state.term())).or(seen.last_leader),
+    };
+    let name = |id: RaftId| board.names.of(id);
+    if now.role != seen.role || (now.role == Role::Candidate && now.term != seen.term) {
+        report_role(replica, board, seen, &now, state.voters().count());
+    }
+    if now.leader != seen.leader {
+        match now.leader {
+            Some(leader) => {
+                count(&board.local.counters.leader_changes);
+                if now.role != Role::Leader && now.role == seen.role {
+                    tracing::info!(target: "raft", "follows {} in term {}", name(leader), now.term);
+                }
+            }
+            None if seen.role == Role::Leader => {
+                tracing::warn!(target: "raft", "lost leadership");
+            }
+            None => {
+                let lost = seen
+                    .leader
+                    .map_or_else(|| "the leader".to_owned(), |id| format!("leader {}", name(id)));
+                if let Some(silence) = replica.leader_silence().filter(|_| now.term == seen.term) {
+                    tracing::warn!(target: "raft", "lost contact with {lost}: {}", reasons::silent_for(silence));
+                } else {
+                    tracing::info!(target: "raft", "no longer follows {lost}: term {} has begun", now.term);
+                }
+            }
+        }
+    }
+    *seen = now;
+}
+
+fn report_role(replica: &Replica, board: &StatusBoard, seen: &Seen, now: &Seen, voters: usize) {
+    let (names, term) = (&board.names, now.term);
+    let say = |role: Role, text: String| {
+        tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");
+        let trace = &board.local.trace;
+        trace.local(EventKind::Role, term, |event| event.detail = Some(text));
+    };
+    let asks = || {
+        count(&board.local.counters.elections_started);
+        reasons::asks(
+            term,
+            reasons::cause(replica, names, term, seen.last_leader),
+            names,
+        )
+    };
+    let text = match (now.role, now.leader) {
+        (Role::Leader, _) => {
+            let granted = replica.candidacy.votes(term);
+            // A quick election can end before this task has seen the candidate.
+            if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
+                say(Role::Candidate, asks());
+            }
+            reasons::leads(term, granted.into_iter().map(|id| names.of(id)).collect(), voters)
+        }
+        (Role::Candidate, _) => asks(),
+        (Role::Follower, Some(leader)) => format!("follows {} in term {term}", names.of(leader)),
+        (Role::Follower, None) => format!("follows no leader yet in term {term}"),
+        (Role::Learner, _) => format!("is a learner, which has no vote, in term {term}"),
+    };
+    say(now.role, text);
+}

@@ -1,0 +1,117 @@
+//! Notices a disk or other nodes that do not fit the word `network` in `cluster.yaml`.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use wiber_protocol::{config::NetworkKind, membership::Member};
+use wiber_storage::LogStats;
+
+use crate::{
+    replica::{Replica, leader::Leader},
+    timings::Timings,
+};
+
+/// The interval between two checks for the log output.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Fewer flushes say nothing about the disk.
+const MIN_FLUSHES: u64 = 8;
+
+/// Something that does not fit this node's timings.
+pub struct Misfit {
+    /// A sentence without numbers, so that it stays the same while the measurements change.
+    pub warning: String,
+    /// The measurement or the consequence, for the log.
+    measured: String,
+}
+
+impl Misfit {
+    fn slow(what: &str, measured: String, timings: &Timings) -> Self {
+        let for_what = match timings.network {
+            NetworkKind::Lan => "for `network: lan`; set `network: wan` in cluster.yaml on every machine",
+            NetworkKind::Wan => "even for `network: wan`",
+        };
+        Self {
+            warning: format!("{what} too slow {for_what}"),
+            measured,
+        }
+    }
+}
+
+fn word(network: NetworkKind) -> &'static str {
+    match network {
+        NetworkKind::Lan => "lan",
+        NetworkKind::Wan => "wan",
+    }
+}
+
+/// Returns a warning if other members wait for different times than this node.
+fn other_words(replica: &Replica) -> Option<Misfit> {
+    let own = replica.timings.network;
+    let mut members: Vec<Member> = replica
+        .raft
+        .state(|state| state.members().map(|(_, member)| member.clone()).collect());
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    let other = members.iter().filter_map(|member| {
+        let connected = replica.links.get(member)?.connected()?;
+        let network = connected.hello.as_ref()?.network?;
+        (network != own).then_some((member.name.as_str(), network))
+    });
+    let (names, networks): (Vec<&str>, Vec<NetworkKind>) = other.unzip();
+    Some(Misfit {
+        warning: format!(
+            "this node was started with `network: {}`, but {} with `network: {}`; stop all nodes and use the same word in \
+             every cluster.yaml",
+            word(own),
+            names.join(" and "),
+            word(*networks.first()?),
+        ),
+        measured: "they wait for each other for different times".to_owned(),
+    })
+}
+
+/// Compares this node's latest measurements, and the words of the other nodes, with its timings.
+pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
+    let timings = replica.timings;
+    let mut found: Vec<Misfit> = other_words(replica).into_iter().collect();
+    let flush = Duration::from_micros(flushes.fsync_p50_us);
+    if flushes.fsync_count >= MIN_FLUSHES && timings.is_slow(flush) {
+        let measured = format!("half of its flushes take {} ms or more", flush.as_millis());
+        found.push(Misfit::slow("this node's disk is", measured, timings));
+    }
+    // A follower sends no heartbeats, so its measurements are old.
+    if matches!(replica.followed(), Leader::Other { .. }) {
+        return found;
+    }
+    // A learner answers slowly while it copies the log, and no publish waits for it.
+    let voters: Vec<Member> = replica.raft.state(|state| {
+        let others = state.voters().filter(|id| *id != replica.own);
+        others.filter_map(|id| state.member(id).cloned()).collect()
+    });
+    for member in voters {
+        let link = replica.links.get(&member);
+        let Some(round_trip) = link.and_then(|link| link.lower_quartile_rtt()) else {
+            continue;
+        };
+        if timings.is_far(round_trip) {
+            let measured = format!("most of them take {} ms or more", round_trip.as_millis());
+            found.push(Misfit::slow(
+                &format!("the answers of {} are", member.name),
+                measured,
+                timings,
+            ));
+        }
+    }
+    found
+}
+
+/// Logs each warning once. Never returns.
+pub async fn run(replica: Arc<Replica>) {
+    let mut logged = BTreeSet::new();
+    loop {
+        replica.await_period(CHECK_INTERVAL).await;
+        for Misfit { warning, measured } in misfits(&replica, &replica.log.log().stats()) {
+            if logged.insert(warning.clone()) {
+                tracing::warn!(target: "node", "{warning} ({measured})");
+            }
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! The `/status` document of the node.
+
+mod differences;
+mod faults;
+mod source;
+mod topics;
+
+pub(crate) use self::source::BackupParts;
+pub use self::source::StatusSource;
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rand::Rng;
+use tokio::sync::watch;
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    status::{
+        Audit, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus,
+        PeerStatus, Role, STATUS_GROUPS, StorageStatus,
+    },
+};
+use wiber_state::State;
+use wiber_time::Votes;
+
+use self::topics::{all_topics, groups_by_lag, recent_topics};
+use crate::{
+    clock::FaultError,
+    cluster::time::Voters,
+    observe::{counters::Counters, trace::Trace},
+    platform::{faults::Faults, runtime},
+    raft::RaftState,
+    replica::{Replica, ReplicaCell},
+    report::{backup, slowness},
+    rpc::{link::Local, links::Links, names::Names},
+};
+
+/// If the last successful flush is older than this, `/readyz` tests the disk with a new flush.
+const FLUSH_AGE: Duration = Duration::from_mins(1);
+
+/// The parts of the node from which the `/status` document is built.
+pub(crate) struct StatusBoard {
+    pub commit: &'static str,
+    /// Warnings from the start of the process.
+    pub warnings: Vec<String>,
+    pub faults: Option<Faults>,
+    pub configured: Vec<Member>,
+    pub local: Arc<Local>,
+    pub links: Arc<Links>,
+    pub names: Arc<Names>,
+    pub replica: ReplicaCell,
+    pub formation: Arc<Mutex<Formation>>,
+    /// Why this node can neither form nor join a cluster.
+    pub refused: Arc<Mutex<Option<String>>>,
+    /// A counter that rises whenever the status has changed.
+    pub changes: watch::Sender<u64>,
+    pub started_us: u64,
+    pub lamport_start: u64,
+    /// The monotonic time of the last successful flush, in microseconds. 0 before the first flush.
+    pub flushed_us: Arc<AtomicU64>,
+    pub repairs: Arc<crate::cluster::repair::Repairs>,
+}
+
+impl StatusBoard {
+    /// Notifies all watchers of the status that it has changed.
+    pub(crate) fn touch(&self) {
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Returns which nodes vote, because only the clocks of voters influence cluster time. Until the membership is
+    /// known, returns the configured nodes as non-voters.
+    pub(crate) fn voters(&self) -> Voters {
+        let replica = self.replica.get();
+        let members = replica.map(|replica| replica.raft.state(|state| state.membership()));
+        let Some(membership) = members.filter(|membership| !membership.members.is_empty()) else {
+            let others = self
+                .configured
+                .iter()
+                .filter(|member| member.name != self.local.member.name);
+            let others = others.map(|member| (self.current(member), Votes::default()));
+            return (Votes::default(), others.collect());
+        };
+        let own = self.local.identity.raft_id();
+        let votes = |id: &RaftId| Votes::of(membership.voter_sets.iter().map(|set| set.contains(id)));
+        let others = membership.members.iter().filter(|(id, _)| **id != own);
+        let others = others.map(|(id, member)| (self.current(member), votes(id)));
+        (votes(&own), others.collect())
+    }
+
+    /// Returns the current address of a member. If this node does not know it, the host is empty.
+    fn current(&self, member: &Member) -> Member {
+        self.links.current(member).unwrap_or_else(|| Member {
+            name: member.name.clone(),
+            host: String::new(),
+            port: 0,
+        })
+    }
+
+    fn with_replica(&self, status: &mut NodeStatus, replica: &Replica) {
+        let copy = replica.raft.watch().copy();
+        let state = copy.get();
+        let vote = state.vote();
+        let index = |log_id: Option<u64>| log_id.unwrap_or(0);
+        status.role = state.role();
+        status.term = state.term();
+        let leader = state
+            .leader()
+            .filter(|_| state.is_leader() || replica.hears_leader());
+        status.leader = leader.map(|id| self.names.of(id));
+        status.quorum_ack_ms = state.since_quorum_ack().map(millis);
+        status.silence_ms = Some(millis(replica.timings.member_silence));
+        status.refuses_records = state.is_leader() && replica.disk_space.is_full();
+        status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
+        let log = replica.log.log();
+        status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
+        status.commit_index = index(state.commit_index());
+        {
+            // The positions move meanwhile. Reading them from the lowest to the highest keeps them in order.
+            let applied = replica.state.read();
+            status.flushed_index = index(log.flushed_index());
+            status.last_log_index = log.last().map_or(0, |(_, index)| index);
+            status.tail = replica.log.tail();
+            Self::with_topics(status, replica, &applied);
+            status.audit = Some(Audit {
+                commit_index: status.commit_index,
+                voters_settled: state.is_membership_committed() && state.next_voters().is_none(),
+                applied_term: applied.applied.map_or(0, |at| at.term),
+            });
+        }
+        // An applied entry is committed, even if the engine has not reported the commit yet.
+        status.commit_index = status.commit_index.max(status.applied_index);
+        status.peers = self.peers(state);
+        status.members = state.member_list();
+        for member in &mut status.members {
+            let stored = state.member(member.raft_id);
+            if stored.is_some_and(|stored| self.links.current(stored).is_none()) {
+                (member.host, member.port) = (String::new(), 0);
+            }
+        }
+        status.membership_index = state.membership_index();
+        if state.next_voters().is_some() {
+            let sets = state.membership().voter_sets.into_iter();
+            status.voter_sets = sets.map(|set| set.into_iter().collect()).collect();
+        }
+        status.out_of_service = replica.out_of_service();
+        let figures = log.stats();
+        let measured = |us: u64| (figures.fsync_count > 0).then_some(us);
+        status.storage = StorageStatus {
+            segments: figures.segments as u64,
+            bytes: figures.bytes,
+            fsync_p50_us: measured(figures.fsync_p50_us),
+            fsync_p99_us: measured(figures.fsync_p99_us),
+            fsync_max_us: measured(figures.fsync_max_us),
+            fsync_count: figures.fsync_count,
+            is_full: !log.has_disk_space(),
+            ..self.repairs.status()
+        };
+        if status.out_of_service.is_none() {
+            status.warnings.extend(self.differences(state));
+            status.warnings.extend(self.moved());
+        }
+        status.limits = Some(replica.log_format.limits());
+        if state.is_leader() {
+            status.open_log_format = replica.log_format.open_switch();
+        }
+        let limits = replica.log_format.warnings().into_iter();
+        status.warnings.extend(limits.map(|(_, warning)| warning));
+        status.warnings.extend(replica.histories.warning());
+        status.warnings.extend(replica.why_no_leader());
+        let slow = slowness::misfits(replica, &figures).into_iter();
+        status.warnings.extend(slow.map(|slow| slow.warning));
+        if replica.majority_lost.load(Ordering::Relaxed) {
+            let name = &self.local.member.name;
+            let lost =
+                format!("no majority answers the leader {name}: it accepts no messages until one does");
+            status.warnings.push(lost);
+        }
+        if status.storage.is_full {
+            let full =
+                "the disk is full: this node rejects messages until disk space is free; reads continue";
+            status.warnings.push(full.to_owned());
+        }
+    }
+
+    fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
+        status.applied_index = state.applied.map_or(0, |at| at.index);
+        status.record_count = state.record_count;
+        status.topic_count = state.topics.len() as u64;
+        status.topics = recent_topics(state);
+        status.log_format = Some(state.log_format());
+        let usage = state.usage();
+        status.cleaning = Some(CleaningStatus {
+            live_bytes: usage.live_bytes,
+            dead_bytes: usage.dead_bytes,
+            copied_bytes: state.copied_bytes,
+        });
+        status.groups = groups_by_lag(replica, state);
+        status.group_count = status.groups.len() as u64;
+        status.groups.truncate(STATUS_GROUPS);
+    }
+
+    fn peers(&self, state: RaftState<'_>) -> Vec<PeerStatus> {
+        let own = self.local.identity.raft_id();
+        let mut peers: Vec<PeerStatus> = state
+            .members()
+            .filter(|(id, _)| *id != own)
+            .map(|(id, member)| {
+                let link = self.links.get(member);
+                PeerStatus {
+                    id: member.name.clone(),
+                    raft_id: id,
+                    voter: state.voters().any(|voter| voter == id),
+                    connected: self.links.reaches(id, member),
+                    match_index: state.match_index(id),
+                    last_ack_ms: state.since_ack(id).map(millis),
+                    rtt_ms: link.and_then(|link| link.rtt_ms()),
+                    suspicion: None,
+                }
+            })
+            .collect();
+        peers.sort_by(|a, b| a.id.cmp(&b.id));
+        peers
+    }
+
+    /// Returns the other configured nodes. `/status` shows them as peers until this node is in a cluster.
+    fn configured_peers(&self) -> Vec<PeerStatus> {
+        let others = self
+            .configured
+            .iter()
+            .filter(|member| member.name != self.local.member.name);
+        others
+            .map(|member| PeerStatus {
+                id: member.name.clone(),
+                connected: self.links.get(member).is_some_and(|link| link.is_connected()),
+                ..PeerStatus::default()
+            })
+            .collect()
+    }
+}
+
+impl StatusSource for StatusBoard {
+    fn status(&self) -> NodeStatus {
+        let local = &self.local;
+        let (cluster_id, raft_id) = local.identity.ids();
+        let mut status = NodeStatus {
+            id: self.local.member.name.clone(),
+            raft_id,
+            cluster_id,
+            formation: self.formation.lock().clone(),
+            version: Some(wiber_protocol::VERSION.to_owned()),
+            commit: Some(self.commit.to_owned()),
+            pid: std::process::id(),
+            activity: Some(local.counters.activity()),
+            at_us: local.clock.wall_us(),
+            uptime_ms: (local.clock.monotonic_us() - self.started_us) / 1000,
+            clock: ClockStatus {
+                lamport: local.lamport.now(),
+                lamport_start: Some(self.lamport_start),
+                lamport_violations: local.lamport.behind(),
+                ..local.cluster_clock.status()
+            },
+            warnings: [self.warnings.clone(), self.links.transport.warnings()].concat(),
+            faults: self.fault_status(),
+            ..NodeStatus::default()
+        };
+        if let Some(replica) = self.replica.get() {
+            self.with_replica(&mut status, &replica);
+        } else {
+            status.storage = self.repairs.status();
+            status.peers = self.configured_peers();
+            status.warnings.extend(self.refused.lock().clone());
+        }
+        let StorageStatus {
+            damage, lost_tail, ..
+        } = &status.storage;
+        status.warnings.extend(damage.iter().chain(lost_tail).cloned());
+        for peer in &mut status.peers {
+            let measured = status.clock.peers.iter().find(|clock| clock.id == peer.id);
+            peer.suspicion = measured.and_then(|clock| clock.suspicion);
+        }
+        status
+    }
+
+    fn status_with_all_topics(&self) -> NodeStatus {
+        let mut status = self.status();
+        if let Some(replica) = self.replica.get() {
+            let state = replica.state.read();
+            status.topics = all_topics(&state);
+            status.groups = groups_by_lag(&replica, &state);
+        }
+        status
+    }
+
+    fn role_and_term(&self) -> (Role, u64) {
+        self.replica.get().map_or((Role::default(), 0), |replica| {
+            replica.raft.state(|state| (state.role(), state.term()))
+        })
+    }
+
+    fn cluster_us(&self) -> i64 {
+        self.local.cluster_clock.moment().corrected_us
+    }
+
+    fn changed(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
+        Box::pin(async move {
+            let StorageStatus {
+                damage, lost_tail, ..
+            } = self.repairs.status();
+            if let Some(reason) = damage.or(lost_tail) {
+                return Err(reason);
+            }
+            let replica = self.replica.get().ok_or("this node is not in a cluster yet")?;
+            if let Some(error) = replica.log.log().failed() {
+                return Err(error);
+            }
+            if let Some(reason) = replica.out_of_service() {
+                return Err(reason);
+            }
+            if !replica.state.read().has_all_records() {
+                return Err("this node is still copying records from the leader".to_owned());
+            }
+            replica
+                .await_read_index()
+                .await
+                .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
+            let flushed_us = self.flushed_us.load(Ordering::Relaxed);
+            let age_us = self.local.clock.monotonic_us().saturating_sub(flushed_us);
+            let is_recent = flushed_us > 0 && Duration::from_micros(age_us) <= FLUSH_AGE;
+            if is_recent {
+                return Ok(());
+            }
+            replica.log.probe().await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn ready_timeout(&self) -> Duration {
+        self.local.timings.ready
+    }
+
+    fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, String>> + Send + '_>> {
+        Box::pin(async move {
+            let (Some(replica), Some(formed)) = (self.replica.get(), self.local.identity.formed()) else {
+                return Err("this node is not in a cluster yet".to_owned());
+            };
+            let parts = backup::send(replica, formed.cluster_id, self.local.clock.wall_us()).await?;
+            Ok(Box::pin(parts) as BackupParts)
+        })
+    }
+
+    fn trace(&self) -> Trace {
+        self.local.trace.clone()
+    }
+
+    fn inject_clock(&self, fault: ClockFault) -> Result<InjectedFault, FaultError> {
+        let run = runtime::rng().next_u64();
+        let injected = self.local.cluster_clock.inject(fault, run)?;
+        let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
+        if self.local.cluster_clock.injected().is_some() {
+            tracing::warn!(
+                target: "clock",
+                "injected a clock fault: skew {skew_ms:+} ms, drift {drift_ppm:+} ppm"
+            );
+        } else {
+            tracing::info!(target: "clock", "removed the injected clock fault");
+        }
+        self.touch();
+        Ok(injected)
+    }
+
+    fn set_fault(&self, fault: Fault) -> Result<Vec<Fault>, FaultError> {
+        self.change_fault(fault)
+    }
+
+    fn counters(&self) -> &Counters {
+        &self.local.counters
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

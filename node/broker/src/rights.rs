@@ -1,0 +1,237 @@
+//! Decides what a client may do, without I/O. `docs/security.md` has the table.
+
+mod subjects;
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    config::UserEntry,
+    line::{Command, HEADER_REPLY_TO, PublishCommand},
+    pattern::{MisplacedRest, Pattern},
+    topic_op::TopicOp,
+};
+
+pub use self::subjects::SubjectUse;
+
+/// The rights of a connection or of an HTTP request.
+#[derive(Clone)]
+pub enum Rights {
+    All,
+    Of(Arc<User>),
+}
+
+/// A right that concerns the whole cluster.
+#[derive(Clone, Copy)]
+pub enum ClusterRight {
+    /// Read status, events and metrics. They contain the names of all topics, but no message bodies.
+    Monitor,
+    /// Change members and inject faults.
+    Operate,
+    /// Download a backup, which contains all messages.
+    Backup,
+}
+
+/// A right that concerns single topics.
+#[derive(Clone, Copy)]
+pub enum TopicRight {
+    Publish,
+    Subscribe,
+    Manage,
+}
+
+/// A user of `cluster.yaml`.
+pub struct User {
+    pub name: String,
+    pub password_hash: String,
+    publish: Topics,
+    subscribe: Topics,
+    manage: Topics,
+    monitor: bool,
+    /// The topics for the replies to this user's requests. The user may always read them.
+    inbox: Pattern,
+}
+
+/// The topics to which a right applies.
+struct Topics(Vec<Pattern>);
+
+impl Topics {
+    fn new(patterns: &[String]) -> Result<Self, MisplacedRest> {
+        patterns
+            .iter()
+            .map(|text| Pattern::new(text))
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+
+    fn contain(&self, topic: &str) -> bool {
+        self.0.iter().any(|granted| granted.matches(topic))
+    }
+
+    fn cover(&self, pattern: &str) -> bool {
+        self.0.iter().any(|granted| granted.covers(pattern))
+    }
+}
+
+impl User {
+    pub fn new(entry: &UserEntry) -> Result<Self, MisplacedRest> {
+        Ok(Self {
+            name: entry.name.clone(),
+            password_hash: entry.password_hash.clone(),
+            publish: Topics::new(&entry.publish)?,
+            subscribe: Topics::new(&entry.subscribe)?,
+            manage: Topics::new(&entry.manage)?,
+            monitor: entry.monitor,
+            inbox: Pattern::new(&format!("_inbox.{}.*", entry.name))?,
+        })
+    }
+
+    /// Returns the patterns of a right, and its key in `cluster.yaml`.
+    fn granted(&self, right: TopicRight) -> (&Topics, &'static str) {
+        match right {
+            TopicRight::Publish => (&self.publish, "publish"),
+            TopicRight::Subscribe => (&self.subscribe, "subscribe"),
+            TopicRight::Manage => (&self.manage, "manage"),
+        }
+    }
+
+    fn require(&self, is_granted: bool, right: &str, topic: &str) -> Result<(), String> {
+        let name = &self.name;
+        is_granted.then_some(()).ok_or_else(|| {
+            format!("forbidden: the user {name} lacks the right `{right}` for {topic} in cluster.yaml")
+        })
+    }
+
+    fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+        let publish = |topic| self.require(self.publish.contain(topic), "publish", topic);
+        publish(command.topic)?;
+        // Otherwise a request could make its responder publish where the requester must not.
+        let named = command.headers.iter().filter(|(key, _)| key == HEADER_REPLY_TO);
+        named
+            .filter(|(_, topic)| !self.inbox.matches(topic))
+            .try_for_each(|(_, topic)| publish(topic))
+    }
+
+    fn check(&self, command: &Command<'_>) -> Result<(), String> {
+        let require = |is_granted, right, topic: &str| self.require(is_granted, right, topic);
+        let publish = |topic| require(self.publish.contain(topic), "publish", topic);
+        let read = |topic| {
+            require(
+                self.subscribe.contain(topic) || self.inbox.matches(topic),
+                "subscribe",
+                topic,
+            )
+        };
+        match command {
+            Command::Pub { topic, .. } => publish(topic),
+            Command::Publish(command) => self.check_publish(command),
+            Command::Read(command) => read(command.topic),
+            Command::Origin { topic } if self.subscribe.cover(topic) => Ok(()),
+            Command::Subscribe(command) => {
+                let is_inbox = command.group.is_none() && self.inbox.covers(command.pattern);
+                require(
+                    is_inbox || self.subscribe.cover(command.pattern),
+                    "subscribe",
+                    command.pattern,
+                )
+            }
+            Command::Sub { topic } | Command::History { topic, .. } | Command::Origin { topic } => {
+                read(topic)
+            }
+            Command::Ack { topic, .. } | Command::Nack { topic, .. } => {
+                require(self.subscribe.contain(topic), "subscribe", topic)
+            }
+            Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
+                require(self.manage.contain(topic), "manage", topic)
+            }
+            Command::Topic(change) => match change.op {
+                TopicOp::Cancel { .. } => publish(change.topic),
+                _ => require(self.manage.contain(change.topic), "manage", change.topic),
+            },
+            // Listings leave out the topics that the user must not see. Each part of a batch is checked by itself.
+            Command::Topics { .. }
+            | Command::Groups { .. }
+            | Command::Batch { .. }
+            | Command::Nodes
+            | Command::Ping
+            | Command::Unsub { .. }
+            | Command::Quit => Ok(()),
+        }
+    }
+}
+
+impl Rights {
+    /// Returns the text of the refusal if the command is forbidden.
+    #[inline]
+    pub fn check(&self, command: &Command<'_>) -> Result<(), String> {
+        match self {
+            Self::All => Ok(()),
+            Self::Of(user) => user.check(command),
+        }
+    }
+
+    /// Like [`Self::check`], for a `PUBLISH`.
+    #[inline]
+    pub fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+        match self {
+            Self::All => Ok(()),
+            Self::Of(user) => user.check_publish(command),
+        }
+    }
+
+    pub fn may_publish(&self, subject: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => user.publish.contain(subject),
+        }
+    }
+
+    /// Returns whether everything that `pattern` matches may be read.
+    pub fn may_subscribe(&self, pattern: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => user.subscribe.cover(pattern),
+        }
+    }
+
+    /// Returns whether the client may have answers sent to the NATS subject `reply`. Otherwise a request could make its
+    /// responder publish where the requester must not.
+    pub fn may_direct_to(&self, reply: &str) -> bool {
+        self.may_publish(reply) || (reply.starts_with("_INBOX.") && self.may_subscribe(reply))
+    }
+
+    /// Returns the text of the refusal if `right` is missing for a topic that `pattern` matches.
+    pub fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), String> {
+        let Self::Of(user) = self else {
+            return Ok(());
+        };
+        let (topics, name) = user.granted(right);
+        user.require(topics.cover(pattern), name, pattern)
+    }
+
+    /// Returns the text of the refusal if `right` is missing.
+    pub fn check_cluster(&self, right: ClusterRight) -> Result<(), String> {
+        let Self::Of(user) = self else {
+            return Ok(());
+        };
+        let operates = user.manage.cover(">");
+        let (is_granted, needed) = match right {
+            ClusterRight::Monitor => (operates || user.monitor, "`monitor: true`"),
+            ClusterRight::Operate => (operates, "the right `manage` for >"),
+            ClusterRight::Backup => (
+                operates && user.subscribe.cover(">"),
+                "the rights `manage` and `subscribe` for >",
+            ),
+        };
+        is_granted
+            .then_some(())
+            .ok_or_else(|| format!("forbidden: the user {} needs {needed} in cluster.yaml", user.name))
+    }
+
+    /// Returns whether listings show this topic and its groups.
+    pub fn lists(&self, topic: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => user.monitor || user.subscribe.contain(topic) || user.manage.contain(topic),
+        }
+    }
+}

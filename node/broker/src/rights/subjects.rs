@@ -1,0 +1,254 @@
+//! Holds a user to the subjects of a stream that the user's rights name, on every port.
+//!
+//! A right for a stream's topic grants all its subjects, unless the same right also names some of these subjects and not
+//! all of them. Then the user is *limited* to the named ones. On the client port, the subject of a record is its key.
+
+use wiber_protocol::{
+    line::{Command, HEADER_REPLY_TO, PublishCommand},
+    pattern::Pattern,
+    topic_op::TopicOp,
+};
+use wiber_state::Streams;
+
+use super::{Rights, TopicRight};
+
+/// The subject of a request that concerns a whole stream.
+const ALL_SUBJECTS: &str = ">";
+
+/// The subjects that a request reads or changes.
+#[derive(Clone, Copy)]
+pub struct SubjectUse<'a> {
+    pub right: TopicRight,
+    /// A topic. For a subscription, also a pattern of topics.
+    pub topic: &'a str,
+    /// A subject, or a pattern of subjects.
+    pub subject: &'a str,
+}
+
+impl<'a> SubjectUse<'a> {
+    /// The use by a message. A message without a key has the topic's name as its subject.
+    pub fn publish(topic: &'a str, key: Option<&'a str>) -> Self {
+        Self {
+            right: TopicRight::Publish,
+            topic,
+            subject: key.unwrap_or(topic),
+        }
+    }
+
+    /// The use by a read of one key, or of all records.
+    pub fn read(topic: &'a str, key: Option<&'a str>) -> Self {
+        Self {
+            right: TopicRight::Subscribe,
+            topic,
+            subject: key.unwrap_or(ALL_SUBJECTS),
+        }
+    }
+
+    /// The use by a deletion of one key, or by a change of the whole topic.
+    pub fn manage(topic: &'a str, key: Option<&'a str>) -> Self {
+        Self {
+            right: TopicRight::Manage,
+            ..Self::read(topic, key)
+        }
+    }
+
+    /// Returns the uses by a `PUBLISH`: its own message, and the reply that it requests.
+    pub fn of_publish(command: &'a PublishCommand<'_>) -> impl Iterator<Item = Self> + Send {
+        let reply_to = command.headers.iter().find(|(key, _)| key == HEADER_REPLY_TO);
+        let own = Self::publish(command.topic, command.options.key.as_deref());
+        std::iter::once(own).chain(reply_to.map(|(_, topic)| Self::publish(topic, None)))
+    }
+
+    /// Returns the use by any other command that writes to the log. Reads are checked when they are answered.
+    pub fn of_change(command: &'a Command<'_>) -> Option<Self> {
+        Some(match command {
+            Command::Pub { topic, .. } => Self::publish(topic, None),
+            Command::Topic(change) => match &change.op {
+                TopicOp::Cancel { .. } => Self::publish(change.topic, Some(ALL_SUBJECTS)),
+                TopicOp::Purge { key, .. } => Self::manage(change.topic, key.as_deref()),
+                TopicOp::Create { .. } | TopicOp::Set(_) | TopicOp::Delete => {
+                    Self::manage(change.topic, None)
+                }
+            },
+            Command::Ack { topic, .. } => Self::read(topic, None),
+            Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
+                Self::manage(topic, None)
+            }
+            Command::Publish(_)
+            | Command::Batch { .. }
+            | Command::Sub { .. }
+            | Command::Subscribe(_)
+            | Command::Unsub { .. }
+            | Command::History { .. }
+            | Command::Read(_)
+            | Command::Nack { .. }
+            | Command::Topics { .. }
+            | Command::Groups { .. }
+            | Command::Origin { .. }
+            | Command::Nodes
+            | Command::Ping
+            | Command::Quit => return None,
+        })
+    }
+
+    /// Returns whether the request can reach the records of more than the stream named `topic`: through a wildcard, or
+    /// through dead letters, which are copies.
+    fn is_indirect(&self) -> bool {
+        matches!(self.right, TopicRight::Subscribe)
+            && matches!(self.topic.split('.').next(), Some("dead" | "*" | ">"))
+    }
+
+    /// Returns whether an indirect request reaches the records of `stream`.
+    fn reaches(&self, stream: &str) -> bool {
+        let mut parts = self.topic.split('.').skip(1).skip_while(|part| *part == "dead");
+        match (parts.next(), parts.next()) {
+            (None, _) => self.topic != "dead" || stream == "dead",
+            (Some(">"), _) | (Some("*"), Some(_)) => true,
+            // The name of a dead-letter topic may be shortened with a hash.
+            (Some(name), Some(_)) => {
+                name == stream
+                    || name
+                        .rsplit_once('~')
+                        .is_some_and(|(start, _)| stream.starts_with(start))
+            }
+            (Some(_), None) => false,
+        }
+    }
+}
+
+/// Returns whether a granted pattern can limit a user in `stream`. A pattern that grants the topic itself, or an inbox,
+/// does not.
+fn can_limit(granted: &Pattern, stream: &str) -> bool {
+    let is_inbox = matches!(granted.as_str().split('.').next(), Some("_inbox" | "_INBOX"));
+    !is_inbox && !granted.matches(stream)
+}
+
+impl Rights {
+    /// Returns whether some definition of streams could forbid `used`. If not, the streams need not be known.
+    #[inline]
+    pub fn depends_on_streams(&self, used: SubjectUse<'_>) -> bool {
+        let Self::Of(client) = self else {
+            return false;
+        };
+        let granted = client.granted(used.right).0;
+        // The name of a stream has no dots.
+        let may_be_stream =
+            || !used.topic.contains('.') && granted.0.iter().any(|one| can_limit(one, used.topic));
+        (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
+    }
+
+    /// Returns the text of the refusal if the user is limited to other subjects in one of the `streams`. The right for
+    /// the topic is checked elsewhere.
+    pub fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), String> {
+        let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
+        if used.is_indirect() {
+            let mut reached = streams.iter().filter(|(name, _)| used.reaches(name));
+            return reached.try_for_each(|(name, stream)| check(name, &stream.definition.subjects));
+        }
+        let stream = streams.get(used.topic);
+        stream.map_or(Ok(()), |stream| check(used.topic, &stream.definition.subjects))
+    }
+
+    /// Like [`Self::check_subjects`], for the stream `used.topic`, whose subjects are `defined`.
+    pub fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), String> {
+        let Self::Of(client) = self else {
+            return Ok(());
+        };
+        let (granted, right) = client.granted(used.right);
+        let named = || (granted.0.iter()).filter(|one| defined.iter().any(|subjects| one.overlaps(subjects)));
+        let is_limited = || {
+            named().any(|one| can_limit(one, used.topic))
+                && !defined.iter().all(|subjects| granted.cover(subjects.as_str()))
+        };
+        if named().any(|one| one.covers(used.subject)) || !is_limited() {
+            return Ok(());
+        }
+        let named: Vec<&str> = named().map(Pattern::as_str).collect();
+        Err(format!(
+            "forbidden: in the stream {}, the user {} has the right `{right}` only for the subjects {} in cluster.yaml",
+            used.topic,
+            client.name,
+            named.join(", ")
+        ))
+    }
+
+    /// Like [`Self::check_subjects`], for using a NATS consumer with these `filters`. No filter stands for all subjects.
+    pub fn check_filters(&self, stream: &str, filters: &[Pattern], streams: &Streams) -> Result<(), String> {
+        let check = |subject| self.check_subjects(SubjectUse::read(stream, subject), streams);
+        if filters.is_empty() {
+            return check(None);
+        }
+        filters.iter().try_for_each(|filter| check(Some(filter.as_str())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{
+        super::{Topics, User},
+        *,
+    };
+
+    fn may_publish(granted: &[&str], defined: &[&str], key: Option<&str>) -> bool {
+        let patterns = |texts: &[&str]| {
+            texts
+                .iter()
+                .map(|text| Pattern::new(text).unwrap())
+                .collect::<Vec<_>>()
+        };
+        let rights = Rights::Of(Arc::new(User {
+            name: "shop".into(),
+            password_hash: String::new(),
+            publish: Topics(patterns(granted)),
+            subscribe: Topics(Vec::new()),
+            manage: Topics(Vec::new()),
+            monitor: false,
+            inbox: Pattern::new("_inbox.shop.*").unwrap(),
+        }));
+        let used = SubjectUse::publish("S", key);
+        let is_allowed = rights.check_in_stream(used, &patterns(defined)).is_ok();
+        assert!(is_allowed || rights.depends_on_streams(used));
+        is_allowed
+    }
+
+    #[test]
+    fn only_rights_that_name_a_part_of_the_subjects_limit_a_user() {
+        for key in [None, Some("s.b"), Some("elsewhere"), Some("s.>")] {
+            for granted in [&["S"][..], &["S", "elsewhere"], &["S", "s.>"], &["*"], &[">"]] {
+                assert!(may_publish(granted, &["s.>"], key), "{granted:?} {key:?}");
+            }
+            assert!(may_publish(&["S"], &["S", "s.>"], key), "S names the topic");
+            assert!(
+                !may_publish(&["S", "s.a.>", "elsewhere"], &["s.>"], key),
+                "{key:?}"
+            );
+        }
+        assert!(may_publish(&["S", "s.a.>"], &["s.>"], Some("s.a.1")));
+        assert!(may_publish(&["S", "s.a.>"], &["S", "s.>"], None));
+        assert!(!may_publish(&["S", "s.>"], &["s.>", "t.>"], Some("t.1")));
+    }
+
+    #[test]
+    fn wildcards_and_dead_letters_reach_a_stream() {
+        let reaches = |topic| {
+            let used = SubjectUse::read(topic, None);
+            used.is_indirect() && used.reaches("S")
+        };
+        for topic in [
+            "*",
+            ">",
+            "dead.>",
+            "dead.S.g",
+            "dead.*.g",
+            "*.S.*",
+            "dead.dead.S.g.h",
+        ] {
+            assert!(reaches(topic), "{topic}");
+        }
+        for topic in ["dead", "dead.S", "dead.T.g", "*.eu", "orders.>"] {
+            assert!(!reaches(topic), "{topic}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Where this node connects to the other nodes.
+//!
+//! The membership in the log contains an address for each member, but the log does not know when a node has moved, or
+//! when its data folder was copied. So the addresses come from these sources, in this order:
+//!
+//! 1. what the node itself said about its address when it last connected to this node
+//! 2. where another node said that the leader is
+//! 3. this node's own `cluster.yaml`
+//! 4. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
+//!    membership.
+//!
+//! A node whose log is not open yet cannot tell members from other nodes. If it needs them to repair its log, it tries the
+//! address that any node of that name said, as a last resort. A blank node never does: it may be meant for a new cluster,
+//! and have the address of a member of an old one.
+//!
+//! A copy of a whole cluster has other addresses in its `cluster.yaml`, so its nodes never connect to the original.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use parking_lot::Mutex;
+use wiber_protocol::{ids::RaftId, membership::Member};
+
+/// Maximum number of remembered announcements, of members and of other nodes.
+const MAX_ANNOUNCED: usize = 64;
+
+/// The addresses of the other nodes, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Addresses {
+    configured: BTreeMap<String, Member>,
+    announced: Mutex<BTreeMap<String, Member>>,
+    /// The leader's address according to another node, which may be outdated.
+    hinted: Mutex<Option<Member>>,
+    /// What nodes said that are not members, as far as this node knows, but may be soon.
+    waiting: Mutex<BTreeMap<RaftId, Member>>,
+    /// Whether this node has the address that the membership says. False until [`Self::check_own`] has found that out: a
+    /// copied node must not reach the original before.
+    is_at_home: AtomicBool,
+    /// Whether the addresses in `waiting` are tried, too.
+    tries_noted: AtomicBool,
+}
+
+impl Addresses {
+    pub(crate) fn new(configured: &[Member]) -> Self {
+        let by_name = |member: &Member| (member.name.clone(), member.clone());
+        Self {
+            configured: configured.iter().map(by_name).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the names of the nodes in this node's `cluster.yaml`.
+    pub(crate) fn configured(&self) -> impl Iterator<Item = &String> {
+        self.configured.keys()
+    }
+
+    /// Returns the addresses at which `member` may be, the most likely one first. `member` has the address from the
+    /// membership or from another node.
+    pub(crate) fn of(&self, member: &Member) -> Vec<Member> {
+        let configured = self.configured.get(&member.name);
+        let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
+        let mut found: Vec<Member> = Vec::new();
+        let announced = self.announced.lock().get(&member.name).cloned();
+        let hinted = self.hinted.lock().clone();
+        let said = announced
+            .iter()
+            .chain(hinted.iter().filter(|hinted| hinted.name == member.name));
+        let waiting = self.waiting.lock();
+        let tries_noted = self.tries_noted.load(Ordering::Relaxed);
+        let noted = waiting
+            .values()
+            .filter(|noted| tries_noted && noted.name == member.name);
+        for address in said.chain(configured).chain(stored).chain(noted) {
+            if !found.contains(address) {
+                found.push(address.clone());
+            }
+        }
+        found
+    }
+
+    /// Remembers where another node says that the leader is.
+    pub(crate) fn hint(&self, leader: Member) {
+        *self.hinted.lock() = Some(leader);
+    }
+
+    /// Remembers the address that a member of the cluster said about itself.
+    fn announce(&self, member: Member) {
+        let mut announced = self.announced.lock();
+        if announced.len() >= MAX_ANNOUNCED && !announced.contains_key(&member.name) {
+            announced.pop_first();
+        }
+        announced.insert(member.name.clone(), member);
+    }
+
+    /// Like [`Self::announce`], and forgets the older address that [`Self::note`] may have for the node.
+    pub(crate) fn announce_as(&self, id: RaftId, member: Member) {
+        self.waiting.lock().remove(&id);
+        self.announce(member);
+    }
+
+    /// Remembers the address of a node that is not known to be a member. It counts once [`Self::admit`] finds that the node
+    /// is one.
+    pub(crate) fn note(&self, id: RaftId, member: Member) {
+        let mut waiting = self.waiting.lock();
+        if waiting.len() >= MAX_ANNOUNCED && !waiting.contains_key(&id) {
+            waiting.pop_first();
+        }
+        waiting.insert(id, member);
+    }
+
+    /// Lets [`Self::of`] return noted addresses as a last resort, until the next [`Self::admit`].
+    pub(crate) fn try_noted(&self) {
+        self.tries_noted.store(true, Ordering::Relaxed);
+    }
+
+    /// Announces the nodes that have become members since they said their address.
+    pub(crate) fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
+        self.tries_noted.store(false, Ordering::Relaxed);
+        let joined = {
+            let mut waiting = self.waiting.lock();
+            let joined = waiting.extract_if(.., |id, _| is_member(*id));
+            joined.map(|(_, member)| member).collect::<Vec<_>>()
+        };
+        for member in joined {
+            self.announce(member);
+        }
+    }
+
+    /// Compares the address of this node with the one in the membership, which is `stored`.
+    pub(crate) fn check_own(&self, own: &Member, stored: &Member) {
+        self.is_at_home.store(own == stored, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(name: &str, port: u16) -> Member {
+        Member {
+            name: name.into(),
+            host: "127.0.0.1".into(),
+            port,
+        }
+    }
+
+    #[test]
+    fn a_configured_node_is_never_reached_at_its_stored_address() {
+        let addresses = Addresses::new(&[at("n1", 1), at("n2", 2)]);
+        assert_eq!(addresses.of(&at("n2", 902)), [at("n2", 2)]);
+    }
+
+    #[test]
+    fn a_node_that_moved_is_first_looked_for_where_it_said() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.announce(at("n2", 22));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+    }
+
+    /// A node says its address only once per connection.
+    #[test]
+    fn an_outdated_hint_does_not_replace_what_the_node_said() {
+        let addresses = Addresses::new(&[at("n2", 2), at("n3", 3)]);
+        addresses.announce(at("n2", 42));
+        addresses.hint(at("n2", 32));
+        assert_eq!(addresses.of(&at("n2", 2)), [42, 32, 2].map(|port| at("n2", port)));
+        assert_eq!(addresses.of(&at("n3", 3)), [at("n3", 3)]);
+    }
+
+    #[test]
+    fn the_address_of_a_joining_node_counts_once_it_is_a_member() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.note(RaftId(7), at("n2", 22));
+        addresses.admit(|id| id == RaftId(6));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
+        addresses.admit(|id| id == RaftId(7));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+    }
+
+    #[test]
+    fn a_node_that_repairs_its_log_also_tries_the_address_that_another_node_said() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.note(RaftId(7), at("n2", 22));
+        addresses.note(RaftId(8), at("n3", 33));
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
+        addresses.try_noted();
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2), at("n2", 22)]);
+    }
+
+    #[test]
+    fn an_address_that_was_noted_earlier_does_not_replace_a_newer_one() {
+        let addresses = Addresses::new(&[at("n2", 2)]);
+        addresses.note(RaftId(7), at("n2", 2));
+        addresses.announce_as(RaftId(7), at("n2", 22));
+        addresses.admit(|_| true);
+        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+    }
+
+    #[test]
+    fn stored_addresses_are_used_only_by_a_node_that_has_not_moved() {
+        let addresses = Addresses::new(&[at("n1", 1)]);
+        assert!(addresses.of(&at("n4", 4)).is_empty());
+        addresses.check_own(&at("n1", 1), &at("n1", 901));
+        assert!(addresses.of(&at("n4", 4)).is_empty());
+        addresses.check_own(&at("n1", 1), &at("n1", 1));
+        assert_eq!(addresses.of(&at("n4", 4)), [at("n4", 4)]);
+    }
+}

@@ -1,0 +1,342 @@
+//! Sends requests to one peer over one connection, in the order in which they were queued. Answers are matched to
+//! requests by id.
+//!
+//! Without a connection, the link tries to connect, with growing pauses between the attempts. During an attempt,
+//! requests wait. During a pause, they fail at once. If a caller stops waiting, the late answer is dropped.
+
+mod introduce;
+mod worker;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::{
+    event::RpcKind,
+    ids::RaftId,
+    membership::Member,
+    rpc::{Hello, Request, Response},
+};
+
+use self::worker::Worker;
+use super::{addresses::Addresses, peer_formats::PeerFormats};
+use crate::{
+    clock::{Clock, ClusterClock, Lamport},
+    observe::{counters::Counters, trace::Trace},
+    platform::transport::Transport,
+    rpc::shared_identity::SharedIdentity,
+    timings::Timings,
+};
+
+/// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
+const QUEUED_REQUESTS: usize = 256;
+/// The number of latest round trips that a link keeps.
+const RTT_SAMPLES: usize = 16;
+/// After this time without a new round trip, the earlier ones say nothing about the peer any more.
+const RTT_MAX_AGE: Duration = Duration::from_secs(10);
+
+/// The parts of this node that its outgoing connections use.
+pub(crate) struct Local {
+    /// The name and the address under which other nodes know this node.
+    pub member: Member,
+    /// A random number of this process, see [`Hello::run`].
+    pub run: u64,
+    /// Why another member refuses to work with this process: it uses a copy of a data folder that is in use. The node
+    /// then stops.
+    pub rejected: watch::Sender<Option<String>>,
+    pub identity: SharedIdentity,
+    pub peer_formats: PeerFormats,
+    pub clock: Arc<dyn Clock>,
+    pub cluster_clock: Arc<ClusterClock>,
+    pub lamport: Arc<Lamport>,
+    pub trace: Trace,
+    pub counters: Arc<Counters>,
+    pub timings: &'static Timings,
+}
+
+/// The reason why a request got no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LinkError {
+    #[error("{0} is not connected")]
+    NotConnected(String),
+    #[error("the connection to {0} broke before the answer came")]
+    Broken(String),
+    #[error("{peer} did not answer within {waited:?}")]
+    Timeout { peer: String, waited: Duration },
+    #[error("{0} has too many unanswered requests; try again later")]
+    Full(String),
+    #[error("{peer} refused: {reason}")]
+    Refused { peer: String, reason: String },
+    #[error("{0} sent an answer that does not match the request")]
+    Mismatch(String),
+}
+
+/// The receiver of the answer to one request.
+pub(crate) type Reply = oneshot::Receiver<Result<Response, LinkError>>;
+
+struct Outgoing {
+    is_followed: bool,
+    request: Request,
+    target: Option<RaftId>,
+    reply: oneshot::Sender<Result<Response, LinkError>>,
+}
+
+struct Pending {
+    kind: RpcKind,
+    traced: bool,
+    sent_us: u64,
+    reply: oneshot::Sender<Result<Response, LinkError>>,
+}
+
+/// What this node knows about the peer's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// The peer does not answer, or this node has never been connected to it.
+    Unknown,
+    Connected,
+    /// The peer's address refuses connections. The peer's process has probably ended, but a firewall can also be the
+    /// cause.
+    Refused,
+}
+
+/// The connection that a link has at the moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Connected {
+    /// Where the peer was reached.
+    pub address: Member,
+    /// A number that is different for each connection of this link.
+    pub number: u64,
+    /// What the peer said about itself. `None` if it runs a released version that does not know [`Request::Hello`].
+    pub hello: Option<Hello>,
+}
+
+impl Connected {
+    /// Returns the newest form of frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
+    pub(crate) fn frames(&self) -> u32 {
+        self.hello.as_ref().map_or(1, |hello| hello.frames)
+    }
+}
+
+struct Shared {
+    name: String,
+    /// The peer's address in the membership, or where another node said that it is.
+    stored: Mutex<Member>,
+    connected: Mutex<Option<Arc<Connected>>>,
+    presence: watch::Sender<Presence>,
+    /// The unanswered requests by RPC id. If the connection is lost, they fail in this order.
+    pending: Mutex<BTreeMap<u64, Pending>>,
+    rtts_us: Mutex<VecDeque<u64>>,
+    /// When the newest round trip ended.
+    measured_at: Mutex<Instant>,
+}
+
+impl Shared {
+    fn note_rtt(&self, rtt_us: u64) {
+        let before = std::mem::replace(&mut *self.measured_at.lock(), Instant::now());
+        let mut samples = self.rtts_us.lock();
+        if before.elapsed() > RTT_MAX_AGE {
+            samples.clear();
+        } else if samples.len() == RTT_SAMPLES {
+            samples.pop_front();
+        }
+        samples.push_back(rtt_us);
+    }
+}
+
+/// A handle to the connection to one peer. Clones share the connection.
+#[derive(Clone)]
+pub(crate) struct Link {
+    shared: Arc<Shared>,
+    requests: mpsc::Sender<Outgoing>,
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "link to {}", self.shared.name)
+    }
+}
+
+impl Link {
+    pub(super) fn start(
+        member: Member,
+        local: Arc<Local>,
+        transport: Arc<dyn Transport>,
+        addresses: Arc<Addresses>,
+        stop: CancellationToken,
+    ) -> Self {
+        let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
+        let shared = Arc::new(Shared {
+            name: member.name.clone(),
+            stored: Mutex::new(member),
+            connected: Mutex::new(None),
+            presence: watch::Sender::new(Presence::Unknown),
+            pending: Mutex::new(BTreeMap::new()),
+            rtts_us: Mutex::new(VecDeque::new()),
+            measured_at: Mutex::new(Instant::now()),
+        });
+        let worker = Worker {
+            shared: shared.clone(),
+            local,
+            transport,
+            addresses,
+            queue,
+            connections: 0,
+        };
+        crate::platform::runtime::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = worker.run() => {}
+            }
+        });
+        Self { shared, requests }
+    }
+
+    /// Returns the current connection. `None` while the link is not connected.
+    pub(crate) fn connected(&self) -> Option<Arc<Connected>> {
+        self.shared.connected.lock().clone()
+    }
+
+    /// Returns where the peer is connected, or else its last known address.
+    pub(crate) fn address(&self) -> Member {
+        self.connected_to()
+            .unwrap_or_else(|| self.shared.stored.lock().clone())
+    }
+
+    pub(super) fn connected_to(&self) -> Option<Member> {
+        self.connected().map(|connected| connected.address.clone())
+    }
+
+    /// Returns whether there is another handle to the connection.
+    pub(super) fn is_shared(&self) -> bool {
+        self.requests.strong_count() > 1
+    }
+
+    /// Remembers the address that the membership has for the peer. The next attempt to connect considers it.
+    pub(super) fn store_address(&self, member: &Member) {
+        let mut stored = self.shared.stored.lock();
+        if *stored != *member {
+            *stored = member.clone();
+        }
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        *self.shared.presence.borrow() == Presence::Connected
+    }
+
+    /// Returns a receiver that reports whether the peer's process runs, as far as this node knows.
+    pub(crate) fn presence(&self) -> watch::Receiver<Presence> {
+        self.shared.presence.subscribe()
+    }
+
+    /// Returns the median round-trip time of the latest heartbeats, votes and probes, in milliseconds. `None` if there
+    /// was no round trip yet.
+    pub(crate) fn rtt_ms(&self) -> Option<f64> {
+        let samples = self.sorted_rtts_us();
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "round trips are far below 2^52 microseconds"
+        )]
+        samples.get(samples.len() / 2).map(|us| *us as f64 / 1000.0)
+    }
+
+    /// Returns the round-trip time that three quarters of the latest answers took or exceeded. A peer that is only busy
+    /// for a moment hardly changes it. `None` without enough recent answers.
+    pub(crate) fn lower_quartile_rtt(&self) -> Option<Duration> {
+        let samples = self.sorted_rtts_us();
+        let is_recent = self.shared.measured_at.lock().elapsed() <= RTT_MAX_AGE;
+        (is_recent && samples.len() == RTT_SAMPLES).then(|| Duration::from_micros(samples[RTT_SAMPLES / 4]))
+    }
+
+    fn sorted_rtts_us(&self) -> Vec<u64> {
+        let mut samples: Vec<u64> = self.shared.rtts_us.lock().iter().copied().collect();
+        samples.sort_unstable();
+        samples
+    }
+
+    /// Queues a request. Requests of one caller are sent in the order of these calls.
+    pub(crate) async fn send(&self, request: Request, target: Option<RaftId>) -> Reply {
+        self.send_step(request, target, false).await
+    }
+
+    /// Like [`Self::send`]. `is_followed` says that the request carries a followed publish, and so must be traced.
+    pub(crate) async fn send_step(
+        &self,
+        request: Request,
+        target: Option<RaftId>,
+        is_followed: bool,
+    ) -> Reply {
+        let (reply, wait) = oneshot::channel();
+        let outgoing = Outgoing {
+            is_followed,
+            request,
+            target,
+            reply,
+        };
+        if let Err(mpsc::error::SendError(refused)) = self.requests.send(outgoing).await {
+            drop(refused.reply.send(Err(self.not_connected())));
+        }
+        wait
+    }
+
+    /// Sends a request and waits up to `max_wait` for its answer. Returns [`LinkError::Timeout`] after that.
+    pub(crate) async fn call(
+        &self,
+        request: Request,
+        target: Option<RaftId>,
+        max_wait: Duration,
+    ) -> Result<Response, LinkError> {
+        let answered = async { self.answer(self.send(request, target).await).await };
+        timeout(max_wait, answered)
+            .await
+            .unwrap_or_else(|_| Err(self.timed_out(max_wait)))
+    }
+
+    /// Waits for the answer to a request. Returns an error if the peer refuses the request.
+    pub(crate) async fn answer(&self, reply: Reply) -> Result<Response, LinkError> {
+        match reply.await {
+            Ok(Ok(Response::Refused(reason))) => Err(LinkError::Refused {
+                peer: self.shared.name.clone(),
+                reason,
+            }),
+            Ok(answer) => answer,
+            Err(_) => Err(self.not_connected()),
+        }
+    }
+
+    pub(crate) fn timed_out(&self, waited: Duration) -> LinkError {
+        LinkError::Timeout {
+            peer: self.shared.name.clone(),
+            waited,
+        }
+    }
+
+    pub(crate) fn mismatch(&self) -> LinkError {
+        LinkError::Mismatch(self.shared.name.clone())
+    }
+
+    /// Returns the error for a peer that stored only some of the entries that it received.
+    pub(crate) fn stored_partially(&self) -> LinkError {
+        self.refused("it stored only some of the entries".to_owned())
+    }
+
+    pub(crate) fn refused(&self, reason: String) -> LinkError {
+        LinkError::Refused {
+            peer: self.shared.name.clone(),
+            reason,
+        }
+    }
+
+    fn not_connected(&self) -> LinkError {
+        LinkError::NotConnected(self.shared.name.clone())
+    }
+}

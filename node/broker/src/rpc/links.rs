@@ -1,0 +1,181 @@
+//! The connections to all peers. A connection is opened when it is first used, and all callers share it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::{ids::RaftId, membership::Member, rpc::Hello};
+
+use super::{
+    addresses::Addresses,
+    link::{Link, Local},
+};
+use crate::platform::transport::Transport;
+
+/// The links of this node, one for each name. Their number stays small, because names come only from the configuration
+/// and the membership.
+pub(crate) struct Links {
+    local: Arc<Local>,
+    pub transport: Arc<dyn Transport>,
+    stop: CancellationToken,
+    pub addresses: Arc<Addresses>,
+    by_name: Mutex<BTreeMap<String, Link>>,
+}
+
+impl Links {
+    pub(crate) fn new(
+        local: Arc<Local>,
+        transport: Arc<dyn Transport>,
+        stop: CancellationToken,
+        addresses: Arc<Addresses>,
+    ) -> Self {
+        Self {
+            local,
+            transport,
+            stop,
+            addresses,
+            by_name: Mutex::new(BTreeMap::new()),
+        }
+    }
+
+    /// Returns what this node says about itself on a new connection.
+    pub(crate) fn hello(&self) -> Hello {
+        self.local.hello()
+    }
+
+    /// Returns the link to the node with the name of `member`. A new link starts to connect at once.
+    pub(crate) fn to(&self, member: &Member) -> Link {
+        let mut links = self.by_name.lock();
+        if let Some(link) = links.get(&member.name) {
+            link.store_address(member);
+            return link.clone();
+        }
+        let link = Link::start(
+            member.clone(),
+            self.local.clone(),
+            self.transport.clone(),
+            self.addresses.clone(),
+            self.stop.clone(),
+        );
+        links.insert(member.name.clone(), link.clone());
+        link
+    }
+
+    /// Returns the link to the node with the name of `member` if it exists.
+    pub(crate) fn get(&self, member: &Member) -> Option<Link> {
+        self.by_name.lock().get(&member.name).cloned()
+    }
+
+    /// Returns whether this node is connected to the member `id`. A process with the member's name, but with another data
+    /// folder, does not count.
+    pub(crate) fn reaches(&self, id: RaftId, member: &Member) -> bool {
+        let connected = self.get(member).and_then(|link| link.connected());
+        connected.is_some_and(|connected| {
+            // A released version says nothing about itself. A peer that connected early had no cluster yet.
+            connected.hello.as_ref().is_none_or(|hello| {
+                let is_own = |cluster| Some(cluster) == self.local.identity.ids().0;
+                hello.raft_id == id && hello.cluster.is_none_or(is_own)
+            })
+        })
+    }
+
+    /// Closes the unused links to all nodes whose names `is_needed` rejects. A link in use stays, so that there are never
+    /// two links to one node: the logs are compared on one of them, and the engine would wait for the other.
+    pub(crate) fn keep(&self, is_needed: impl Fn(&str) -> bool) {
+        let mut links = self.by_name.lock();
+        links.retain(|name, link| is_needed(name) || link.is_shared());
+    }
+
+    /// Returns the current address of `member`: where this node is connected to it, or else where it would connect.
+    /// `None` if this node knows no address to which it may connect.
+    pub(crate) fn current(&self, member: &Member) -> Option<Member> {
+        let connected = self.get(member).and_then(|link| link.connected_to());
+        connected.or_else(|| self.addresses.of(member).into_iter().next())
+    }
+
+    /// Returns the id of the cluster that this node is in.
+    pub(crate) fn cluster_id(&self) -> Option<wiber_protocol::ids::ClusterId> {
+        self.local.identity.ids().0
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::path::Path;
+
+    use tokio::sync::watch;
+    use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
+    use wiber_protocol::config::NetworkKind;
+    use wiber_storage::MemoryDisk;
+
+    use super::*;
+    use crate::{
+        clock::{ClusterClock, Lamport, SystemClock},
+        observe::trace::Trace,
+        platform::transport::Connecting,
+        rpc::{peer_formats::PeerFormats, shared_identity::SharedIdentity},
+        timings::Timings,
+    };
+
+    /// A network on which no connection is ever opened.
+    struct NoNetwork;
+
+    impl Transport for NoNetwork {
+        fn connect<'a>(&'a self, _member: &'a Member) -> Connecting<'a> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    pub(crate) fn at(name: &str) -> Member {
+        Member {
+            name: name.into(),
+            host: "127.0.0.1".into(),
+            port: 9101,
+        }
+    }
+
+    /// Returns the links of the node n1, which never reaches another node.
+    pub(crate) fn links() -> Links {
+        let files = DiskFiles(Arc::new(MemoryDisk::new()));
+        let clock = Arc::new(SystemClock::new());
+        let cluster_clock = ClusterClock::alone(clock.clone());
+        let lamport = Lamport::open_threadless(Path::new("/lamport"), files.clone()).expect("a clock");
+        let lamport = Arc::new(lamport);
+        let identity = Identity {
+            name: "n1".into(),
+            raft_id: RaftId(1),
+            cluster_id: None,
+            founding: None,
+            awaited: Vec::new(),
+            log_started: false,
+            continued_log: None,
+        };
+        let local = Local {
+            member: at("n1"),
+            run: 1,
+            peer_formats: PeerFormats::default(),
+            rejected: watch::Sender::new(None),
+            identity: SharedIdentity::new(identity, "/identity".into(), Arc::new(files)),
+            clock,
+            cluster_clock: cluster_clock.clone(),
+            lamport: lamport.clone(),
+            trace: Trace::new("n1".into(), 0, cluster_clock, lamport, 1),
+            counters: Arc::default(),
+            timings: Timings::of(NetworkKind::Lan),
+        };
+        let (stop, addresses) = (CancellationToken::new(), Arc::new(Addresses::new(&[at("n2")])));
+        Links::new(Arc::new(local), Arc::new(NoNetwork), stop, addresses)
+    }
+
+    /// The engine connects to a new member before the membership shows the member.
+    #[tokio::test]
+    async fn a_link_is_closed_only_when_nobody_uses_it() {
+        let links = links();
+        let used = links.to(&at("n2"));
+        links.keep(|_| false);
+        assert!(links.get(&at("n2")).is_some());
+        drop(used);
+        links.keep(|_| false);
+        assert!(links.get(&at("n2")).is_none());
+    }
+}

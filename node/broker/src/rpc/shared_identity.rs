@@ -1,0 +1,157 @@
+//! The node's identity, shared by the parts of a running process. The Raft id is fixed from the start. The cluster id
+//! is unknown until the node has formed or joined a cluster.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
+
+use parking_lot::{Mutex, RwLock};
+use wiber_folder::{
+    atomic_file::AtomicFiles,
+    identity::{ContinuedLog, Identity, IdentityError},
+};
+use wiber_protocol::{
+    ids::{ClusterId, RaftId},
+    membership::Member,
+    rpc::FormedCluster,
+};
+
+/// A shared handle to the node's identity. Every change is on disk before other parts of the process can see it.
+#[derive(Clone)]
+pub(crate) struct SharedIdentity(Arc<Inner>);
+
+struct Inner {
+    raft_id: RaftId,
+    formed: OnceLock<FormedCluster>,
+    /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
+    awaited: RwLock<Vec<Member>>,
+    stored: Mutex<Identity>,
+    path: PathBuf,
+    files: Arc<dyn AtomicFiles>,
+}
+
+impl SharedIdentity {
+    pub(crate) fn new(identity: Identity, path: PathBuf, files: Arc<dyn AtomicFiles>) -> Self {
+        let formed = OnceLock::new();
+        if let (Some(cluster_id), Some(founding)) = (identity.cluster_id, &identity.founding) {
+            let (founding, awaited) = (founding.clone(), identity.awaited.clone());
+            // This cannot fail, because the new `OnceLock` is empty.
+            drop(formed.set(FormedCluster {
+                cluster_id,
+                founding,
+                awaited,
+            }));
+        }
+        Self(Arc::new(Inner {
+            raft_id: identity.raft_id,
+            formed,
+            awaited: RwLock::new(identity.awaited.clone()),
+            stored: Mutex::new(identity),
+            path,
+            files,
+        }))
+    }
+
+    /// Returns the ids that every RPC frame carries: the cluster id, if the node has one, and the node's own Raft id.
+    pub(crate) fn ids(&self) -> (Option<ClusterId>, RaftId) {
+        (
+            self.0.formed.get().map(|formed| formed.cluster_id),
+            self.0.raft_id,
+        )
+    }
+
+    pub(crate) fn raft_id(&self) -> RaftId {
+        self.0.raft_id
+    }
+
+    pub(crate) fn formed(&self) -> Option<&FormedCluster> {
+        self.0.formed.get()
+    }
+
+    /// Returns the cluster as other nodes are told: without the awaited nodes that have joined since it was formed.
+    pub(crate) fn introduction(&self) -> Option<FormedCluster> {
+        let formed = self.formed()?;
+        Some(FormedCluster {
+            awaited: self.0.awaited.read().clone(),
+            ..formed.clone()
+        })
+    }
+
+    /// Returns whether the node `name` was left out when the cluster was formed, and has not joined since.
+    pub(crate) fn is_awaited(&self, name: &str) -> bool {
+        self.0.awaited.read().iter().any(|member| member.name == name)
+    }
+
+    pub(crate) fn awaits_any(&self) -> bool {
+        !self.0.awaited.read().is_empty()
+    }
+
+    /// Notes that the node `name` has joined. If it is removed later, it does not join again by itself. Blocks until the
+    /// change is on disk.
+    pub(crate) fn note_joined(&self, name: &str) -> Result<(), IdentityError> {
+        let mut stored = self.0.stored.lock();
+        let mut next = stored.clone();
+        next.awaited.retain(|member| member.name != name);
+        next.store(&self.0.path, &*self.0.files)?;
+        self.0.awaited.write().clone_from(&next.awaited);
+        *stored = next;
+        Ok(())
+    }
+
+    /// Returns whether the data folder has ever contained a log of its cluster.
+    pub(crate) fn log_started(&self) -> bool {
+        self.0.stored.lock().log_started
+    }
+
+    /// Returns the log that this node's cluster continues, if it began on the log of an earlier cluster.
+    pub(crate) fn continued_log(&self) -> Option<ContinuedLog> {
+        self.0.stored.lock().continued_log
+    }
+
+    /// Returns the ids that each file of this node's log must carry.
+    pub(crate) fn log_stamp(&self) -> wiber_storage::Stamp {
+        let cluster = self.continued_log().map(|log| log.cluster_id).or(self.ids().0);
+        wiber_storage::Stamp {
+            cluster: cluster.map_or(0, |id| id.0),
+            group: 0,
+        }
+    }
+
+    /// Stores `formed` as this node's cluster, and blocks until the change is on disk. A node that already has a
+    /// cluster keeps it, because a data folder never changes its cluster.
+    pub(crate) fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {
+        let mut stored = self.0.stored.lock();
+        if stored.cluster_id.is_some() {
+            return Ok(());
+        }
+        let next = Identity {
+            cluster_id: Some(formed.cluster_id),
+            founding: Some(formed.founding.clone()),
+            awaited: formed.awaited.clone(),
+            ..stored.clone()
+        };
+        next.store(&self.0.path, &*self.0.files)?;
+        self.0.awaited.write().clone_from(&next.awaited);
+        *stored = next;
+        // This cannot fail: `cluster_id` was `None`, so the value is not set yet, and only this function sets it now.
+        drop(self.0.formed.set(formed));
+        Ok(())
+    }
+
+    /// Sets `log_started` in the identity file, because the data folder now contains a log. Blocks until the file is on
+    /// disk.
+    pub(crate) fn note_log_started(&self) -> Result<(), IdentityError> {
+        let mut stored = self.0.stored.lock();
+        if stored.log_started {
+            return Ok(());
+        }
+        let next = Identity {
+            log_started: true,
+            ..stored.clone()
+        };
+        next.store(&self.0.path, &*self.0.files)?;
+        *stored = next;
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! How long a node waits for the other nodes. The word `network` in `cluster.yaml` selects all of these times together,
+//! because some of them must be the same on all nodes, and most depend on each other.
+//!
+//! The Raft engine has two rules. A heartbeat counts only if it is answered within one heartbeat interval. A vote counts
+//! only if it is answered within the shortest election timeout, and the voter answers after a flush.
+
+use std::time::Duration;
+
+use wiber_protocol::config::NetworkKind;
+
+/// The times of a node that depend on the distance to the other nodes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Timings {
+    pub network: NetworkKind,
+    /// The interval of a leader's heartbeats.
+    pub heartbeat: Duration,
+    /// Each follower picks a random election timeout between these two. After the last message from a leader, it waits
+    /// for the longest election timeout plus this timeout, and then starts an election.
+    pub election_timeout_min: Duration,
+    pub election_timeout_max: Duration,
+    /// When another voter asks whether the leader is lost, this node watches the leader for this long before it answers
+    /// no.
+    pub loss_detection: Duration,
+    /// How long a voter that has lost the leader waits for the answers of the other voters.
+    pub loss_answer: Duration,
+    /// How long a voter waits for the result of an election, its own or another voter's.
+    pub election: Duration,
+    /// How long a leader waits for another node to take over leadership.
+    pub handover: Duration,
+    /// Maximum time that a strong read waits until this node is up to date.
+    pub read_index: Duration,
+    /// How long a new subscription waits for a majority to confirm which records are already committed.
+    pub subscription_start: Duration,
+    /// If the checks of `/readyz` take longer than this, the node is reported as not ready.
+    pub ready: Duration,
+    /// Timeout for opening a connection to another node.
+    pub connect: Duration,
+    /// The connection to another node counts as broken when a request is unanswered and the node has sent nothing for
+    /// this time.
+    pub silence: Duration,
+    /// Timeout for the answer when two nodes compare their clusters or their committed logs.
+    pub comparison: Duration,
+    /// Timeout for the answer to an append. It is long, because a peer with a slow disk answers late. After the timeout,
+    /// the leader sends all unanswered entries again.
+    pub append: Duration,
+    /// How long forwarded records wait if this node is not connected to the leader yet.
+    pub forward_connect: Duration,
+    /// How long forwarded records still wait for the old leader's answer after a new term has begun.
+    pub forward_late_answer: Duration,
+    /// A member that has not answered the leader for this time counts as failed. An answer can be one heartbeat old and
+    /// is measured from its request.
+    pub member_silence: Duration,
+    /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
+    /// itself normally ends sooner.
+    pub membership_change: Duration,
+    /// The founder of a cluster waits at most this long for the other members before it starts the first election.
+    pub founder_wait: Duration,
+    /// If the founder's first log entry does not arrive within this time, the other members write the entry themselves.
+    pub founder_head_start: Duration,
+}
+
+const fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+/// For one data centre: round trips of a few milliseconds.
+static LAN: Timings = Timings {
+    network: NetworkKind::Lan,
+    heartbeat: ms(100),
+    election_timeout_min: ms(300),
+    election_timeout_max: ms(450),
+    loss_detection: ms(50),
+    loss_answer: ms(150),
+    election: ms(150),
+    handover: ms(1_000),
+    read_index: ms(1_000),
+    subscription_start: ms(200),
+    ready: ms(2_000),
+    connect: ms(1_000),
+    silence: ms(3_000),
+    comparison: ms(500),
+    append: ms(2_000),
+    forward_connect: ms(300),
+    forward_late_answer: ms(100),
+    member_silence: ms(1_000),
+    membership_change: ms(500),
+    founder_wait: ms(1_000),
+    founder_head_start: ms(2_000),
+};
+
+/// For several cities: round trips of up to 300 ms, and flushes of up to 400 ms. Before a node answers, it may have to
+/// finish one flush and do another, so an answer takes up to 1.1 s.
+static WAN: Timings = Timings {
+    network: NetworkKind::Wan,
+    heartbeat: ms(1_000),
+    election_timeout_min: ms(2_000),
+    election_timeout_max: ms(3_000),
+    loss_detection: ms(500),
+    loss_answer: ms(1_000),
+    election: ms(2_000),
+    handover: ms(5_000),
+    read_index: ms(4_000),
+    subscription_start: ms(1_500),
+    ready: ms(5_000),
+    connect: ms(3_000),
+    silence: ms(10_000),
+    comparison: ms(2_000),
+    append: ms(10_000),
+    forward_connect: ms(1_500),
+    forward_late_answer: ms(1_000),
+    member_silence: ms(3_000),
+    membership_change: ms(5_000),
+    founder_wait: ms(3_000),
+    founder_head_start: ms(6_000),
+};
+
+impl Timings {
+    pub fn of(network: NetworkKind) -> &'static Self {
+        match network {
+            NetworkKind::Lan => &LAN,
+            NetworkKind::Wan => &WAN,
+        }
+    }
+
+    /// Returns the time after which a leader without the answers of a majority accepts no more records. Voters reject
+    /// ordinary elections for the same time after a message from the leader.
+    pub(crate) fn lease(&self) -> Duration {
+        self.election_timeout_max
+    }
+
+    /// Returns the time after which a leader without the answers of a majority has probably been replaced.
+    pub(crate) fn cut_off(&self) -> Duration {
+        self.member_silence * 3
+    }
+
+    /// Returns whether answers that usually take `round_trip` are too late for the leader's heartbeats.
+    pub(crate) fn is_far(&self, round_trip: Duration) -> bool {
+        round_trip >= self.heartbeat * 3 / 4
+    }
+
+    /// Returns whether flushes that usually take `flush` are too slow for elections: the candidate and the voters flush
+    /// one after the other, within the shortest election timeout.
+    pub(crate) fn is_slow(&self, flush: Duration) -> bool {
+        flush >= self.election_timeout_min / 2
+    }
+}
+
+/// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_cities_with_slow_disks_fit_into_the_wan_timings() {
+        let (round_trip, flush) = (ms(300), ms(400));
+        // The node finishes one flush and does another before it answers.
+        let answer = round_trip + 2 * flush;
+        assert!(!WAN.is_far(round_trip) && !WAN.is_slow(flush));
+        assert!(answer < WAN.election_timeout_min);
+        assert!(round_trip + flush < WAN.heartbeat);
+        assert!(
+            WAN.heartbeat + answer < WAN.lease(),
+            "the lease is renewed in time"
+        );
+        assert!(
+            WAN.heartbeat + answer < WAN.member_silence,
+            "a live member never counts as failed"
+        );
+        assert!(round_trip + WAN.loss_detection < WAN.loss_answer);
+        assert!(flush + answer < WAN.election);
+        assert!(round_trip * 3 + 2 * flush < WAN.read_index);
+    }
+
+    #[test]
+    fn timings_that_depend_on_each_other_fit() {
+        for timings in [&LAN, &WAN] {
+            assert!(timings.loss_detection < timings.loss_answer);
+            assert!(timings.read_index < timings.ready);
+            assert!(timings.founder_wait < timings.founder_head_start);
+            assert!(2 * timings.heartbeat < timings.lease());
+        }
+    }
+
+    /// These were measured: with such round trips a leader served nobody, and with such flushes there was no leader.
+    #[test]
+    fn what_is_too_slow_for_the_lan_timings_is_noticed() {
+        assert!(LAN.is_far(ms(90)) && LAN.is_slow(ms(240)));
+        assert!(!LAN.is_far(ms(20)) && !LAN.is_slow(ms(50)));
+    }
+}

@@ -1,0 +1,76 @@
+//! Gives a new log the newest format, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
+
+use std::{sync::Arc, time::Duration};
+
+use wiber_protocol::upkeep::{ClusterLimits, Upkeep};
+
+use crate::{
+    replica::{Replica, leader::Leader},
+    write::log_format::Switch,
+};
+
+/// How often the limits are checked.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// For this long after the start, a new log is checked more often, so that it hardly ever shows an older format.
+const FOUNDING: Duration = Duration::from_secs(5);
+
+const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
+
+/// Commits the configured limits whenever this node leads and the log has other limits. Logs each limit that is
+/// nearly reached. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let format = &replica.log_format;
+    let mut warned = Vec::new();
+    loop {
+        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING;
+        replica
+            .await_period(if is_founding { FOUNDING_PERIOD } else { PERIOD })
+            .await;
+        let warnings = format.warnings();
+        for (_, warning) in warnings.iter().filter(|(name, _)| !warned.contains(name)) {
+            tracing::warn!(target: "node", "{warning}");
+        }
+        warned = warnings.into_iter().map(|(name, _)| name).collect();
+        let Leader::Own { term } = replica.leader() else {
+            continue;
+        };
+        let limits = replica.state.read().cluster_limits();
+        let wanted = format.standing_demand();
+        if format.current() < wanted {
+            format.switch(term, wanted).await;
+        } else if format.is_format_2()
+            && limits != format.configured
+            && format.commit(Upkeep::Limits(format.configured), term).await
+        {
+            let ClusterLimits {
+                topics,
+                tracked_records,
+                delayed_records,
+            } = format.configured;
+            tracing::info!(
+                target: "node",
+                "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \
+                 records, {delayed_records} delayed records"
+            );
+        }
+    }
+}
+
+impl Replica {
+    /// Switches the cluster to a log format. Returns the format before and after, or what prevents the switch. `None`
+    /// unless this node leads with a majority.
+    pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
+        let Leader::Own { term } = self.leader() else {
+            return None;
+        };
+        let (format, before) = (&self.log_format, self.log_format.current());
+        match format.switch(term, wanted).await {
+            Switch::Done => Some(Ok((before, format.current()))),
+            Switch::Blocked => Some(Err(format
+                .obstacle(wanted)
+                .unwrap_or_else(|| "try again".to_owned()))),
+            Switch::Undecided => None,
+        }
+    }
+}

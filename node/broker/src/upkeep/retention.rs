@@ -1,0 +1,177 @@
+//! Retention: deletes the oldest records of topics without settings, by age and size.
+//!
+//! The leader decides and appends an entry, so that every node deletes the same records. In log format 1, that entry
+//! also cuts the log. In format 2, cleaning does this afterwards.
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::sync::watch;
+use wiber_protocol::{
+    config::Retention,
+    entry::{Cut, EntryKind},
+    ids::LogId,
+    upkeep::Upkeep,
+};
+use wiber_state::Age;
+
+use crate::{
+    history::Histories,
+    raft::{Proposal, Raft},
+    replica::{Replica, leader::Leader},
+};
+
+/// How often the leader checks whether records must be deleted.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
+const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
+
+/// Returns the index of the last log entry to delete, or `None` if there is nothing to delete. Only whole index
+/// segments are deleted.
+///
+/// `segments` are the sealed index segments, oldest first. `growing_bytes` is the size of the log entries after them.
+/// `clock_ms` is the replicated clock.
+pub(crate) fn decide<'a>(
+    retention: Retention,
+    segments: impl Iterator<Item = &'a Age> + Clone,
+    growing_bytes: u64,
+    clock_ms: u64,
+) -> Option<u64> {
+    let too_old = |segment: &Age| {
+        retention
+            .max_age_ms
+            .is_some_and(|age| segment.clock_ms.saturating_add(age) < clock_ms)
+    };
+    let mut kept_bytes = growing_bytes + segments.clone().map(|segment| segment.bytes).sum::<u64>();
+    let mut cut = None;
+    for segment in segments {
+        kept_bytes -= segment.bytes;
+        let too_many = retention.max_bytes.is_some_and(|max| kept_bytes >= max);
+        if !too_many && !too_old(segment) {
+            break;
+        }
+        cut = Some(segment.last_index);
+    }
+    cut
+}
+
+/// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Returns at
+/// once if `retention` sets no limit, and otherwise runs forever.
+pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
+    if retention == Retention::default() {
+        return;
+    }
+    loop {
+        replica.await_period(PERIOD).await;
+        let Leader::Own { term } = replica.leader() else {
+            continue;
+        };
+        let clock_ms = replica.leader_clock.now_ms(term);
+        let (cut, is_format_2) = {
+            let state = replica.state.read();
+            let cut = decide(retention, state.ages.kept.iter(), state.growing_bytes(), clock_ms);
+            (cut, state.is_format_2())
+        };
+        if let Some(last_index) = cut {
+            tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
+            let proposal = if is_format_2 {
+                Upkeep::Expire { last_index }.into()
+            } else {
+                Proposal {
+                    kind: EntryKind::Cut,
+                    payload: Cut { last_index, clock_ms }.encode(),
+                    records: 0,
+                    trace: (0, false),
+                }
+            };
+            if let Err(error) = replica.raft.write(proposal).await {
+                tracing::debug!(target: "storage", "cannot commit the retention entry for the log up to entry {last_index}; the leader tries again in a second: {error}");
+            }
+        }
+    }
+}
+
+/// Deletes this node's log entries up to `cut`, each time that `cut` changes. `backups` is the number of backups that
+/// are reading the log. Runs until the engine stops. Returns an error if the disk fails.
+pub(crate) async fn purge(
+    raft: Raft,
+    histories: Arc<Histories>,
+    mut cut: watch::Receiver<Option<LogId>>,
+    mut backups: watch::Receiver<usize>,
+) -> io::Result<()> {
+    loop {
+        let target = *cut.borrow_and_update();
+        if let Some(at) = target {
+            let unused = backups.wait_for(|backups| *backups == 0);
+            // After a timeout, the entries are deleted nevertheless, and the backup fails.
+            drop(tokio::time::timeout(MAX_BACKUP_WAIT, unused).await);
+            histories.prepare_deletion(at.index).await?;
+            match raft.purge(at).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    let index = at.index;
+                    tracing::warn!(target: "storage", "the log up to entry {index} is not deleted yet, because the snapshot took too long; the next retention cut deletes it");
+                }
+                Err(_) => return Ok(()),
+            }
+        }
+        if cut.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn segments(of: &[(u64, u64)]) -> Vec<Age> {
+        (0..)
+            .zip(of)
+            .map(|(n, (bytes, clock_ms))| Age {
+                last_index: n * 10 + 9,
+                lamport: 0,
+                bytes: *bytes,
+                clock_ms: *clock_ms,
+            })
+            .collect()
+    }
+
+    fn cut(
+        max_age_ms: Option<u64>,
+        max_bytes: Option<u64>,
+        growing_bytes: u64,
+        clock_ms: u64,
+    ) -> Option<u64> {
+        let segments = segments(&[(100, 1_000), (50, 2_000), (100, 3_000)]);
+        decide(
+            Retention {
+                max_age_ms,
+                max_bytes,
+            },
+            segments.iter(),
+            growing_bytes,
+            clock_ms,
+        )
+    }
+
+    #[test]
+    fn retention_keeps_at_least_max_bytes() {
+        assert_eq!(cut(None, Some(300), 0, 0), None);
+        assert_eq!(cut(None, Some(200), 49, 0), None);
+        assert_eq!(cut(None, Some(200), 50, 0), Some(9));
+        assert_eq!(cut(None, Some(100), 49, 0), Some(19));
+        assert_eq!(cut(None, Some(100), 100, 0), Some(29));
+    }
+
+    #[test]
+    fn a_segment_is_deleted_when_its_newest_record_is_too_old() {
+        assert_eq!(cut(Some(500), None, 0, 1_500), None);
+        assert_eq!(cut(Some(500), None, 0, 1_501), Some(9));
+        assert_eq!(cut(Some(500), None, 0, 9_000), Some(29));
+    }
+
+    #[test]
+    fn without_a_limit_nothing_is_deleted() {
+        assert_eq!(cut(None, None, u64::MAX / 2, u64::MAX), None);
+    }
+}

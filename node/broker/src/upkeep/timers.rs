@@ -1,0 +1,227 @@
+//! The leader's timers: it publishes delayed records when they are due, and moves the replicated clock while nobody
+//! publishes.
+//!
+//! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
+//! appends empty batches long before something is due. Otherwise, frequent restarts would delay it for ever.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use wiber_protocol::{
+    entry::EntryKind,
+    record::{Batch, Extras, Origin, Record},
+};
+use wiber_state::{Due, State};
+use wiber_storage::is_damage;
+
+use crate::{
+    platform::runtime,
+    raft::{Decision, Proposal},
+    read::live::LiveReader,
+    replica::{Replica, leader::Leader},
+    write::{BATCH_BYTES, Stamper, disk_space::Purpose},
+};
+
+/// How often the leader checks its timers. A record expires or is delivered at most about this late.
+const PERIOD: Duration = Duration::from_millis(50);
+/// The clock is written after a hundredth of the time until the next timer, but within these limits.
+const SHORTEST_TICK_MS: u64 = 1_000;
+const LONGEST_TICK_MS: u64 = 60_000;
+/// Maximum number of delayed records in one log entry, for each of the two clocks.
+const RELEASES: usize = 256;
+
+/// Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
+    let mut applied = replica.watermarks.applied();
+    loop {
+        let has_timers = |state: &State| {
+            state.due_ms().is_some() || state.delayed.count() > 0 || state.dedup.due_ms().is_some()
+        };
+        applied.mark_unchanged();
+        if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
+            return;
+        }
+        tokio::time::sleep(PERIOD).await;
+        while let Leader::Own { term } = replica.leader() {
+            match fire(&replica, &stamper, term).await {
+                Ok(true) => {}
+                Ok(false) => break,
+                // Cleaning has just moved a delayed record.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                Err(error) => {
+                    tracing::error!(target: "storage", "cannot read a delayed record, next attempt in a second: {error}");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+        }
+    }
+}
+
+/// Appends an entry if one is needed. Returns whether more was already due.
+async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
+    let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
+    // The earliest time that it can be now, so that no record is delivered early.
+    let cluster_us = moment
+        .synchronised
+        .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
+    let (due, needs_tick) = if replica.disk_space.is_full() {
+        // Delayed records wait for space. Expiry may free some.
+        let has_space = replica.disk_space.budget(Purpose::Expiry) > 0;
+        (
+            Vec::new(),
+            has_space && needs_tick(&replica.state.read(), clock_ms, false),
+        )
+    } else {
+        let state = replica.state.read();
+        (
+            due_records(&state, clock_ms, cluster_us),
+            needs_tick(&state, clock_ms, true),
+        )
+    };
+    if due.is_empty() && !needs_tick {
+        return Ok(false);
+    }
+    let copies = intact_copies(replica, due).await?;
+    if copies.is_empty() && !needs_tick {
+        return Ok(false);
+    }
+    let moment = stamper.moment();
+    let records: Vec<_> = copies
+        .into_iter()
+        .map(|copy| stamper.restamp(&moment, copy))
+        .collect();
+    let has_records = !records.is_empty();
+    let proposal = Proposal {
+        kind: EntryKind::Records,
+        records: u32::try_from(records.len()).unwrap_or(u32::MAX),
+        payload: Batch { clock_ms, records }.encode(),
+        trace: (0, false),
+    };
+    let is_applied = matches!(replica.raft.commit(proposal, term).await, Decision::Applied(_));
+    let state = replica.state.read();
+    let has_more = has_records && !due_records(&state, clock_ms, cluster_us).is_empty();
+    Ok(is_applied && (has_more || state.due_ms().is_some_and(|due_ms| due_ms <= clock_ms)))
+}
+
+/// Like [`copies`], but leaves out the records whose log entries stay damaged, so that they hold up no other timer.
+async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Record>> {
+    let read = async |due: Vec<Origin>| {
+        let reader = replica.live_reader();
+        runtime::blocking(move || copies(&reader, &due)).await?
+    };
+    match read(due.clone()).await {
+        Err(error) if is_damage(&error) => _ = replica.log.await_repair(&error).await,
+        read => return read,
+    }
+    let mut records = Vec::new();
+    for origin in due {
+        match read(vec![origin]).await {
+            // The status reports the damage.
+            Err(error) if is_damage(&error) => {}
+            read => records.extend(read?),
+        }
+    }
+    Ok(records)
+}
+
+fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {
+    // Otherwise the first publish after a quiet time would have to forget all ids at once.
+    if state.is_format_2() && state.dedup.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
+        return true;
+    }
+    let delayed_ms = match state
+        .delayed
+        .in_order((Due::ClockMs(0), Origin::default()))
+        .next()
+    {
+        Some((Due::ClockMs(ms), ..)) if with_delayed => Some(ms),
+        _ => None,
+    };
+    state
+        .due_ms()
+        .into_iter()
+        .chain(delayed_ms)
+        .min()
+        .is_some_and(|due_ms| {
+            let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
+            clock_ms >= due_ms.min(state.clock_ms + tick_ms)
+        })
+}
+
+/// Returns the delayed records for the next log entry, in the order of delivery.
+pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
+    let between = |earliest, now| {
+        let mut total = 0;
+        let records = state
+            .delayed
+            .in_order((earliest, Origin::default()))
+            .take(RELEASES);
+        records.map_while(move |(due, origin, bytes)| {
+            let fits = total < BATCH_BYTES as u64 / 2;
+            total += bytes;
+            (due <= now && fits).then_some(origin)
+        })
+    };
+    let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
+    between(Due::ClockMs(0), Due::ClockMs(clock_ms))
+        .chain(by_cluster_time.into_iter().flatten())
+        .collect()
+}
+
+impl Replica {
+    /// Reads a record that waits for its time.
+    pub async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
+        let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
+        let reader = self.live_reader();
+        Ok(runtime::blocking(move || copies(&reader, origin.as_slice()))
+            .await??
+            .pop())
+    }
+}
+
+/// Reads delayed records, and returns the copies that deliver them. Blocks.
+pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
+    let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
+    let mut found = BTreeMap::new();
+    while let Some(&first) = unread.first() {
+        let log_index = first.log_index;
+        let chunk = reader.state.read().chunks.covering(log_index);
+        let records: Vec<_> = if let Some(place) = chunk {
+            reader
+                .in_chunk(place)?
+                .into_iter()
+                .map(|copied| (copied.origin, copied.record))
+                .collect()
+        } else {
+            let is_due = |ordinal| unread.contains(&Origin { log_index, ordinal });
+            let batch =
+                Batch::decode_some(reader.entry(log_index)?.payload(), is_due).map_err(io::Error::other)?;
+            unread.iter().copied().zip(batch.records).collect()
+        };
+        for (origin, record) in records.into_iter().filter(|(origin, _)| unread.remove(origin)) {
+            let extras = Extras {
+                delay: None,
+                releases: Some(origin),
+                ..record.extras().clone()
+            };
+            // The body is copied, because it would keep its whole log entry in memory.
+            let body = record.body.to_vec().into();
+            found.insert(
+                origin,
+                Record {
+                    client_id: false,
+                    extras: extras.boxed(),
+                    body,
+                    ..record
+                },
+            );
+        }
+        // A chunk does not return a record that was cancelled in the meantime.
+        unread.remove(&first);
+    }
+    Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())
+}

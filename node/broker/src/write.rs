@@ -1,0 +1,392 @@
+//! Publishing: combines the records of publishers into log entries, and returns each publisher's result.
+//!
+//! On the leader, the [`Batcher`] combines submissions into batches and proposes them. On a follower, the [`Forwarder`]
+//! sends batches to the leader. No timer delays a batch. The submissions that arrive while earlier batches are written
+//! to disk form the next batch.
+//!
+//! The records of one submitter keep their order, because they all pass through the same queues.
+
+mod batcher;
+pub(crate) mod disk_space;
+mod forwarder;
+pub(crate) mod log_format;
+mod stamp;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    record::{Batch, Record},
+    rpc::PublishOutcome,
+    stream_op::{ConsumerOp, StreamOp},
+    topic_op::TopicOp,
+};
+use wiber_state::Command;
+
+pub(crate) use batcher::Batcher;
+pub(crate) use forwarder::Forwarder;
+pub use stamp::Stamper;
+
+/// Maximum number of submissions from this node's clients in a queue. While the queue is full, clients that publish
+/// must wait.
+pub(crate) const QUEUED_SUBMISSIONS: usize = 1_024;
+/// Maximum number of submissions from followers in the leader's queue: [`FORWARDS_IN_FLIGHT`] for each of eight
+/// followers. When the queue is full, the leader refuses further submissions. If it waited instead, votes on the same
+/// connection would be delayed.
+pub(crate) const QUEUED_FORWARDS: usize = 64;
+/// Maximum number of unanswered batches that a follower sends to the leader of the current term.
+pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;
+/// A batch is full when its records have this [`weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
+/// these limits, because a submission is never split.
+pub(crate) const BATCH_RECORDS: usize = 4_096;
+/// A batch is full when its records reach this size in bytes.
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
+
+/// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
+pub fn weight(record: &Record) -> usize {
+    let extras = record.extras();
+    let visits_keys = extras.stream_message.as_ref().is_some_and(|message| {
+        let expected = message.expect_subject.as_ref();
+        message.rollup.is_some() || expected.is_some_and(|(subjects, _)| !subjects.is_literal())
+    });
+    match Command::of(record) {
+        Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
+        Command::Stream(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
+        Command::Stream(_) => 512,
+        Command::Release => 4,
+        _ if visits_keys => 32,
+        _ if extras.delay.is_some() => 4,
+        _ if extras.is_tracked() => 2,
+        _ => 1,
+    }
+}
+
+/// The result of a submission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PublishResult {
+    /// This node, the leader, committed the records. There is one outcome for each record, in order.
+    Committed(Vec<PublishOutcome>),
+    /// This node forwarded the records to the leader, which committed them. There is one outcome for each record, in
+    /// order.
+    Forwarded(Vec<PublishOutcome>),
+    /// Nothing was appended, for example because no leader is known, the term is over, or the leader's queue is full.
+    NotLeader,
+    /// Nothing was sent, because this node has no connection to the leader. The value names the leader, so that the
+    /// client can connect to it.
+    Unreachable(Member),
+    /// Nothing was appended: the disk of the leader or of a needed follower is full.
+    NoRoom,
+    /// The result is unknown: the records may be committed already, may be committed later, or may never be committed.
+    Unknown,
+}
+
+/// Records that one submitter publishes together, and the channel for their result.
+///
+/// Only the leader of `term` may accept them. Otherwise, a late submission could be stored after newer records of the
+/// same submitter.
+pub(crate) struct Submission {
+    pub term: u64,
+    pub records: Vec<Record>,
+    pub reply: oneshot::Sender<PublishResult>,
+    /// The memory that the records take from the clients' budget. It is released when the submission is dropped.
+    pub memory: Option<OwnedSemaphorePermit>,
+    /// Whether every node traces every step of these records.
+    pub is_followed: bool,
+}
+
+impl Submission {
+    /// Creates a submission for the leader of `term`. Also returns the receiver for the result.
+    pub(crate) fn new(term: u64, records: Vec<Record>) -> (Self, oneshot::Receiver<PublishResult>) {
+        let (reply, result) = oneshot::channel();
+        let submission = Self {
+            term,
+            records,
+            reply,
+            memory: None,
+            is_followed: false,
+        };
+        (submission, result)
+    }
+
+    fn bytes(&self) -> usize {
+        self.records.iter().map(Record::size_bytes).sum()
+    }
+
+    /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
+    fn may_free_space(&self) -> bool {
+        self.records.iter().all(|record| match Command::of(record) {
+            Command::Topic(op) => !matches!(op, TopicOp::Create { .. } | TopicOp::Cancel { .. }),
+            Command::Stream(op) => op.may_free_space(),
+            _ => false,
+        })
+    }
+
+    /// Returns whether every record is a delivery or an acknowledgement, and `is_wanted` is true for its stream.
+    fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.records.iter().all(|record| {
+            let consumes = matches!(
+                Command::of(record),
+                Command::Stream(StreamOp::Consumer(
+                    _,
+                    ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_)
+                ))
+            );
+            consumes && is_wanted(&record.topic)
+        })
+    }
+
+    /// Sends the result to the submitter, unless the submitter has stopped waiting.
+    pub(crate) fn finish(self, result: PublishResult) {
+        drop(self.reply.send(result));
+    }
+}
+
+/// The submissions of one batch, and their records.
+#[derive(Default)]
+struct PendingBatch {
+    /// The submissions in order, each with its number of records.
+    submissions: Vec<(usize, Submission)>,
+    records: Vec<Record>,
+    /// The total size of the records.
+    bytes: usize,
+    /// The sum of their [`weight`]s.
+    weight: usize,
+    /// The original positions of the records that were taken out because they need log format 2, in rising order.
+    refused: Vec<usize>,
+}
+
+impl PendingBatch {
+    /// Adds a submission. If its submitter has stopped waiting, drops it instead, so that it is not published.
+    fn add(&mut self, mut submission: Submission) {
+        if submission.reply.is_closed() {
+            return;
+        }
+        self.bytes += submission.bytes();
+        self.weight += submission.records.iter().map(weight).sum::<usize>();
+        let records = std::mem::take(&mut submission.records);
+        self.submissions.push((records.len(), submission));
+        self.records.extend(records);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.submissions.is_empty()
+    }
+
+    fn is_followed(&self) -> bool {
+        self.submissions
+            .iter()
+            .any(|(_, submission)| submission.is_followed)
+    }
+
+    fn is_full(&self) -> bool {
+        self.weight >= BATCH_RECORDS || self.bytes >= BATCH_BYTES
+    }
+
+    /// Returns whether all submitters have stopped waiting.
+    fn is_abandoned(&self) -> bool {
+        self.submissions
+            .iter()
+            .all(|(_, submission)| submission.reply.is_closed())
+    }
+
+    /// Takes out the records that need log format 2, including the last record of each atomic batch. Their outcome will
+    /// be [`PublishOutcome::NeedsFormat2`]. If no record is left, answers the submitters and returns `None`.
+    fn without_format_2(mut self) -> Option<Self> {
+        let (mut position, mut is_in_atomic_batch) = (0, false);
+        self.records.retain(|record| {
+            let is_refused = is_in_atomic_batch || record.extras.is_some();
+            is_in_atomic_batch = record.extras().with_next;
+            self.refused.extend(is_refused.then_some(position));
+            position += 1;
+            !is_refused
+        });
+        if self.records.is_empty() {
+            self.finish_each(Vec::new(), PublishResult::Committed);
+            return None;
+        }
+        Some(self)
+    }
+
+    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock.
+    fn encode(&mut self, clock_ms: u64) -> Bytes {
+        let records = std::mem::take(&mut self.records);
+        Batch { clock_ms, records }.encode()
+    }
+
+    /// Sends the same result to all submitters.
+    fn finish(self, result: &PublishResult) {
+        for (_, submission) in self.submissions {
+            submission.finish(result.clone());
+        }
+    }
+
+    /// Sends each submitter the outcomes of its own records. `outcomes` contains an outcome for each record of the
+    /// batch, in order.
+    fn finish_each(
+        self,
+        mut outcomes: Vec<PublishOutcome>,
+        result: impl Fn(Vec<PublishOutcome>) -> PublishResult,
+    ) {
+        if outcomes.len() + self.refused.len()
+            != self.submissions.iter().map(|(count, _)| count).sum::<usize>()
+        {
+            return self.finish(&PublishResult::Unknown);
+        }
+        for position in self.refused {
+            outcomes.insert(position, PublishOutcome::NeedsFormat2);
+        }
+        let mut outcomes = outcomes.into_iter();
+        for (count, submission) in self.submissions {
+            submission.finish(result(outcomes.by_ref().take(count).collect()));
+        }
+    }
+}
+
+/// A submission that a follower forwards to the leader.
+pub(crate) struct Forward {
+    pub leader: RaftId,
+    pub member: Member,
+    pub submission: Submission,
+}
+
+/// The senders of the publish queues.
+#[derive(Clone)]
+pub(crate) struct Publisher {
+    /// The queue of the [`Batcher`] for this node's clients.
+    own: mpsc::Sender<Submission>,
+    /// The queue of the [`Batcher`] for followers.
+    of_followers: mpsc::Sender<Submission>,
+    /// The queue of the [`Forwarder`].
+    to_leader: mpsc::Sender<Forward>,
+}
+
+/// The receivers of the publish queues, for the tasks of [`Batcher`] and [`Forwarder`].
+pub(crate) struct Queues {
+    own: mpsc::Receiver<Submission>,
+    of_followers: mpsc::Receiver<Submission>,
+    to_leader: mpsc::Receiver<Forward>,
+}
+
+impl Publisher {
+    pub(crate) fn new() -> (Self, Queues) {
+        let (own, own_queue) = mpsc::channel(QUEUED_SUBMISSIONS);
+        let (of_followers, followers_queue) = mpsc::channel(QUEUED_FORWARDS);
+        let (to_leader, forward_queue) = mpsc::channel(QUEUED_SUBMISSIONS);
+        let queues = Queues {
+            own: own_queue,
+            of_followers: followers_queue,
+            to_leader: forward_queue,
+        };
+        let publisher = Self {
+            own,
+            of_followers,
+            to_leader,
+        };
+        (publisher, queues)
+    }
+
+    /// Queues a submission on the leader. Waits while the queue is full. Submissions from one task keep their order.
+    pub(crate) async fn lead(&self, submission: Submission) {
+        if let Err(mpsc::error::SendError(refused)) = self.own.send(submission).await {
+            refused.finish(PublishResult::NotLeader);
+        }
+    }
+
+    /// Queues a submission on a follower, which forwards it to the leader. Waits while the queue is full. Submissions
+    /// from one task keep their order.
+    pub(crate) async fn forward(&self, forward: Forward) {
+        if let Err(mpsc::error::SendError(refused)) = self.to_leader.send(forward).await {
+            refused.submission.finish(PublishResult::NotLeader);
+        }
+    }
+
+    /// Queues a follower's submission on the leader. Never waits, because that would delay the votes on the follower's
+    /// connection. If the queue is full, the result is [`PublishResult::NotLeader`].
+    pub(crate) fn accept_forwarded(&self, submission: Submission) {
+        if let Err(error) = self.of_followers.try_send(submission) {
+            error.into_inner().finish(PublishResult::NotLeader);
+        }
+    }
+}
+
+impl Queues {
+    /// Starts the tasks of the [`Batcher`] and the [`Forwarder`]. They end when `stop` is cancelled or the last
+    /// [`Publisher`] is dropped.
+    pub(crate) fn start(
+        self,
+        batcher: Batcher,
+        forwarder: Forwarder,
+        stop: &tokio_util::sync::CancellationToken,
+    ) {
+        let Self {
+            own,
+            of_followers,
+            to_leader,
+        } = self;
+        for task in [
+            Box::pin(batcher.run(own, of_followers)) as std::pin::Pin<Box<dyn Future<Output = ()> + Send>>,
+            Box::pin(Arc::new(forwarder).run(to_leader)),
+        ] {
+            let stop = stop.clone();
+            crate::platform::runtime::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {}
+                    () = task => {}
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::record::Extras;
+
+    use super::*;
+
+    #[test]
+    fn an_atomic_batch_is_refused_whole_in_format_1_and_its_neighbours_are_stored() {
+        let record = |with_next| Record {
+            extras: Extras {
+                with_next,
+                ..Extras::default()
+            }
+            .boxed(),
+            ..Record::default()
+        };
+        let (submission, mut result) = Submission::new(1, [false, true, false, false].map(record).into());
+        let mut batch = PendingBatch::default();
+        batch.add(submission);
+        let batch = batch.without_format_2().expect("two plain records");
+        assert_eq!(batch.records, [false, false].map(record));
+        let [first, last] = [1, 2].map(|offset| PublishOutcome::Duplicate { offset });
+        batch.finish_each(vec![first, last], PublishResult::Committed);
+        let refused = PublishOutcome::NeedsFormat2;
+        assert_eq!(
+            result.try_recv(),
+            Ok(PublishResult::Committed(vec![first, refused, refused, last]))
+        );
+    }
+
+    #[test]
+    fn headers_count_towards_the_size_of_a_batch() {
+        let header = ("k".to_owned(), "v".repeat(8_000));
+        let record = Record {
+            headers: vec![header],
+            ..Record::default()
+        };
+        let mut batch = PendingBatch::default();
+        let mut results = Vec::new();
+        while !batch.is_full() {
+            let (submission, result) = Submission::new(1, vec![record.clone(); 32]);
+            batch.add(submission);
+            results.push(result);
+        }
+        let bytes = batch.encode(0).len();
+        assert!((BATCH_BYTES..2 * BATCH_BYTES).contains(&bytes), "{bytes}");
+    }
+}

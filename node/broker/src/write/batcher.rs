@@ -1,0 +1,264 @@
+//! The leader's side of publishing: combines submissions into batches and passes the batches to the Raft engine.
+//!
+//! The engine refuses batches while no majority answers the leader. The batcher repeats a refused batch before it
+//! passes on the next one, so that the order is kept.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Semaphore, mpsc, watch},
+    time::Instant,
+};
+use wiber_protocol::entry::EntryKind;
+use wiber_storage::{Log, UNFLUSHED_BYTES};
+
+use super::{PendingBatch, PublishResult, Submission};
+use crate::{
+    clock::leader_clock::LeaderClock,
+    observe::{counters::Counters, trace::Trace},
+    raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
+    write::{
+        disk_space::{DiskSpace, Purpose},
+        log_format::{Demand, LogFormat, NewTopics, Switch},
+    },
+};
+
+/// How often the batcher checks whether a majority answers the leader again.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The task that combines submissions into batches and proposes them in order.
+pub(crate) struct Batcher {
+    pub raft: Raft,
+    pub log: Log,
+    pub disk_space: Arc<DiskSpace>,
+    pub log_format: Arc<LogFormat>,
+    pub clock: Arc<LeaderClock>,
+    pub trace: Trace,
+    pub counters: Arc<Counters>,
+    /// The index of the newest flushed log entry.
+    pub flushed: watch::Receiver<Option<u64>>,
+}
+
+/// Takes submissions in turn from the leader's two queues: one from its own clients and one from followers. So neither
+/// queue can block the other.
+struct Intake {
+    own: mpsc::Receiver<Submission>,
+    of_followers: mpsc::Receiver<Submission>,
+    followers_first: bool,
+}
+
+impl Intake {
+    /// Returns the next submission if one is waiting.
+    fn waiting(&mut self) -> Option<Submission> {
+        self.followers_first = !self.followers_first;
+        let (first, second) = if self.followers_first {
+            (&mut self.of_followers, &mut self.own)
+        } else {
+            (&mut self.own, &mut self.of_followers)
+        };
+        first.try_recv().or_else(|_| second.try_recv()).ok()
+    }
+
+    /// Waits for the next submission. Returns `None` when both queues are closed.
+    async fn next(&mut self) -> Option<Submission> {
+        if let Some(submission) = self.waiting() {
+            return Some(submission);
+        }
+        tokio::select! {
+            biased;
+            Some(submission) = self.of_followers.recv() => Some(submission),
+            Some(submission) = self.own.recv() => Some(submission),
+            else => None,
+        }
+    }
+}
+
+impl Batcher {
+    /// Returns whether the submission may use the reserve of a full disk.
+    fn helps_full_disk(&self, submission: &Submission) -> bool {
+        let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
+        submission.may_free_space()
+            || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(is_work_queue))
+    }
+
+    pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {
+        let mut intake = Intake {
+            own,
+            of_followers,
+            followers_first: false,
+        };
+        let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
+        let mut new_topics = NewTopics::default();
+        let mut term_with_lease: Option<u64> = None;
+        // A submission that was left out of the last batch, because its term was different. It begins the next batch.
+        let mut held_back: Option<Submission> = None;
+        // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
+        while let Ok(slot) = slots.clone().acquire_owned().await {
+            let first = match held_back.take() {
+                Some(submission) => Some(submission),
+                None => intake.next().await,
+            };
+            let Some(first) = first else { return };
+            let term = first.term;
+            let mut batch = PendingBatch::default();
+            let is_disk_full = self.disk_space.is_full();
+            let add = |batch: &mut PendingBatch, submission: Submission| {
+                if is_disk_full && !self.helps_full_disk(&submission) {
+                    submission.finish(PublishResult::NoRoom);
+                } else {
+                    batch.add(submission);
+                }
+            };
+            add(&mut batch, first);
+            while !batch.is_empty() && !batch.is_full() {
+                let Some(next) = intake.waiting() else { break };
+                if next.term != term {
+                    held_back = Some(next);
+                    break;
+                }
+                add(&mut batch, next);
+            }
+            if batch.is_empty() {
+                continue;
+            }
+            if is_disk_full && batch.bytes as u64 >= self.disk_space.budget(Purpose::TopicChange) {
+                batch.finish(&PublishResult::NoRoom);
+                continue;
+            }
+            self.await_disk().await;
+            if term_with_lease != Some(term) {
+                self.await_lease(term, &batch).await;
+                term_with_lease = Some(term);
+            }
+            let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
+                continue;
+            };
+            let clock_ms = self.clock.now_ms(term);
+            let proposal = Proposal {
+                kind: EntryKind::Records,
+                records: u32::try_from(batch.records.len()).unwrap_or(u32::MAX),
+                payload: batch.encode(clock_ms),
+                trace: (self.trace.next_rpc_id(), batch.is_followed()),
+            };
+            let (proposed_at, counters) = (Instant::now(), self.counters.clone());
+            let proposed = loop {
+                match self.raft.propose(proposal.clone(), term).await {
+                    Ok(Proposed::Decided(Decision::NoLease)) if !batch.is_abandoned() => {
+                        self.await_lease(term, &batch).await;
+                    }
+                    Ok(proposed) => break proposed,
+                    Err(EngineStopped) => {
+                        batch.finish(&PublishResult::Unknown);
+                        return;
+                    }
+                }
+            };
+            crate::platform::runtime::spawn(async move {
+                match proposed.decision().await {
+                    Decision::Applied(outcomes) => {
+                        counters.commit_times.record(proposed_at.elapsed());
+                        batch.finish_each(outcomes, PublishResult::Committed);
+                    }
+                    Decision::NotLeader | Decision::NoLease => batch.finish(&PublishResult::NotLeader),
+                    Decision::Unknown => batch.finish(&PublishResult::Unknown),
+                }
+                drop(slot);
+            });
+        }
+    }
+
+    /// Switches the log to a newer format if the batch has a use for that. Returns the part of the batch that the log can
+    /// store, or `None` if all submitters are answered.
+    async fn fit_format(
+        &self,
+        term: u64,
+        batch: PendingBatch,
+        new_topics: &mut NewTopics,
+    ) -> Option<PendingBatch> {
+        let format = &self.log_format;
+        let needs_sweep = || {
+            let state = format.state.read();
+            batch.records.iter().any(|record| state.needs_sweep(record))
+        };
+        let (wanted, is_required) = match format.current() {
+            1 => {
+                let demand = new_topics.demand(&batch.records, &format.state.read().topics);
+                let for_batch = if demand == Demand::None { 1 } else { 2 };
+                (
+                    format.standing_demand().max(for_batch),
+                    demand == Demand::Required,
+                )
+            }
+            2 if needs_sweep() => (3, false),
+            _ => return Some(batch),
+        };
+        if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
+            return Some(batch);
+        }
+        while self.raft.votes_in(term) && !batch.is_abandoned() {
+            match format.switch(term, wanted).await {
+                Switch::Done => return Some(batch),
+                Switch::Blocked if format.is_format_2() => return Some(batch),
+                Switch::Blocked => return batch.without_format_2(),
+                Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
+            }
+        }
+        batch.finish(&PublishResult::NotLeader);
+        None
+    }
+
+    /// Waits while more than [`UNFLUSHED_BYTES`] of this node's log are not flushed to disk yet.
+    async fn await_disk(&self) {
+        let mut flushed = self.flushed.clone();
+        while self.log.unflushed_bytes() > UNFLUSHED_BYTES {
+            if flushed.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a majority answers the leader, which takes a few milliseconds after an election. Returns early if
+    /// `term` is over or all submitters have stopped waiting.
+    async fn await_lease(&self, term: u64, batch: &PendingBatch) {
+        while !self.raft.has_lease().await {
+            if !self.raft.votes_in(term) || batch.is_abandoned() {
+                return;
+            }
+            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn submission(term: u64) -> Submission {
+        Submission::new(term, Vec::new()).0
+    }
+
+    #[test]
+    fn submissions_are_taken_from_both_queues_in_turn() {
+        let (own, own_queue) = mpsc::channel(8);
+        let (of_followers, followers_queue) = mpsc::channel(8);
+        let mut intake = Intake {
+            own: own_queue,
+            of_followers: followers_queue,
+            followers_first: false,
+        };
+        for _ in 0..3 {
+            assert!(own.try_send(submission(1)).is_ok() && of_followers.try_send(submission(2)).is_ok());
+        }
+        let taken: Vec<u64> = std::iter::from_fn(|| intake.waiting().map(|next| next.term)).collect();
+        assert_eq!(taken.len(), 6);
+        assert!(
+            taken.chunks(2).all(|pair| pair.contains(&1) && pair.contains(&2)),
+            "{taken:?}"
+        );
+        assert!(intake.next().now_or_never().is_none(), "the queues are open");
+        drop((own, of_followers));
+        assert!(matches!(intake.next().now_or_never(), Some(None)));
+    }
+}

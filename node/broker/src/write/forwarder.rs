@@ -1,0 +1,159 @@
+//! Forwards the records that clients publish on a follower to the leader, and returns the results.
+//!
+//! The number of unanswered batches is limited for each term separately. So a leader that hangs does not delay the
+//! batches for the next leader.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use wiber_protocol::rpc::{FORMAT_2_FRAMES, ForwardReply, ForwardRequest, Request, Response};
+
+use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
+use crate::{
+    raft::Raft,
+    rpc::{
+        link::{Link, LinkError, Presence},
+        links::Links,
+    },
+    timings::Timings,
+    write::log_format::LogFormat,
+};
+
+/// The task that forwards submissions to the leader in order.
+pub(crate) struct Forwarder {
+    pub links: Arc<Links>,
+    pub raft: Raft,
+    pub log_format: Arc<LogFormat>,
+    pub timings: &'static Timings,
+}
+
+/// Limits how many batches can wait for the answer of this term's leader at the same time.
+struct Slots {
+    term: u64,
+    free: Arc<Semaphore>,
+}
+
+impl Slots {
+    fn new(term: u64) -> Self {
+        Self {
+            term,
+            free: Arc::new(Semaphore::new(FORWARDS_IN_FLIGHT)),
+        }
+    }
+}
+
+impl Forwarder {
+    pub(super) async fn run(self: Arc<Self>, mut queue: mpsc::Receiver<Forward>) {
+        let mut slots = Slots::new(0);
+        let mut held_back: Option<Forward> = None;
+        loop {
+            let first = match held_back.take() {
+                Some(forward) => forward,
+                None => match queue.recv().await {
+                    Some(forward) => forward,
+                    None => return,
+                },
+            };
+            let (leader, member, term) = (first.leader, first.member, first.submission.term);
+            // Submissions that arrive during this wait are still added to the batch.
+            let Some(slot) = self.slot(&mut slots, term).await else {
+                first.submission.finish(PublishResult::NotLeader);
+                continue;
+            };
+            let mut batch = PendingBatch::default();
+            // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
+            let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
+            let kind = |of: &Submission| (of.term, of.may_free_space(), of.only_consumes(is_work_queue));
+            let first_kind = kind(&first.submission);
+            batch.add(first.submission);
+            while !batch.is_full() {
+                match queue.try_recv() {
+                    Ok(next) if next.leader == leader && kind(&next.submission) == first_kind => {
+                        batch.add(next.submission);
+                    }
+                    Ok(other) => {
+                        held_back = Some(other);
+                        break;
+                    }
+                    Err(_) => break,
+                }
+            }
+            if batch.is_empty() {
+                continue;
+            }
+            let link = self.links.to(&member);
+            // A node that has just started may not be connected to the leader yet.
+            let mut presence = link.presence();
+            let known = presence.wait_for(|presence| *presence != Presence::Unknown);
+            drop(tokio::time::timeout(self.timings.forward_connect, known).await);
+            let Some(connected) = link.connected() else {
+                batch.finish(&PublishResult::Unreachable(member));
+                continue;
+            };
+            if connected.frames() < FORMAT_2_FRAMES && !self.log_format.is_format_2() {
+                let Some(rest) = batch.without_format_2() else {
+                    continue;
+                };
+                batch = rest;
+            }
+            let forward = ForwardRequest {
+                term,
+                records: batch.encode(0),
+            };
+            let reply = link
+                .send_step(Request::Forward(forward), Some(leader), batch.is_followed())
+                .await;
+            let forwarder = self.clone();
+            crate::platform::runtime::spawn(async move {
+                let answer = tokio::select! {
+                    biased;
+                    answer = link.answer(reply) => answer,
+                    () = forwarder.await_late_answer_timeout(term) => Err(link.timed_out(forwarder.timings.forward_late_answer)),
+                };
+                finish(&link, answer, batch);
+                drop(slot);
+            });
+        }
+    }
+
+    /// Waits until another batch may be sent to the leader of `term`. Returns `None` if the term ends first.
+    async fn slot(&self, slots: &mut Slots, term: u64) -> Option<OwnedSemaphorePermit> {
+        if slots.term != term {
+            *slots = Slots::new(term);
+        }
+        tokio::select! {
+            biased;
+            () = self.await_end_of(term) => None,
+            slot = slots.free.clone().acquire_owned() => slot.ok(),
+        }
+    }
+
+    /// Waits until [`Timings::forward_late_answer`] has passed since the end of `term`.
+    async fn await_late_answer_timeout(&self, term: u64) {
+        self.await_end_of(term).await;
+        tokio::time::sleep(self.timings.forward_late_answer).await;
+    }
+
+    /// Waits until `term` is over or the engine stops.
+    async fn await_end_of(&self, term: u64) {
+        let mut state = self.raft.watch();
+        drop(state.wait_for(|state| (state.term() > term).then_some(())).await);
+    }
+}
+
+/// Sends the leader's answer, or the error of the link, to the submitters of `batch`.
+fn finish(link: &Link, answer: Result<Response, LinkError>, batch: PendingBatch) {
+    match answer {
+        Ok(Response::Forward(ForwardReply::Done(outcomes))) => {
+            batch.finish_each(outcomes, PublishResult::Forwarded);
+        }
+        Ok(Response::Forward(ForwardReply::NoRoom)) => batch.finish(&PublishResult::NoRoom),
+        Ok(Response::Forward(ForwardReply::NotLeader))
+        | Err(LinkError::Refused { .. } | LinkError::Full(_)) => batch.finish(&PublishResult::NotLeader),
+        Err(LinkError::NotConnected(_)) => batch.finish(&PublishResult::Unreachable(link.address())),
+        // The batch was sent, but this node cannot know whether the leader appended it.
+        Ok(_) | Err(LinkError::Broken(_) | LinkError::Timeout { .. } | LinkError::Mismatch(_)) => {
+            batch.finish(&PublishResult::Unknown);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Stamping records: a node adds its name, its clocks' times and its Lamport time to each record that it receives from
+//! a client. It also adds an id if the client sent none.
+
+use std::{
+    fmt::Write as _,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    group_op::GroupOp,
+    record::{Extras, Record},
+    stream_op::StreamOp,
+    topic_op::TopicOp,
+};
+use wiber_state::mutant::{self, Mutant};
+
+use crate::clock::{ClusterClock, Lamport, Moment};
+
+/// Creates the records that clients publish, with this node's stamps.
+pub struct Stamper {
+    node: Arc<str>,
+    clock: Arc<ClusterClock>,
+    lamport: Arc<Lamport>,
+    /// The beginning of every generated id: the node's name and a random number. The number changes with every start of
+    /// the process, so that ids never repeat.
+    id_prefix: String,
+    /// How many ids this process has generated so far.
+    generated: AtomicU64,
+}
+
+impl Stamper {
+    /// Creates a stamper. `run` is a random number that identifies this process. It becomes part of the generated ids.
+    pub fn new(node: String, clock: Arc<ClusterClock>, lamport: Arc<Lamport>, run: u64) -> Self {
+        let id_prefix = format!("{node}-{:012x}-", run & 0xffff_ffff_ffff);
+        Self {
+            node: node.into(),
+            clock,
+            lamport,
+            id_prefix,
+            generated: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the name of this node.
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Reads the clocks once, for all records that arrived together.
+    pub fn moment(&self) -> Moment {
+        self.clock.moment()
+    }
+
+    /// Creates the record of a message. `id` is the client's id. Without one, the record gets a generated id.
+    pub fn record(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, body: Bytes) -> Record {
+        Record {
+            id: id.map_or_else(|| self.generate_id(), str::to_owned),
+            client_id: id.is_some() && !mutant::is_broken(Mutant::DedupOff),
+            body,
+            ..self.stamped(moment, topic)
+        }
+    }
+
+    /// Creates the record of a change to a consumer group.
+    pub fn group_op(&self, moment: &Moment, topic: Arc<str>, op: GroupOp) -> Record {
+        Record {
+            group_op: Some(op),
+            ..self.stamped(moment, topic)
+        }
+    }
+
+    /// Creates the record of a change to a topic. `id` is the client's id.
+    pub fn topic_op(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, op: TopicOp) -> Record {
+        let extras = Extras {
+            topic_op: Some(op),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.record(moment, topic, id, Bytes::new())
+        }
+    }
+
+    /// Creates the record of a change to a stream or a consumer.
+    pub fn stream_op(&self, stream: &str, op: StreamOp) -> Record {
+        let extras = Extras {
+            stream_op: Some(Box::new(op)),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.stamped(&self.moment(), stream.into())
+        }
+    }
+
+    /// Gives a delayed record the times of its delivery, so that times keep rising along its topic.
+    pub(crate) fn restamp(&self, moment: &Moment, record: Record) -> Record {
+        Record {
+            id: record.id,
+            headers: record.headers,
+            binary_safe: record.binary_safe,
+            extras: record.extras,
+            body: record.body,
+            ..self.stamped(moment, record.topic)
+        }
+    }
+
+    /// Creates a record that has only its topic and its stamps.
+    pub(crate) fn stamped(&self, moment: &Moment, topic: Arc<str>) -> Record {
+        Record {
+            topic,
+            node: self.node.clone(),
+            ts_us: moment.ts_us,
+            corrected_us: moment.corrected_us,
+            error_bound_us: moment.error_bound_us,
+            synchronised: moment.synchronised,
+            lamport: self.lamport.tick(),
+            ..Record::default()
+        }
+    }
+
+    fn generate_id(&self) -> String {
+        let count = self.generated.fetch_add(1, Ordering::Relaxed) + 1;
+        // `format!` would allocate twice.
+        let mut id = String::with_capacity(self.id_prefix.len() + 12);
+        id.push_str(&self.id_prefix);
+        write!(id, "{count}").expect("a string takes any text");
+        id
+    }
+}

@@ -1,0 +1,120 @@
+//! The admin port, `port + 100`: the node's state over HTTP.
+//!
+//! ```text
+//! /healthz  200 while the process lives
+//! /readyz   200 if a majority answers and the disk does not fail
+//! /status   the status as a JSON document
+//! /log      the log entries and segments around ?index=, without message bodies
+//! /events   status changes and the trace, as server-sent events
+//! /metrics  all metrics, in Prometheus' text format
+//! /topics   an overview of the topics
+//! /groups   the consumer groups of a topic, with their members
+//! /members  the members of the cluster; POST: changes them
+//! /backup   a backup of the cluster, as `wiber backup` stores it
+//! /switch-format POST: switches the cluster to a newer log format
+//! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
+//! /faults/set    POST: likewise, a fault of a link or of the disk
+//! /faults/heal   POST: ends all injected faults
+//! ```
+//! All paths accept GET and change nothing, unless the list says otherwise. Web pages of other sites cannot read the
+//! answers, because the node sends no CORS header and refuses requests for a foreign host name.
+
+mod access;
+mod backup;
+mod events;
+mod faults;
+mod http;
+mod log;
+mod login;
+mod members;
+mod metrics;
+mod post;
+mod prometheus;
+mod switch_format;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::sync::Arc;
+
+use axum::{
+    Json, Router,
+    extract::State,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+    routing::{get, post},
+};
+use tokio::{net::TcpListener, time::timeout};
+use tokio_util::sync::CancellationToken;
+use wiber_broker::{Broker, report::status::StatusSource};
+use wiber_protocol::status::NodeStatus;
+
+use self::events::Events;
+use crate::security::Gate;
+
+#[derive(Clone)]
+struct Admin {
+    source: Arc<dyn StatusSource>,
+    broker: Arc<Broker>,
+    events: Arc<Events>,
+}
+
+/// Serves the admin port to the clients that `gate` admits, until `shutdown` is cancelled. Then closes every
+/// connection. The `Host` header of a request must contain one of `host_names` (this node's names in the
+/// configuration), an IP address, or `localhost`.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    host_names: Vec<String>,
+    source: Arc<dyn StatusSource>,
+    broker: Arc<Broker>,
+    shutdown: CancellationToken,
+) {
+    let events = Arc::new(Events::new(Arc::clone(&source), shutdown.clone()));
+    let router = router(
+        Admin {
+            source,
+            broker,
+            events: Arc::clone(&events),
+        },
+        host_names,
+    );
+    tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
+}
+
+fn router(admin: Admin, host_names: Vec<String>) -> Router {
+    Router::new()
+        .route("/healthz", get(async || "ok\n"))
+        .route("/readyz", get(readyz))
+        .route("/status", get(status))
+        .route("/log", get(log::handle))
+        .route("/topics", get(topics::overview))
+        .route("/groups", get(topics::groups))
+        .route("/events", get(events::handle))
+        .route("/metrics", get(prometheus::handle))
+        .route("/members", get(members::get).post(members::post))
+        .route("/switch-format", post(switch_format::post))
+        .route("/backup", get(backup::handle))
+        .route("/faults/clock", post(faults::clock))
+        .route("/faults/set", post(faults::set))
+        .route("/faults/heal", post(faults::heal))
+        .with_state(admin)
+        .layer(axum::middleware::from_fn_with_state(
+            Arc::<[String]>::from(host_names),
+            access::check,
+        ))
+}
+
+async fn readyz(State(admin): State<Admin>) -> Response {
+    let longest = admin.source.ready_timeout();
+    let reason = match timeout(longest, admin.source.ready()).await {
+        Ok(Ok(())) => return "ready\n".into_response(),
+        Ok(Err(reason)) => reason,
+        Err(_) => format!("the node did not answer within {} s", longest.as_secs()),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+}
+
+async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
+    Json(admin.source.status())
+}

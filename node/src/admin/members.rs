@@ -1,0 +1,242 @@
+//! `/members`: shows and changes the members of the cluster. Any node accepts a request, and passes it to the leader.
+//!
+//! A node passes a request on with the query `?local`. A request with this query is answered by the node itself, so that
+//! no request goes round in circles.
+
+use std::{borrow::Cow, time::Duration};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::{RawQuery, State},
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wiber_broker::{ChangeError, Operator};
+use wiber_net::admin;
+use wiber_protocol::{
+    config::NodeSpec,
+    members::{ChangeRequest, Members},
+};
+
+use super::{Admin, post::json_body};
+
+const EXAMPLE: &str = r#"send JSON such as {"action": "add", "id": "n4"}"#;
+const LOCAL: &str = "local";
+const LOCAL_MEMBERS: &str = "/members?local";
+/// Timeout for the leader's answer to a GET. After that, the node answers with what it knows itself.
+const GET_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the leader's answer to a change. It is longer than the leader needs for any change.
+const CHANGE_TIMEOUT: Duration = Duration::from_mins(15);
+/// A change fails if no leader works on it for this time.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The body of an error.
+#[derive(Serialize, Deserialize)]
+struct Detail<'a> {
+    detail: Cow<'a, str>,
+    /// Whether it is certain that nothing was changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unchanged: bool,
+}
+
+pub(super) fn refuse(status: StatusCode, detail: &str) -> Response {
+    refuse_with(status, detail, false)
+}
+
+/// Answers that no leader could do the change.
+fn unavailable(detail: &str, unchanged: bool) -> Response {
+    refuse_with(StatusCode::SERVICE_UNAVAILABLE, detail, unchanged)
+}
+
+fn refuse_with(status: StatusCode, detail: &str, unchanged: bool) -> Response {
+    let detail = detail.into();
+    (status, Json(Detail { detail, unchanged })).into_response()
+}
+
+fn is_local(query: Option<&str>) -> bool {
+    query == Some(LOCAL)
+}
+
+pub(super) async fn get(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    if let Some(leader) = admin
+        .broker
+        .operator()
+        .other_leader()
+        .filter(|_| !is_local(query.as_deref()))
+    {
+        let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
+        // The leader may run an older version, or no longer lead.
+        if let Ok((StatusCode::OK, body)) = answer
+            && let Ok(members) = serde_json::from_slice::<Members>(&body)
+            && members.leader.as_ref() == Some(&leader.id)
+        {
+            return Json(members).into_response();
+        }
+    }
+    Json(admin.broker.operator().members()).into_response()
+}
+
+pub(super) async fn post(
+    State(admin): State<Admin>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
+    let bytes = match json_body(&headers, body, EXAMPLE).await {
+        Ok(bytes) => bytes,
+        Err((status, reason)) => return refuse(status, &reason),
+    };
+    let request: ChangeRequest = match serde_json::from_slice(&bytes) {
+        Ok(request) => request,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error}: {EXAMPLE}")),
+    };
+    if let Some(reason) = admin
+        .broker
+        .replica()
+        .and_then(|replica| replica.out_of_service())
+    {
+        let reason = format!("{reason}; ask a member to change the members");
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, &reason);
+    }
+    let operator = admin.broker.operator();
+    if is_local(query.as_deref()) {
+        let changed = operator.change(&request).await;
+        let unchanged = changed == Err(ChangeError::NoMajority);
+        return answer(operator, changed)
+            .unwrap_or_else(|| unavailable(&why_unavailable(operator), unchanged));
+    }
+    change(operator, request, LEADER_TIMEOUT, || operator.other_leader()).await
+}
+
+/// Returns why no leader can do a change.
+fn why_unavailable(operator: &Operator) -> String {
+    let lost = operator.members().lost_majority();
+    lost.unwrap_or_else(|| {
+        "no leader is known: a majority of the voters must run to change the members".to_owned()
+    })
+}
+
+/// Returns the answer to a request for a change. `None` if another node must do the change, or if there is no majority.
+fn answer(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Response> {
+    let (status, reason) = match changed {
+        Ok(()) => return Some(Json(operator.members()).into_response()),
+        Err(ChangeError::NotLeader | ChangeError::NoMajority) => return None,
+        Err(ChangeError::Invalid(reason)) => (StatusCode::BAD_REQUEST, reason),
+        Err(ChangeError::NoSuchMember(reason)) => (StatusCode::NOT_FOUND, reason),
+        Err(ChangeError::Refused(reason)) => (StatusCode::CONFLICT, reason),
+    };
+    Some(refuse(status, &reason))
+}
+
+/// Changes the members. If another node leads, passes the request on. If the leader changes meanwhile, repeats the
+/// request at the next one. Fails if no leader works on the change for the time `longest`.
+///
+/// `other_leader` returns the current leader if it is another node.
+pub(super) async fn change(
+    operator: &Operator,
+    mut request: ChangeRequest,
+    longest: Duration,
+    other_leader: impl Fn() -> Option<NodeSpec>,
+) -> Response {
+    // The time in which a leader works on the change does not count.
+    let mut failing_since = Instant::now();
+    loop {
+        let (asked, has_led) = (Instant::now(), operator.leads());
+        let changed = operator.change(&request).await;
+        let unchanged = changed == Err(ChangeError::NoMajority);
+        if let Some(answer) = answer(operator, changed) {
+            return answer;
+        }
+        if has_led && !unchanged {
+            // The change may have been done before leadership was lost.
+            request.again = true;
+            if operator.members().lost_majority().is_none() {
+                failing_since += asked.elapsed();
+            }
+        }
+        let reason = if let Some(leader) = other_leader() {
+            let asked = Instant::now();
+            match pass_on(&leader, &request, &other_leader).await {
+                Passed::Answered(response) => return response,
+                Passed::NotSent(reason) => reason,
+                Passed::Lost => {
+                    request.again = true;
+                    failing_since += asked.elapsed();
+                    format!(
+                        "the leader {} did not complete the change; try again later",
+                        leader.id
+                    )
+                }
+            }
+        } else {
+            why_unavailable(operator)
+        };
+        if failing_since.elapsed() >= longest {
+            return unavailable(&reason, !request.again);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// The result of passing a request to the leader.
+enum Passed {
+    Answered(Response),
+    /// The leader has not received the request or has done nothing, for this reason.
+    NotSent(String),
+    /// The leader may have done the change, but its answer was lost.
+    Lost,
+}
+
+/// Passes a request to `leader`, and waits for the answer as long as this node leads.
+async fn pass_on(
+    leader: &NodeSpec,
+    request: &ChangeRequest,
+    other_leader: &impl Fn() -> Option<NodeSpec>,
+) -> Passed {
+    // Check first that the leader answers, because the request itself can take long.
+    if let Err(error) = admin::fetch(leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await {
+        let (id, host, port) = (&leader.id, &leader.host, leader.admin_port());
+        return Passed::NotSent(format!(
+            "the leader {id} does not answer on its admin port, {host}:{port}: {error}"
+        ));
+    }
+    let json = match serde_json::to_vec(request) {
+        Ok(json) => json,
+        Err(error) => return Passed::NotSent(error.to_string()),
+    };
+    let answer = admin::fetch(leader, admin::post(LOCAL_MEMBERS, json), CHANGE_TIMEOUT);
+    let lost = async {
+        while other_leader().as_ref() == Some(leader) {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        // The answer may be on its way, for example if this node was just removed.
+        tokio::time::sleep(GET_TIMEOUT).await;
+    };
+    let answer = tokio::select! {
+        biased;
+        answer = answer => answer,
+        () = lost => return Passed::Lost,
+    };
+    match answer {
+        Ok((StatusCode::SERVICE_UNAVAILABLE, body)) => match serde_json::from_slice::<Detail<'_>>(&body) {
+            Ok(Detail { detail, unchanged }) if unchanged => Passed::NotSent(detail.into_owned()),
+            _ => Passed::Lost,
+        },
+        Err(_) => Passed::Lost,
+        Ok((StatusCode::NOT_FOUND, body)) if body.is_empty() => {
+            let reason = format!(
+                "{} leads and runs an older version, which cannot change the members: upgrade it first",
+                leader.id
+            );
+            Passed::Answered(refuse(StatusCode::CONFLICT, &reason))
+        }
+        Ok((status, body)) => {
+            let json = [(header::CONTENT_TYPE, "application/json")];
+            Passed::Answered((status, json, body).into_response())
+        }
+    }
+}

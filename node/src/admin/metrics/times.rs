@@ -1,0 +1,145 @@
+//! The metrics of `/metrics` that are times. Prometheus wants times in seconds and counters with `_total`. Some of these
+//! metrics also have an older name that breaks these rules.
+
+use wiber_broker::observe::counters::Counters;
+use wiber_protocol::status::{ClockPeer, NodeStatus, PeerStatus};
+use wiber_telemetry::metrics::{Kind, Page};
+
+/// A gauge that is a time.
+struct Time<'a> {
+    /// The name without its unit.
+    name: &'static str,
+    help: &'static str,
+    /// The values in milliseconds, each with the peer that it is about, if there is one.
+    values_ms: Vec<(Option<&'a str>, f64)>,
+}
+
+impl Time<'_> {
+    fn render(&self, page: &mut Page, unit: &str, unit_ms: f64, help: &str) {
+        let name = format!("{}_{unit}", self.name);
+        page.gauge(&name, help);
+        for (peer, ms) in &self.values_ms {
+            page.sample(&name, peer.map(|id| ("peer", id)).as_slice(), ms / unit_ms);
+        }
+    }
+}
+
+pub(super) fn render(page: &mut Page, status: &NodeStatus, counters: &Counters) {
+    for time in times(status) {
+        time.render(page, "seconds", 1000.0, time.help);
+    }
+    let help = "The node's Lamport time.";
+    page.single(
+        Kind::Counter,
+        "wiber_logical_time_total",
+        help,
+        status.clock.lamport,
+    );
+    let histograms = [
+        (
+            "wiber_publish_duration_seconds",
+            "Time from submitting a record of this node's clients until it is committed or times out.",
+            &counters.publish_times,
+        ),
+        (
+            "wiber_commit_duration_seconds",
+            "Time from proposing a batch until it is committed and applied (leader only).",
+            &counters.commit_times,
+        ),
+        (
+            "wiber_flush_duration_seconds",
+            "Duration of a flush of the log to disk.",
+            &counters.flush_times,
+        ),
+    ];
+    for (name, help, histogram) in histograms {
+        page.head(Kind::Histogram, name, help);
+        histogram.render(page, name, &[]);
+    }
+}
+
+/// Writes the metrics under their older names, for existing dashboards and alerts.
+pub(crate) fn render_older(page: &mut Page, status: &NodeStatus) {
+    for time in times(status) {
+        let help = format!("Older name of {}_seconds, in milliseconds.", time.name);
+        time.render(page, "ms", 1.0, &help);
+    }
+    let help = "Older name of wiber_logical_time_total.";
+    page.single(Kind::Counter, "wiber_lamport_time", help, status.clock.lamport);
+    page.gauge(
+        "wiber_fsync_us",
+        "Older form of wiber_flush_duration_seconds: the last 1,024 flushes in microseconds, by quantile.",
+    );
+    let storage = &status.storage;
+    for (quantile, us) in [
+        ("0.5", storage.fsync_p50_us),
+        ("0.99", storage.fsync_p99_us),
+        ("1", storage.fsync_max_us),
+    ] {
+        if let Some(us) = us {
+            page.sample("wiber_fsync_us", &[("quantile", quantile)], us);
+        }
+    }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "milliseconds are exact for 285,000 years"
+)]
+fn times(status: &NodeStatus) -> [Time<'_>; 8] {
+    let own = |ms: Option<f64>| ms.map(|ms| (None, ms)).into_iter().collect();
+    let peers = |ms: fn(&PeerStatus) -> Option<f64>| {
+        let peers = status.peers.iter();
+        peers
+            .filter_map(|peer| Some((Some(&*peer.id), ms(peer)?)))
+            .collect()
+    };
+    let clocks = |ms: fn(&ClockPeer) -> Option<f64>| {
+        let peers = status.clock.peers.iter();
+        peers
+            .filter_map(|peer| Some((Some(&*peer.id), ms(peer)?)))
+            .collect()
+    };
+    [
+        Time {
+            name: "wiber_uptime",
+            help: "Time since the process started.",
+            values_ms: own(Some(status.uptime_ms as f64)),
+        },
+        Time {
+            name: "wiber_peer_last_ack",
+            help: "Time since the peer last acknowledged an append or a heartbeat (leader only).",
+            values_ms: peers(|peer| Some(peer.last_ack_ms? as f64)),
+        },
+        Time {
+            name: "wiber_peer_rtt",
+            help: "Median round trip of recent heartbeats and votes.",
+            values_ms: peers(|peer| peer.rtt_ms),
+        },
+        Time {
+            name: "wiber_clock_offset",
+            help: "This machine's clock minus cluster time.",
+            values_ms: own(status.clock.offset_ms),
+        },
+        Time {
+            name: "wiber_clock_error_bound",
+            help: "Largest difference between this node's cluster time and that of a majority.",
+            values_ms: own(status.clock.error_bound_ms),
+        },
+        Time {
+            name: "wiber_clock_peer_offset",
+            help: "The peer's clock minus this machine's clock.",
+            values_ms: clocks(|peer| peer.offset_ms),
+        },
+        Time {
+            name: "wiber_clock_peer_error_bound",
+            help: "Error bound of wiber_clock_peer_offset_seconds.",
+            values_ms: clocks(|peer| peer.error_bound_ms),
+        },
+        Time {
+            name: "wiber_clock_peer_delay",
+            help: "Round trip of the best recent clock probe.",
+            values_ms: clocks(|peer| peer.delay_ms),
+        },
+    ]
+}

@@ -1,0 +1,53 @@
+//! `GET /metrics`, and the query that selects the metrics.
+
+use axum::{
+    extract::{Query, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use wiber_telemetry::metrics::{CONTENT_TYPE, render_process};
+
+use super::Admin;
+use crate::admin::metrics;
+
+pub(super) async fn handle(
+    State(admin): State<Admin>,
+    Query(query): Query<Vec<(String, String)>>,
+) -> Response {
+    let (mut all_topics, mut older_names) = (false, true);
+    for (name, value) in &query {
+        match (name.as_str(), value.as_str()) {
+            ("topics", "recent" | "all") => all_topics = value == "all",
+            ("names", "current" | "all") => older_names = value == "all",
+            ("topics" | "names", _) => {
+                let reason = "`topics` must be `recent` or `all`, and `names` must be `current` or `all`\n";
+                return (StatusCode::BAD_REQUEST, reason).into_response();
+            }
+            // Existing scrapers may send parameters of their own.
+            _ => {}
+        }
+    }
+    // Thousands of topics and the files of `/proc` would delay the publishes on this thread.
+    let rendered = tokio::task::spawn_blocking(move || {
+        let source = admin.source;
+        let status = if all_topics {
+            source.status_with_all_topics()
+        } else {
+            source.status()
+        };
+        let mut page = metrics::render(&status, source.counters(), source.trace().rpcs_left_out());
+        if older_names {
+            metrics::render_older(&mut page, &status);
+        }
+        render_process(&mut page);
+        page.text
+    });
+    match rendered.await {
+        Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
+        Err(error) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("cannot collect the metrics: {error}\n"),
+        )
+            .into_response(),
+    }
+}

@@ -1,0 +1,167 @@
+//! `--rebuild`: checks that the cluster can do without the data that the node gives up.
+//!
+//! The node joins again as a new member, and a majority of the current voters must admit it. The data that it gives up is
+//! one of these voters. So if two of three nodes were rebuilt at the same time, neither could join.
+
+use std::{
+    collections::BTreeSet,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::bail;
+use wiber_folder::{atomic_file::OsFiles, data_dir::IDENTITY_FILE, identity::Identity};
+use wiber_net::admin::statuses;
+use wiber_protocol::{
+    config::{ClusterConfig, NodeSpec},
+    ids::RaftId,
+    status::{MemberList, NodeStatus},
+};
+
+/// How long the other nodes may need to start.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The pause between two questions to the other nodes.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Fails if the cluster needs the data folder of the node `own`, which is in `data_root`. Waits a moment for nodes that
+/// start at the same time.
+///
+/// Does nothing if the identity is missing or damaged: then the data is of no use to the cluster.
+pub(crate) fn check(data_root: &Path, own: &NodeSpec, config: &ClusterConfig) -> anyhow::Result<()> {
+    let path = data_root.join(&own.id).join(IDENTITY_FILE);
+    let Ok(Some(identity)) = Identity::load(&path, &own.id, &OsFiles) else {
+        return Ok(());
+    };
+    let Some(cluster) = identity.cluster_id else {
+        return Ok(());
+    };
+    let others = config.nodes.iter().filter(|node| node.id != own.id);
+    let others: Vec<NodeSpec> = others.cloned().collect();
+    let since = Instant::now();
+    loop {
+        let mut running: Vec<NodeStatus> = statuses(&others)?.into_iter().flatten().collect();
+        running.retain(|status| status.cluster_id.is_some());
+        let checked = if running.is_empty() {
+            Err(nobody_has_data(&own.id))
+        } else {
+            running.retain(|status| status.cluster_id == Some(cluster));
+            refuse_needed(&own.id, identity.raft_id, &running)
+        };
+        if checked.is_ok() || since.elapsed() > MAX_WAIT {
+            return checked;
+        }
+        thread::sleep(PAUSE);
+    }
+}
+
+fn nobody_has_data(id: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "--rebuild: no other node with data answers, so {id} could copy its data from nobody. Start another node first, \
+         without --rebuild"
+    )
+}
+
+/// Returns an error if `raft_id` is a voter, and the `running` nodes of its cluster are no majority of the voters.
+fn refuse_needed(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::Result<()> {
+    let live: Vec<&NodeStatus> = running.iter().collect();
+    let Some(members) = MemberList::newest(&live, &[]) else {
+        if let Some(other) = running.first() {
+            bail!(
+                "--rebuild: {} does not know the members yet, so the cluster may need the data of {id}. Try again when \
+                 `wiber status` shows a leader",
+                other.id
+            );
+        }
+        return Ok(());
+    };
+    if members.voters().all(|voter| voter.raft_id != raft_id) {
+        return Ok(());
+    }
+    let live: BTreeSet<RaftId> = running.iter().map(|status| status.raft_id).collect();
+    let others = members.voters().filter(|voter| voter.raft_id != raft_id);
+    let (live, missing): (Vec<_>, Vec<_>) = others.partition(|voter| live.contains(&voter.raft_id));
+    let voters = members.voters().count();
+    if live.len() * 2 > voters {
+        return Ok(());
+    }
+    let start = match &missing[..] {
+        [] => String::new(),
+        missing => {
+            let names: Vec<&str> = missing.iter().map(|voter| voter.id.as_str()).collect();
+            format!(
+                "Start {} first, with its data, or wait until it has joined. ",
+                names.join(", ")
+            )
+        }
+    };
+    bail!(
+        "--rebuild: the cluster needs the data of {id}: without it, {} of {voters} members run, which is no majority. \
+         {start}If too much data is lost for good, restart a member that has data with --force-new-cluster",
+        live.len()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::{
+        ids::ClusterId,
+        status::{Formation, MemberStatus, PeerStatus},
+    };
+
+    use super::*;
+
+    /// Rebuilds the node with the Raft id 1 while others run. `voters` and `running` are Raft ids.
+    fn rebuild(voters: &[u64], running: &[u64]) -> Result<(), String> {
+        let member = |id: &u64| MemberStatus {
+            id: format!("n{id}"),
+            raft_id: RaftId(*id),
+            voter: true,
+            ..MemberStatus::default()
+        };
+        let status = |id: &u64| NodeStatus {
+            id: format!("n{id}"),
+            raft_id: RaftId(*id),
+            cluster_id: Some(ClusterId(1)),
+            members: voters.iter().map(member).collect(),
+            ..NodeStatus::default()
+        };
+        let running: Vec<NodeStatus> = running.iter().map(status).collect();
+        refuse_needed("n1", RaftId(1), &running).map_err(|error| error.to_string())
+    }
+
+    /// Regression: when all nodes started at once, two of three gave up their data.
+    #[test]
+    fn a_node_that_is_still_starting_allows_no_rebuild() {
+        let starting = NodeStatus {
+            id: "n2".to_owned(),
+            formation: Formation::Formed,
+            peers: vec![PeerStatus::default()],
+            ..NodeStatus::default()
+        };
+        let refused = refuse_needed("n1", RaftId(1), &[starting])
+            .unwrap_err()
+            .to_string();
+        assert!(refused.contains("n2 does not know the members yet"), "{refused}");
+    }
+
+    #[test]
+    fn a_node_is_rebuilt_only_if_the_others_are_a_majority() {
+        assert_eq!(rebuild(&[1, 2, 3], &[2, 3]), Ok(()));
+        assert_eq!(rebuild(&[1, 2, 3, 4, 5], &[2, 3, 4]), Ok(()));
+        // n1 was removed, or its cluster does not run.
+        assert_eq!(rebuild(&[2, 3], &[2]), Ok(()));
+        assert_eq!(rebuild(&[1, 2, 3], &[]), Ok(()));
+        // n3 runs with new data and has no vote yet.
+        let refused = rebuild(&[1, 2, 3], &[2, 9]).unwrap_err();
+        assert!(
+            refused.contains("1 of 3 members run") && refused.contains("Start n3 first"),
+            "{refused}"
+        );
+        let refused = rebuild(&[1, 2], &[2]).unwrap_err();
+        assert!(
+            refused.contains("1 of 2 members run, which is no majority. If"),
+            "{refused}"
+        );
+    }
+}
