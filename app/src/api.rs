@@ -15,14 +15,11 @@ use leptos::{
     },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use wiber_api::service::{ActionReport, HistoryPage, MembersReport, NodeAction, PublishReport, StartReport};
 use wiber_protocol::status::InjectedFault;
 
 #[cfg(feature = "ssr")]
-use crate::service::MemberChange;
-use crate::service::{ActionReport, HistoryPage, MembersReport, NodeAction, PublishReport, StartReport};
-
-/// One call of [`history`] returns at most this number of records, even if the caller asks for more.
-pub const HISTORY_LIMIT: usize = 10_000;
+use wiber_api::service::MemberChange;
 
 /// Starts every node that is not running.
 #[server(prefix = "/api/fn", endpoint = "start_cluster", protocol = Http<JsonOrForm, Json>)]
@@ -99,7 +96,7 @@ pub async fn publish(
     #[server(default)] message_id: Option<String>,
     #[server(default)] exact: Option<bool>,
 ) -> Result<PublishReport, ApiError> {
-    let request = crate::service::PublishRequest {
+    let request = wiber_api::service::PublishRequest {
         message,
         sender,
         message_id,
@@ -113,7 +110,7 @@ pub async fn publish(
 pub async fn history(convo: String, count: usize) -> Result<HistoryPage, ApiError> {
     answer(
         on_server::service()?
-            .history(convo, count.min(HISTORY_LIMIT))
+            .history(convo, count.min(wiber_api::service::HISTORY_LIMIT))
             .await,
     )
 }
@@ -201,7 +198,7 @@ impl<T: DeserializeOwned> Decodes<T> for JsonOrFormEncoding {
 }
 
 #[cfg(feature = "ssr")]
-fn answer<T>(result: Result<T, crate::service::ServiceError>) -> Result<T, ApiError> {
+fn answer<T>(result: Result<T, wiber_api::service::ServiceError>) -> Result<T, ApiError> {
     result.map_err(|error| {
         on_server::set_status(error.http_status());
         ApiError {
@@ -220,7 +217,7 @@ mod on_server {
     use leptos_axum::ResponseOptions;
 
     use super::ApiError;
-    use crate::service::ClusterService;
+    use wiber_api::service::ClusterService;
 
     pub(super) fn service() -> Result<Arc<dyn ClusterService>, ApiError> {
         use_context().ok_or_else(|| {

@@ -21,21 +21,23 @@ mod link;
 use leptos::{html, prelude::*, server_fn::ServerFn};
 use leptos_meta::Title;
 use leptos_router::hooks::{use_params_map, use_query_map};
-pub use open::OpenConversation;
 use people::participants;
 use state::Transcript;
+use wiber_api::{
+    role::UserRole,
+    service::{Consistency, HistoryPage},
+    view::NodeView,
+    words::encoded,
+};
 
 use crate::{
     api::{self, ApiError, Publish},
     live::{Live, use_live},
     prefix::prefixed,
     reconnect::Link,
-    rest::encoded,
-    role::UserRole,
-    service::{Consistency, HistoryPage},
     ui::{stale::held, title_text},
-    view::NodeView,
 };
+pub use open::OpenConversation;
 
 /// The topic that is shown if the URL does not select one.
 pub const DEFAULT_CONVO: &str = "dm:alice:bob";

@@ -3,30 +3,27 @@
 mod fan;
 mod player;
 mod stage;
-pub mod story;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
-
-use self::{
-    player::Player,
-    story::{ElectionResult, ElectionStep, ElectionStory, ElectionTrace},
+use wiber_api::{
+    election::{ElectionResult, ElectionStep, ElectionStory, ElectionTrace},
+    node_state::{NodeState, in_state},
+    words::{encoded, lasting},
 };
+
+use self::player::Player;
 use crate::{
     live::use_live,
     markup::shown,
-    message::{
-        ink::lasting,
-        links::{self, link},
-    },
+    message::links::{self, link},
     pages,
     reactive::{derived, each_name, memo},
-    rest::{Refresh, encoded, load},
+    rest::{Refresh, load},
     ui::{
         ErrorNote,
         glossary::{Word, explained_text},
-        node_state::{NodeState, in_state},
         title_text,
     },
 };

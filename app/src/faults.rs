@@ -1,6 +1,5 @@
 //! The fault studio: breaks nodes and links on purpose, says beforehand what will happen, and shows what does.
 
-pub mod api;
 mod arrows;
 mod diagram;
 mod forecast;

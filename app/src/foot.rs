@@ -1,11 +1,11 @@
 //! The footer of every page.
 
 use leptos::prelude::*;
+use wiber_api::view::NodeView;
 
 use crate::{
     live::use_live,
     reactive::{derived, memo},
-    view::NodeView,
 };
 
 /// The context with which the gateway names its commit. The wasm does not contain the commit, so that it need not be
@@ -27,7 +27,7 @@ fn other_commits(nodes: &[NodeView], own: &str) -> String {
     }
     let clauses = builds.iter().map(|(commit, ids)| {
         let verb = if ids.len() == 1 { "runs" } else { "run" };
-        format!("{} {verb} {commit}", crate::words::list(ids))
+        format!("{} {verb} {commit}", wiber_api::words::list(ids))
     });
     clauses.collect::<Vec<_>>().join("; ")
 }
@@ -68,7 +68,7 @@ pub fn Foot() -> impl IntoView {
                     <code title=move || cluster.get()>{derived(move || cluster.get().map(|id| shortened(&id)))}</code>
                 </span>
                 <span hidden=move || left_out.get() == 0>
-                    <code>{derived(move || crate::words::grouped(left_out.get()))}</code>
+                    <code>{derived(move || wiber_api::words::grouped(left_out.get()))}</code>
                     " RPCs between nodes omitted from the trace by sampling"
                 </span>
                 <span>"Wiber "<code>{version}</code></span>

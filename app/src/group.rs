@@ -18,7 +18,14 @@ mod track;
 mod trend;
 
 use leptos::prelude::*;
+use wiber_api::words::encoded;
 use wiber_protocol::group_report::{GroupReport, TopicGroups, nats_consumer};
+
+use crate::{
+    markup::Markup,
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+};
 
 pub use self::{
     headline::trouble,
@@ -26,11 +33,6 @@ pub use self::{
     page::GroupPage,
     readers::readers,
     states::{squares, states},
-};
-use crate::{
-    markup::Markup,
-    reactive::memo,
-    rest::{self, Loaded, Refresh, encoded},
 };
 
 /// The consumer groups of a topic, loaded once a second.

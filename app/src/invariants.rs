@@ -1,10 +1,11 @@
 //! The invariant lights. The checks run in the gateway (`server/src/invariants`).
 
-mod report;
-
 use leptos::prelude::*;
+use wiber_api::{
+    invariants::{Invariant, InvariantsReport, Light, Violation},
+    words::{counted, grouped},
+};
 
-pub use self::report::{Invariant, InvariantsReport, Light, Violation};
 use crate::{
     live::{Connection, Live, use_live},
     pages,
@@ -15,7 +16,6 @@ use crate::{
         ErrorNote,
         glossary::{Word, explained},
     },
-    words::{counted, grouped},
 };
 
 /// Keeps the results of the checks loaded.

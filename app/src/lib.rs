@@ -20,12 +20,9 @@ pub mod cluster_page;
 pub mod conversation;
 pub mod election;
 pub mod faults;
-#[cfg(test)]
-pub(crate) mod fixture;
 pub mod foot;
 pub mod group;
 pub mod head;
-pub mod injected;
 pub mod invariants;
 pub mod keys;
 pub mod lazy;
@@ -39,8 +36,6 @@ pub mod reactive;
 pub mod reconnect;
 pub mod rest;
 pub mod role;
-pub mod service;
-mod sort;
 pub mod terminal;
 pub mod theme;
 pub mod time;
@@ -49,8 +44,6 @@ pub mod topic;
 pub mod topics;
 pub mod tour;
 pub mod ui;
-pub mod view;
-pub mod words;
 
 #[cfg(all(test, feature = "ssr"))]
 mod page_tests;

@@ -6,8 +6,6 @@
 //! Components read signals that are copied from the view. Each node has its own signal, so that a change of one node
 //! repaints only that node's row. The gateway decides how often (`server/src/cluster/page_feed.rs`).
 
-pub mod codec;
-pub mod pace;
 #[cfg(feature = "hydrate")]
 mod socket;
 #[cfg(test)]
@@ -16,9 +14,8 @@ mod tests;
 use std::collections::VecDeque;
 
 use leptos::prelude::*;
+use wiber_api::view::{Change, ClusterEvent, ClusterView, NodeView, SequenceGap};
 use wiber_protocol::event::TraceEvent;
-
-use crate::view::{Change, ClusterEvent, ClusterView, NodeView, SequenceGap};
 
 /// Maximum number of trace events that the server writes into the page. The browser gets the others through the
 /// WebSocket.
@@ -105,7 +102,7 @@ fn rendered_view() -> ClusterView {
     {
         use std::sync::Arc;
 
-        use crate::service::ClusterService;
+        use wiber_api::service::ClusterService;
 
         if let Some(service) = use_context::<Arc<dyn ClusterService>>() {
             let mut view = service.view();
@@ -254,7 +251,7 @@ impl Live {
     /// Formats `at_ms` (milliseconds since the Unix epoch) as a time of day: in UTC on the server, in local time in the
     /// browser.
     pub fn time_of_day(self, at_ms: i64) -> String {
-        crate::words::time_of_day(at_ms, self.utc_offset_min.get())
+        wiber_api::words::time_of_day(at_ms, self.utc_offset_min.get())
     }
 
     /// Returns the time zone of [`Self::time_of_day`], in minutes east of UTC.

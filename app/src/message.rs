@@ -3,17 +3,17 @@
 mod figure;
 pub mod ink;
 pub(crate) mod links;
-pub mod story;
 mod texts;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
-
-use self::{
-    links::{link, use_replace_query},
-    story::{FollowedMessage, MessagePlace, MessageTrace, MessageWay},
+use wiber_api::{
+    message::{FollowedMessage, MessagePlace, MessageTrace, MessageWay},
+    words::{encoded, grouped, real, within},
 };
+
+use self::links::{link, use_replace_query};
 use crate::{
     group::parts::parameter,
     live::use_live,
@@ -21,13 +21,12 @@ use crate::{
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
-    rest::{Loaded, Refresh, encoded, load},
+    rest::{Loaded, Refresh, load},
     ui::{
         ErrorNote,
         glossary::{Word, explained_text},
         title_text,
     },
-    words::{grouped, within},
 };
 
 /// For so many seconds the page asks again, because slow nodes and readers add steps.
@@ -190,9 +189,9 @@ fn facts(message: Memo<Option<FollowedMessage>>) -> AnyView {
         let Some(message) = message.get() else {
             return String::new();
         };
-        let bound = message.bound_us.map_or("(clock not synchronised)".into(), |us| {
-            within(ink::real(us) / 1e3)
-        });
+        let bound = message
+            .bound_us
+            .map_or("(clock not synchronised)".into(), |us| within(real(us) / 1e3));
         format!(
             "{} {bound} by {}",
             live.time_of_day(message.received_us / 1_000),

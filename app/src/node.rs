@@ -4,15 +4,19 @@ mod charts;
 mod entries;
 mod log;
 mod peers;
-mod report;
 mod verdict;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_params_map;
+use wiber_api::{
+    activity::ActivityReport,
+    node_state::NodeState,
+    view::NodeView,
+    words::{NBSP, millis},
+};
 
 use self::charts::Measure;
-pub use self::report::{ActivityReport, NodeActivity, SECONDS_KEPT};
 use crate::{
     cluster::{controls::NodeControls, facts::Facts, icons::state_icon},
     live::{Live, use_live},
@@ -24,11 +28,8 @@ use crate::{
         ErrorNote,
         glossary::{Word, explained},
         headline::Clauses,
-        node_state::NodeState,
         title_text,
     },
-    view::NodeView,
-    words::{NBSP, millis},
 };
 
 /// The signals that the parts of the page share.

@@ -8,10 +8,7 @@ use axum::{
     response::IntoResponse,
 };
 use leptos::prelude::*;
-use wiber_protocol::status::{ClockFault, InjectedFault, Role};
-
-use crate::{
-    App,
+use wiber_api::{
     fixture::{
         at_positions, blank, clocks_agree, cluster, gone, live, one_outvoted, unsynchronised, with_members,
         with_other_folder,
@@ -20,9 +17,11 @@ use crate::{
         ActionDone, ActionReport, ClusterService, HistoryPage, MemberChange, MembersReport, NodeAction,
         PublishReport, PublishRequest, ServiceError, ServiceFuture, StartReport,
     },
-    shell,
     view::{ClusterView, NodeView},
 };
+use wiber_protocol::status::{ClockFault, InjectedFault, Role};
+
+use crate::{App, shell};
 
 /// A fake gateway whose view of the cluster never changes. It records the actions that are requested, and rejects
 /// actions on unknown nodes.

@@ -1,6 +1,8 @@
 //! The pages of the dashboard, and the links to them. Each link includes the gateway's prefix.
 
-use crate::{prefix::prefixed, rest::encoded};
+use wiber_api::words::encoded;
+
+use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.

@@ -41,7 +41,7 @@ impl Link {
             Self::Lost { retry_ms } => {
                 format!(
                     "lost, retrying in {}",
-                    crate::words::duration(u64::from(retry_ms))
+                    wiber_api::words::duration(u64::from(retry_ms))
                 )
             }
         }

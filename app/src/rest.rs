@@ -6,9 +6,10 @@
 mod load;
 mod rendered;
 
-use std::fmt::Write as _;
-
 use serde::{Serialize, de::DeserializeOwned};
+use wiber_api::words::encoded;
+
+use crate::api::ApiError;
 
 #[cfg(feature = "ssr")]
 pub use self::rendered::Answers;
@@ -16,7 +17,6 @@ pub use self::{
     load::{Loaded, Refresh, load},
     rendered::share_answers,
 };
-use crate::api::ApiError;
 
 /// The status and the body of an answer. The status is 0 if no answer arrived.
 pub type Answer = (u16, String);
@@ -67,20 +67,6 @@ pub fn listing_of(topic: &str) -> String {
         .map(|part| if part == ">" { "*" } else { part })
         .collect();
     format!("/api/topics?pattern={}", encoded(&parts.join(".")))
-}
-
-/// Percent-encodes `text` for a path segment or a query value.
-pub fn encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
 }
 
 fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, ApiError> {

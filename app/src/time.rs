@@ -25,12 +25,12 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use matrix::Matrix;
 use scale::{Extent, Scale};
+use wiber_api::view::NodeView;
 
 use crate::{
     live::{Live, use_live},
     reactive::{derived, memo},
     ui::headline::{Clauses, Headline},
-    view::NodeView,
 };
 
 /// The data of the clock figure, which shows the offsets of all clocks on one scale.

@@ -12,12 +12,12 @@ mod lede;
 mod list;
 mod manage;
 mod place;
-pub mod preview;
 mod publish;
 mod state;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
+use wiber_api::role::UserRole;
 
 use self::{
     list::Feed,
@@ -27,7 +27,7 @@ use self::{
 use crate::{
     group,
     reactive::{derived, memo},
-    role::{UserRole, may},
+    role::may,
 };
 
 #[component]
@@ -41,7 +41,7 @@ pub fn TopicPage() -> impl IntoView {
         let name = name.get();
         untrack(|| match wiber_protocol::line::check_topic(&name) {
             Ok(()) => page(Topic::new(name)),
-            Err(error) => lede::invalid_name(&crate::words::broken_rule(error)),
+            Err(error) => lede::invalid_name(&wiber_api::words::broken_rule(error)),
         })
     }
 }

@@ -8,13 +8,14 @@ mod texts;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
+use wiber_api::words::encoded;
 use wiber_protocol::overview::{Overview, OverviewQuery, TopicOrder};
 
 use crate::{
     group::parts::{link, parameter, span, stale_note, text_if},
     prefix::prefixed,
     reactive::memo,
-    rest::{self, Loaded, Refresh, encoded},
+    rest::{self, Loaded, Refresh},
 };
 
 /// The query of the page's URL, and the answer to it.

@@ -12,13 +12,14 @@ use leptos_router::{
 };
 use progress::Progress;
 use scenes::{Scene, Step};
+use wiber_api::role::UserRole;
 
 use crate::{
     conversation::OpenConversation,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
-    role::{UserRole, may},
+    role::may,
     ui::glossary::explained_text,
 };
 

@@ -2,7 +2,6 @@
 
 pub mod glossary;
 pub mod headline;
-pub mod node_state;
 pub mod stale;
 
 use leptos::{prelude::*, text_prop::TextProp};

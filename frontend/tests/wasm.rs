@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wasm_bindgen::prelude::wasm_bindgen;
-use wiber_app::view::{Change, ClusterView, LiveFrame, NodeView, SequenceGap};
+use wiber_api::view::{Change, ClusterView, LiveFrame, NodeView, SequenceGap};
 use wiber_protocol::{
     codec::{Reader, put_varint},
     entry::{Entry, EntryKind},

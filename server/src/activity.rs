@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use wiber_app::node::{ActivityReport, NodeActivity, SECONDS_KEPT};
+use wiber_api::activity::{ActivityReport, NodeActivity, SECONDS_KEPT};
 use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
 
 /// The current duration is the median of the means of this many seconds, so one outlier does not change it.

@@ -26,7 +26,7 @@ use tokio::{
     sync::{Notify, broadcast, watch},
     time::{Instant, sleep, sleep_until},
 };
-use wiber_app::view::{ClusterView, LiveFrame, ProcessState};
+use wiber_api::view::{ClusterView, LiveFrame, ProcessState};
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     event::{TraceBatch, TraceEvent},
@@ -35,8 +35,9 @@ use wiber_protocol::{
 };
 
 use self::fold::Fold;
-pub(crate) use self::{event_texts::GatewayAction, fold::Topology, page_feed::PageFeed};
 use crate::trace::Archive;
+
+pub(crate) use self::{event_texts::GatewayAction, fold::Topology, page_feed::PageFeed};
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
 const CHANGE_BUFFER: usize = 128;

@@ -5,15 +5,16 @@ mod admin;
 mod player;
 
 use futures_util::future::join_all;
-use wiber_app::{
+use wiber_api::{
     injected,
     service::{NodeAction, ServiceError},
     view::NodeView,
 };
 use wiber_protocol::status::{ClockFault, Fault, FaultKind};
 
-pub(crate) use self::{admin::inject, player::Player};
 use crate::{cluster::Cluster, own_cluster::OwnCluster, supervisor::Supervisor};
+
+pub(crate) use self::{admin::inject, player::Player};
 
 /// Access to the faults of all nodes.
 #[derive(Clone)]

@@ -14,7 +14,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use wiber_app::invariants::{Invariant, InvariantsReport, Light, Violation};
+use wiber_api::invariants::{Invariant, InvariantsReport, Light, Violation};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     ids::ClusterId,

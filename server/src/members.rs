@@ -4,7 +4,7 @@ use std::{future::pending, time::Duration};
 
 use serde::Deserialize;
 use tokio::time::sleep;
-use wiber_app::{
+use wiber_api::{
     service::{MemberChange, MembersReport, ServiceError},
     view::NodeView,
 };

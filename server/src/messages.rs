@@ -7,9 +7,8 @@ use std::time::Duration;
 use async_stream::stream;
 use futures_util::{Stream, StreamExt as _};
 use tokio::time::{sleep, timeout};
-use wiber_app::{
-    api::HISTORY_LIMIT,
-    service::{HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError},
+use wiber_api::service::{
+    HISTORY_LIMIT, HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError,
 };
 use wiber_client::{
     Client, Consistency, Detailed, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,

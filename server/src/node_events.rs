@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
-use wiber_app::view::ProcessState;
+use wiber_api::view::ProcessState;
 use wiber_client::Client;
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, path::Path};
 
-use wiber_app::service::ServiceError;
+use wiber_api::service::ServiceError;
 use wiber_net::{
     admin::AdminError,
     login::{self, Login, LoginError},

@@ -1,7 +1,7 @@
 //! Keeps the gateway's requests to admin ports away from nodes of another cluster. The rule is that of [`Census`], which
 //! the client library applies to messages by itself.
 
-use wiber_app::{
+use wiber_api::{
     service::ServiceError,
     view::{ClusterView, NodeView},
 };

@@ -10,7 +10,10 @@ use std::{path::PathBuf, sync::Arc};
 
 use axum::extract::FromRef;
 use leptos::config::LeptosOptions;
-use wiber_app::{PageFiles, service::ClusterService};
+use wiber_api::service::ClusterService;
+use wiber_app::PageFiles;
+
+use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Supervisor};
 
 pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
@@ -18,7 +21,6 @@ pub(crate) use self::{
     extract::{PathOf, QueryOf},
     params::{FromParams, NoParams, Params},
 };
-use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Supervisor};
 
 /// The state that the handlers of all routes share.
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! The [`ClusterService`] of the gateway. Both the HTTP API and the page's server functions call it.
 
-use wiber_app::{
+use wiber_api::{
     service::{
         ActionReport, ClusterService, HistoryPage, MemberChange, MembersReport, NodeAction, PublishReport,
         PublishRequest, ServiceFuture, StartReport,

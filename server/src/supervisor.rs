@@ -27,19 +27,20 @@ use std::{
 
 use parking_lot::RwLock;
 use tokio::{sync::watch, time::MissedTickBehavior};
-use wiber_app::view::ProcessState;
+use wiber_api::view::ProcessState;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     lock::StartedBy,
 };
 
-pub(crate) use self::{launch::Launcher, slot::is_this_machine};
 use self::{
     lock::LockFile,
     process::Process,
     slot::{Current, Slot, StopRequest},
 };
 use crate::cluster::{Cluster, GatewayAction, now_ms};
+
+pub(crate) use self::{launch::Launcher, slot::is_this_machine};
 
 /// The pause between two checks of the lock files. Only the files of nodes without a known process are checked.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use wiber_app::{live::codec::PageFrame, view::LiveFrame};
+use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 
 use crate::{
     openapi::{Describe, Operation, Route, Routes, Section},

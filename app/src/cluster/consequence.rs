@@ -1,13 +1,12 @@
 //! Describes what a control would do to the cluster, for example "Leaves 1 of 3: no quorum." Pure functions.
 
-use wiber_protocol::status::{Outlook, Verdict};
-
-use crate::{
+use wiber_api::{
+    node_state::ClusterSummary,
     service::NodeAction,
-    ui::node_state::ClusterSummary,
     view::NodeView,
     words::{count_word, list},
 };
+use wiber_protocol::status::{Outlook, Verdict};
 
 fn runs(node: &NodeView) -> bool {
     node.live || node.process.is_running()
@@ -160,7 +159,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::fixture::{cluster, cut, gone, live};
+    use wiber_api::fixture::{cluster, cut, gone, live};
 
     fn described(action: NodeAction, nodes: &[NodeView], id: &str) -> String {
         let view = cluster(nodes);

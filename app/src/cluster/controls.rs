@@ -2,6 +2,12 @@
 //! appear beside the buttons. Each button is part of a plain HTML form, so that it also works without wasm.
 
 use leptos::{prelude::*, server_fn::ServerFn};
+use wiber_api::{
+    role::UserRole,
+    service::{NodeAction, StartReport},
+    view::NodeView,
+    words::list,
+};
 
 use super::{
     consequence::{
@@ -17,11 +23,8 @@ use crate::{
     },
     prefix::prefixed,
     reactive::{Call, call, derived, memo},
-    role::{UserRole, may},
-    service::{NodeAction, StartReport},
+    role::may,
     ui::ErrorNote,
-    view::NodeView,
-    words::list,
 };
 
 const FORBIDDEN: &str = "This needs the role operate.";

@@ -1,15 +1,14 @@
 //! The list *What happened*: cluster events, newest first and grouped by term.
 
 use leptos::{prelude::*, task::spawn_local};
+use wiber_api::{sort::sort_by_key, view::ClusterEvent};
 
 use crate::{
     live::use_live,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
-    sort::sort_by_key,
     ui::glossary::{Word, explained},
-    view::ClusterEvent,
 };
 
 /// The words in an event that explain themselves.

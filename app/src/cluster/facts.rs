@@ -1,6 +1,7 @@
 //! Values on the Cluster page that depend on all nodes. They are computed once for the page, not once for each row.
 
 use leptos::prelude::*;
+use wiber_api::{node_state::ClusterSummary, view::newest_members};
 use wiber_protocol::status::MemberList;
 
 use super::{
@@ -11,8 +12,7 @@ use super::{
 use crate::{
     live::{Connection, Live},
     reactive::memo,
-    ui::{headline::Headline, node_state::ClusterSummary},
-    view::newest_members,
+    ui::headline::Headline,
 };
 
 /// Signals with the values that are computed from all nodes.

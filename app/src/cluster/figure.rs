@@ -11,6 +11,10 @@ use axis::{Axis, STEP, formed};
 use bars::{BAR_HEIGHT, EntryState};
 use leptos::prelude::*;
 use marks::{Mark, POSITIONS, Side};
+use wiber_api::{
+    view::NodeView,
+    words::{bytes, compact, counted, grouped, head_and_tail},
+};
 use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
@@ -19,8 +23,6 @@ use crate::{
         glossary::{Word, explained_text},
         percent,
     },
-    view::NodeView,
-    words::{bytes, compact, counted, grouped, head_and_tail},
 };
 
 /// The two scales above all rows: one for the whole log, and one for its last [`axis::WINDOW`] entries.

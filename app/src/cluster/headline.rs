@@ -6,16 +6,14 @@ mod no_quorum;
 mod tests;
 
 use no_quorum::{either, no_quorum};
-use wiber_protocol::status::{Formation, Outlook, Trouble};
-
-use crate::{
-    ui::{
-        headline::{Headline, Piece, coloured, no_status, plain, unknown},
-        node_state::{ClusterSummary, Colour, NodeState, in_state},
-    },
+use wiber_api::{
+    node_state::{ClusterSummary, Colour, NodeState, in_state},
     view::NodeView,
     words::{count_word, count_word_capital, list, per_second},
 };
+use wiber_protocol::status::{Formation, Outlook, Trouble};
+
+use crate::ui::headline::{Headline, Piece, coloured, no_status, plain, unknown};
 
 /// Returns the headline for `nodes`. `records_per_s` is the cluster's commit rate.
 pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {

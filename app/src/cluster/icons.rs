@@ -1,8 +1,7 @@
 //! Small icons beside words: one for each node state and one for each control.
 
 use leptos::prelude::*;
-
-use crate::{service::NodeAction, ui::node_state::NodeState};
+use wiber_api::{node_state::NodeState, service::NodeAction};
 
 /// The icon of a node state. The icons have different shapes, so that readers can tell them apart without colour.
 /// Similar states share an icon, for example waiting and starting.

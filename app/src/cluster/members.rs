@@ -1,6 +1,11 @@
 //! The members of the cluster, with the forms that add, remove and replace them. Each form also works without wasm.
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
+use wiber_api::{
+    node_state::ClusterSummary,
+    role::UserRole,
+    words::{address, count_word, count_word_capital},
+};
 use wiber_protocol::status::{MemberStatus, Outlook};
 
 use super::facts::Facts;
@@ -8,9 +13,8 @@ use crate::{
     api::{AddMember, RemoveMember, add_member, error_of_form, remove_member},
     prefix::prefixed,
     reactive::{call, derived, each_name, memo},
-    role::{UserRole, may},
-    ui::{ErrorNote, node_state::ClusterSummary},
-    words::{address, count_word, count_word_capital},
+    role::may,
+    ui::ErrorNote,
 };
 
 /// Describes what removing the member `id` would do.
@@ -202,7 +206,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::{
+    use wiber_api::{
         fixture::{gone, live, with_members},
         view::NodeView,
     };

@@ -1,6 +1,12 @@
 //! The row of one node: its name and state, its log, its clock, its latencies and its controls.
 
 use leptos::prelude::*;
+use wiber_api::{
+    injected,
+    node_state::NodeState,
+    view::{NodeView, ProcessState},
+    words::{address, counted, duration, list},
+};
 use wiber_protocol::status::{FaultKind, Formation, Standing};
 
 use super::{
@@ -14,18 +20,14 @@ use super::{
     scales::{ClockCell, LatencyCell},
 };
 use crate::{
-    injected,
     live::use_live,
     pages,
     prefix::prefixed,
     reactive::{derived, each_name, memo},
     ui::{
         glossary::{Word, explained},
-        node_state::NodeState,
         stale::held,
     },
-    view::{NodeView, ProcessState},
-    words::{address, counted, duration, list},
 };
 
 #[component]
@@ -197,7 +199,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::fixture::{at_positions, blank, gone, live};
+    use wiber_api::fixture::{at_positions, blank, gone, live};
 
     #[test]
     fn a_follower_shows_its_lag_and_a_leader_does_not() {

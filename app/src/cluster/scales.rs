@@ -1,6 +1,10 @@
 //! The cells of a node's row that show its clock, its flush latency and its round trips. All rows use the same scales.
 
 use leptos::prelude::*;
+use wiber_api::{
+    view::NodeView,
+    words::{apart, grouped, millis, offset_and_bound, signed, within},
+};
 use wiber_protocol::status::{ClockState, ClockStatus, Role};
 
 use crate::{
@@ -10,8 +14,6 @@ use crate::{
         glossary::{Word, explained_text},
         percent,
     },
-    view::NodeView,
-    words::{apart, grouped, millis, offset_and_bound, signed, within},
 };
 
 /// The latency at the left end of the latency scale, in milliseconds. The scale is logarithmic.
@@ -192,7 +194,7 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
     };
     let peers = status.peers.iter().map(|peer| Latency {
         name: format!("to {}", peer.id),
-        from_ms: crate::view::round_trip_ms(status, peer).filter(|_| peer.connected),
+        from_ms: wiber_api::view::round_trip_ms(status, peer).filter(|_| peer.connected),
         to_ms: None,
         phi: peer.suspicion,
         instead: if peer.connected {
@@ -260,7 +262,7 @@ fn LatencyLine(line: Memo<Option<Latency>>) -> impl IntoView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{gone, live};
+    use wiber_api::fixture::{gone, live};
 
     #[test]
     fn latencies_beyond_the_scale_are_drawn_at_its_ends() {

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use leptos::prelude::*;
+use wiber_api::words::per_second;
 
 use crate::{
     live::{RATE_SAMPLES, use_live},
     ui::stale::held,
-    words::per_second,
 };
 
 pub const HEIGHT: f64 = 22.0;

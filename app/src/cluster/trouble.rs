@@ -1,8 +1,7 @@
 //! Finds the nodes that run but need attention: those with a slow disk or a wrong clock. Pure functions.
 
+use wiber_api::view::NodeView;
 use wiber_protocol::status::{ClockState, NodeStatus};
-
-use crate::view::NodeView;
 
 fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
     nodes
@@ -35,7 +34,7 @@ pub fn wrong_clocks(nodes: &[NodeView]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::one_outvoted;
+    use wiber_api::fixture::one_outvoted;
 
     #[test]
     fn only_a_running_node_has_a_wrong_clock() {

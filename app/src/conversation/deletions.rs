@@ -3,12 +3,10 @@
 use gloo_timers::future::TimeoutFuture;
 use leptos::{logging::warn, prelude::*, task::spawn_local};
 use serde::{Deserialize, de::IgnoredAny};
+use wiber_api::words::encoded;
 
 use super::{Context, state::Transcript};
-use crate::{
-    reactive::memo,
-    rest::{self, encoded},
-};
+use crate::{reactive::memo, rest};
 
 /// The wait between a change of the cluster's log and the look at the topic, in milliseconds.
 const LOOK_AFTER_MS: u32 = 2_000;

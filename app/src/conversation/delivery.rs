@@ -1,8 +1,7 @@
 //! The delivery state of the messages that this page sends, and the cluster's answers to them.
 
 use serde::{Deserialize, Serialize};
-
-use crate::service::MessageView;
+use wiber_api::service::MessageView;
 
 /// The delivery state of a message that this page sends. A message may skip some of these states, but it never returns
 /// to an earlier one.

@@ -1,11 +1,11 @@
 //! The forms below a conversation. Both also work without wasm.
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
-#[cfg(feature = "hydrate")]
-use leptos_router::hooks::{use_location, use_navigate};
 
 use super::{Context, people::participants};
 use crate::{api::Publish, prefix::prefixed};
+#[cfg(feature = "hydrate")]
+use leptos_router::hooks::{use_location, use_navigate};
 
 /// The form that sends a message.
 pub(super) fn write_box(context: Context) -> AnyView {
@@ -91,7 +91,7 @@ pub(super) fn other_conversation(convo: String) -> AnyView {
             let address = format!(
                 "{}?convo={}",
                 here.get_untracked(),
-                crate::rest::encoded(&other.value())
+                wiber_api::words::encoded(&other.value())
             );
             // The address already contains the path prefix.
             let options = leptos_router::NavigateOptions {

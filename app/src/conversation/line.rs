@@ -1,18 +1,17 @@
 //! The view of one line in a conversation: the sender, the message and its delivery state.
 
 use leptos::prelude::*;
+use wiber_api::{
+    service::MessageView,
+    words::{NBSP, counted, grouped, millis},
+};
 
 use super::{
     delivery::{Delivery, Outgoing, OwnDelivery, Receipt, Stored},
     people::split_sender,
     state::{Line, Transcript},
 };
-use crate::{
-    live::use_live,
-    pages,
-    service::MessageView,
-    words::{NBSP, counted, grouped, millis},
-};
+use crate::{live::use_live, pages};
 
 /// A conversation shows this much of a message, and a link to the whole message.
 const SHOWN_CHARS: usize = 5_000;
@@ -157,7 +156,7 @@ fn stored_words(receipt: &Receipt) -> String {
 
 fn took(us: u64) -> String {
     if us >= 1_000_000 {
-        return crate::words::age(us / 1_000);
+        return wiber_api::words::age(us / 1_000);
     }
     #[expect(clippy::cast_precision_loss, reason = "less than a second in microseconds")]
     let ms = us as f64 / 1_000.0;

@@ -9,6 +9,7 @@ use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 use serde::Deserialize;
+use wiber_api::{service::MessageView, words::encoded};
 
 use super::{
     Context,
@@ -20,8 +21,6 @@ use super::{
 use crate::{
     api,
     reconnect::{Backoff, Link, open},
-    rest::encoded,
-    service::MessageView,
 };
 
 /// Timeout for a publish request, in milliseconds. The gateway's own timeout is shorter, so the gateway normally

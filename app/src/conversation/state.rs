@@ -10,10 +10,10 @@ use std::{
     collections::{HashMap, VecDeque},
 };
 
+use wiber_api::{service::MessageView, words::grouped};
 use wiber_protocol::record::MAX_BODY_BYTES;
 
 use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, ToSend, Unconfirmed, read_status};
-use crate::{service::MessageView, words::grouped};
 
 /// Maximum number of stored messages that the page keeps. Beyond that, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;

@@ -1,12 +1,14 @@
 //! Draws all steps of an election with equal widths, and a line from each to its place in real time.
 
-use super::{
-    stage::{arrow_colour, cross, look},
-    story::ElectionStory,
+use wiber_api::{
+    election::ElectionStory,
+    words::{lasting, real},
 };
+
+use super::stage::{arrow_colour, cross, look};
 use crate::{
     markup::{Markup, markup},
-    message::ink::{Ink, TimeScale, lasting, real},
+    message::ink::{Ink, TimeScale},
 };
 
 const FAN_HEIGHT: f64 = 50.0;

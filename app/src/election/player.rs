@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
+use wiber_api::election::ElectionStory;
 
-use super::story::ElectionStory;
 use crate::{
     live::use_live,
     message::links::use_replace_query,
@@ -165,7 +165,8 @@ impl Player {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::story::ElectionStep, *};
+    use super::*;
+    use wiber_api::election::ElectionStep;
 
     #[test]
     fn a_step_stays_a_hundred_times_as_long_and_long_enough_to_be_read() {

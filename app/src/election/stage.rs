@@ -2,11 +2,14 @@
 
 use std::f64::consts::TAU;
 
-use super::story::{ElectionRole as Role, ElectionStep};
+use wiber_api::{
+    election::{ElectionRole as Role, ElectionStep},
+    words::{grouped, real},
+};
+
 use crate::{
     markup::{Markup, markup},
-    message::ink::{Ink, Point, real},
-    words::grouped,
+    message::ink::{Ink, Point},
 };
 
 const WIDTH: f64 = 460.0;

@@ -2,6 +2,11 @@
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use leptos_router::{NavigateOptions, hooks::use_navigate};
+use wiber_api::{
+    node_state::NodeState,
+    view::NodeView,
+    words::{NBSP, ahead_or_behind},
+};
 use wiber_protocol::status::FaultKind;
 
 use super::{
@@ -13,9 +18,7 @@ use crate::{
     cluster::icons::state_icon,
     markup::shown,
     reactive::{derived, each_name, memo},
-    ui::{node_state::NodeState, percent},
-    view::NodeView,
-    words::{NBSP, ahead_or_behind},
+    ui::percent,
 };
 
 pub(super) fn diagram(studio: Studio) -> AnyView {

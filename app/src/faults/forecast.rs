@@ -1,12 +1,12 @@
 //! Says in words what a fault will do, given the faults that are already in effect.
 
-use wiber_protocol::status::{Fault, FaultKind};
-
-use super::model::{Model, Outlook};
-use crate::{
+use wiber_api::{
     injected::describe,
     words::{NBSP, list},
 };
+use wiber_protocol::status::{Fault, FaultKind};
+
+use super::model::{Model, Outlook};
 
 /// The forecast promises that a clock is outvoted only from this error on, which is far beyond the tolerance.
 const CLEARLY_FALSE_MS: i32 = 2_000;

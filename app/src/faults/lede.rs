@@ -2,6 +2,12 @@
 
 use leptos::prelude::*;
 use leptos_meta::Title;
+use wiber_api::{
+    injected::describe,
+    invariants::InvariantsReport,
+    node_state::{ClusterSummary, Colour},
+    words::count_word_capital,
+};
 
 use super::{
     button, focus, forecast,
@@ -9,17 +15,13 @@ use super::{
     studio::Studio,
 };
 use crate::{
-    injected::describe,
-    invariants::InvariantsReport,
     reactive::{derived, each_name, memo},
     rest::Loaded,
     ui::{
         ErrorNote,
         headline::{Clauses, Headline, Piece, coloured, plain},
-        node_state::{ClusterSummary, Colour},
         title_text,
     },
-    words::count_word_capital,
 };
 
 /// Maximum number of faults below the headline. The diagram shows all of them.

@@ -3,9 +3,8 @@
 //! The cluster's verdict decides whether messages are stored, and this model adds how fast. A publish takes as long as
 //! the slowest member of the fastest majority. A heartbeat counts only if it is answered within one heartbeat interval.
 
+use wiber_api::{injected, node_state::ClusterSummary, sort::sort_by_key, view::NodeView};
 use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
-
-use crate::{injected, sort::sort_by_key, ui::node_state::ClusterSummary, view::NodeView};
 
 /// From this loss on a round trip, in percent, a leader regularly misses the answers for a whole lease.
 const HEAVY_LOSS: i32 = 15;

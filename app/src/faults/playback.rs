@@ -1,17 +1,16 @@
 //! The newest scenario: what to watch for, and a bar for the duration of each of its publishes.
 
 use leptos::prelude::*;
-
-use super::{
-    api::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC},
-    button,
-    studio::Studio,
+use wiber_api::{
+    faults::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC},
+    sort::sort_by_key,
+    words::{NBSP, apart},
 };
+
+use super::{button, studio::Studio};
 use crate::{
     markup::{Markup, markup, shown},
     reactive::{derived, memo},
-    sort::sort_by_key,
-    words::{NBSP, apart},
 };
 
 /// The length of a measurement without faults of its own.

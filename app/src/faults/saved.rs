@@ -1,6 +1,6 @@
 //! The user's own scenarios, in the browser's local storage.
 
-use super::api::Scenario;
+use wiber_api::faults::Scenario;
 
 /// Maximum number of saved scenarios. Saving a further one is refused.
 pub(super) const MAX_SAVED: usize = 20;

@@ -1,9 +1,9 @@
 //! The list of scenarios, and the form that saves the current faults as another one.
 
 use leptos::{ev::SubmitEvent, prelude::*};
+use wiber_api::faults::Scenario;
 
 use super::{
-    api::Scenario,
     button, focus,
     saved::{self, MAX_SAVED},
     scenarios::{self, Offer},

@@ -1,15 +1,16 @@
 //! The built-in scenarios, fitted to the cluster's size and its current leader.
 
+use wiber_api::{
+    faults::Scenario,
+    injected::describe,
+    words::{NBSP, counted, list},
+};
 use wiber_protocol::status::{
     Fault,
     FaultKind::{Clock, Cut, Delay, Disk, Freeze, Loss},
 };
 
-use super::{api::Scenario, forecast, model::Model};
-use crate::{
-    injected::describe,
-    words::{NBSP, counted, list},
-};
+use super::{forecast, model::Model};
 
 /// The length of a scenario.
 pub(super) const SECONDS: u64 = 12;

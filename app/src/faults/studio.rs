@@ -5,19 +5,21 @@ use std::pin::Pin;
 use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
 use serde::de::IgnoredAny;
+use wiber_api::{
+    faults::{FaultsReport, HealReport, Playback, Scenario},
+    role::UserRole,
+    words::encoded,
+};
 use wiber_protocol::status::Fault;
 
-use super::{
-    api::{FaultsReport, HealReport, Playback, Scenario},
-    model::Model,
-};
+use super::model::Model;
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
     prefix::prefixed,
     reactive::memo,
-    rest::{self, Body, Loaded, Refresh, encoded},
-    role::{UserRole, may},
+    rest::{self, Body, Loaded, Refresh},
+    role::may,
 };
 
 /// A node, or its link to another node.

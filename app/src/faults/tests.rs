@@ -1,3 +1,4 @@
+use wiber_api::fixture::{live, with_members};
 use wiber_protocol::status::{
     Fault,
     FaultKind::{self, Cut, Delay, Disk, Freeze},
@@ -9,7 +10,6 @@ use super::{
     model::{Model, Outlook},
     scenarios,
 };
-use crate::fixture::{live, with_members};
 
 /// Returns an intact cluster that n1 leads.
 fn cluster(size: usize) -> Model {

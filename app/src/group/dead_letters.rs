@@ -3,6 +3,10 @@
 use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
 use serde::{Deserialize, Serialize};
+use wiber_api::{
+    role::UserRole,
+    words::{counted, encoded, grouped},
+};
 use wiber_protocol::group_report::{DeadLetter, GroupReport};
 
 use super::{
@@ -13,9 +17,8 @@ use crate::{
     live::use_live,
     pages,
     reactive::{each_name, memo},
-    rest::{self, Body, Loaded, Refresh, encoded},
-    role::{UserRole, may},
-    words::{counted, grouped},
+    rest::{self, Body, Loaded, Refresh},
+    role::may,
 };
 
 /// The number of dead letters on a page.

@@ -1,6 +1,7 @@
 //! The list "Where messages went": the leader's history of a group, in sentences.
 
 use leptos::prelude::*;
+use wiber_api::words::{grouped, list};
 use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange};
 
 use super::{
@@ -12,7 +13,6 @@ use super::{
 use crate::{
     live::use_live,
     reactive::{each_name, memo},
-    words::{grouped, list},
 };
 
 /// A sentence names this many ranges of offsets, and counts the rest.

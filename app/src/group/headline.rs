@@ -1,9 +1,9 @@
 //! The state of a group in a clause, and its explanation.
 
+use wiber_api::words::{counted, grouped};
 use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
 
 use super::{Groups, events, nats, parts::text_if, track::pending_count};
-use crate::words::{counted, grouped};
 
 pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
     Health::of(&group.summary, topic.records_per_s)

@@ -1,6 +1,7 @@
 //! The figure "What its members hold": each member's messages, by the time since their delivery.
 
 use leptos::prelude::*;
+use wiber_api::words::{counted, grouped};
 use wiber_protocol::group_report::{GroupReport, PendingRecords, TopicGroups};
 
 use super::{
@@ -13,7 +14,6 @@ use crate::{
     live::use_live,
     markup::{Markup, markup},
     reactive::{each_name, memo},
-    words::{counted, grouped},
 };
 
 /// Maximum number of rows. Members that joined later are only counted.

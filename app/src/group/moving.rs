@@ -2,6 +2,7 @@
 
 use leptos::{ev::SubmitEvent, prelude::*};
 use serde::{Serialize, de::IgnoredAny};
+use wiber_api::{role::UserRole, words::grouped};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::{
@@ -14,8 +15,7 @@ use crate::{
     markup::Markup,
     reactive::memo,
     rest::{self, Body},
-    role::{UserRole, may},
-    words::grouped,
+    role::may,
 };
 
 #[derive(Serialize)]

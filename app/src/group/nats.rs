@@ -1,6 +1,7 @@
 //! What the pages say about NATS streams and their consumers. The nodes list a consumer as a group without members.
 
 use leptos::prelude::*;
+use wiber_api::words::{counted, grouped, list};
 use wiber_protocol::{
     group_report::{GroupReport, NatsConsumer},
     line::GroupLine,
@@ -13,7 +14,6 @@ use super::{
     members::{columns, count, named},
     parts::{drawing, paragraph, section, setting_ms, span, text_if},
 };
-use crate::words::{counted, grouped, list};
 
 /// A sentence names this many subjects, and counts the rest.
 const MAX_NAMED_SUBJECTS: usize = 4;

@@ -1,13 +1,13 @@
 //! Small views that the pages of topics and groups share. Their elements stay while their texts change.
 
 use leptos::prelude::*;
+use wiber_api::words::{duration, grouped};
 
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
     markup::{Markup, shown},
     reactive::memo,
-    words::{duration, grouped},
 };
 
 pub(crate) fn span(class: &'static str, text: Memo<String>) -> AnyView {

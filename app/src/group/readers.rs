@@ -2,6 +2,10 @@
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use leptos_router::{NavigateOptions, hooks::use_navigate};
+use wiber_api::{
+    sort::sort_by_key,
+    words::{counted, grouped},
+};
 use wiber_protocol::group_report::{GroupReport, Health, TopicGroups};
 
 use super::{
@@ -14,9 +18,7 @@ use super::{
 use crate::{
     pages,
     reactive::{each_name, memo},
-    sort::sort_by_key,
     ui::glossary::{Word, explained},
-    words::{counted, grouped},
 };
 
 /// The figure shows this many groups, those in trouble first, until the user asks for all.

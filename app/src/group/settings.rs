@@ -2,17 +2,14 @@
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
+use wiber_api::{role::UserRole, words::counted};
 
 use super::{
     Group,
     headline::messages,
     parts::{Operation, paragraph, section, setting_ms, text_if},
 };
-use crate::{
-    rest,
-    role::{UserRole, may},
-    words::counted,
-};
+use crate::{rest, role::may};
 
 pub(super) fn settings(group: Group) -> AnyView {
     let text = group.text(|_, group| {

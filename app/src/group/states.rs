@@ -1,6 +1,7 @@
 //! The state of one message in each group, as squares and in words.
 
 use leptos::prelude::*;
+use wiber_api::words::counted;
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
 use crate::{
     markup::{Markup, markup, shown},
     reactive::{each_name, memo},
-    words::counted,
 };
 
 /// With more groups than this, a message has one square for each state that occurs.

@@ -1,12 +1,10 @@
 //! Draws the axis, and the progress of a group, as HTML.
 
+use wiber_api::words::{compact, duration, grouped};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::scale::Scale;
-use crate::{
-    markup::{Markup, markup},
-    words::{compact, duration, grouped},
-};
+use crate::markup::{Markup, markup};
 
 /// Minimum distance between two labels of the axis, in percent.
 const TICK_GAP: f64 = 15.0;

@@ -1,6 +1,7 @@
 //! The lag of a group over time. The nodes keep no such history, so the page collects it while it is open.
 
 use leptos::prelude::*;
+use wiber_api::words::{duration, grouped};
 
 use super::{
     Group,
@@ -10,7 +11,6 @@ use super::{
 use crate::{
     markup::{Markup, markup},
     reactive::memo,
-    words::{duration, grouped},
 };
 
 /// Maximum number of samples, one a second. A new sample displaces the oldest one.

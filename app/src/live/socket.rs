@@ -8,16 +8,18 @@ use futures_util::{
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
-
-use super::{
-    Connection, Live, RATE_SAMPLES,
-    codec::{Decoder, PageFrame},
-    pace::IDLE_FRAME_MS,
+use wiber_api::{
+    live::{
+        codec::{Decoder, PageFrame},
+        pace::IDLE_FRAME_MS,
+    },
+    view::LiveFrame,
 };
+
+use super::{Connection, Live, RATE_SAMPLES};
 use crate::{
     reactive::memo,
     reconnect::{Backoff, socket_url},
-    view::LiveFrame,
 };
 
 /// If no frame arrives within this time, the connection counts as lost.

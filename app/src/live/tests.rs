@@ -1,13 +1,13 @@
 //! Tests how the live view applies frames and when it repaints.
 
 use leptos::prelude::*;
-use wiber_protocol::status::Role;
-
-use super::{Live, TraceMark};
-use crate::{
+use wiber_api::{
     fixture::{at_positions, cluster, live as live_node},
     view::{Change, ClusterEvent, NodeView},
 };
+use wiber_protocol::status::Role;
+
+use super::{Live, TraceMark};
 
 /// Returns a live view of a leader and a follower. The caller must keep the returned [`Owner`], because Leptos drops
 /// the view's signals together with it.

@@ -1,9 +1,11 @@
 //! Draws the way of a message: a lane for each node, and below it a bar for each step, on one time axis.
 
-use super::{
-    ink::{Ink, Point, TimeScale, lasting, ms, real},
-    story::{MessageSpan, MessageStep as Step, MessageWay},
+use wiber_api::{
+    message::{MessageSpan, MessageStep as Step, MessageWay},
+    words::{lasting, ms, real},
 };
+
+use super::ink::{Ink, Point, TimeScale};
 use crate::markup::{Markup, markup};
 
 /// The height of the clients' lane, in pixels from the top.

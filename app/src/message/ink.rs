@@ -1,9 +1,9 @@
 //! Writes the figures of a message and of an election as markup. Horizontal positions are percentages, so that a figure
 //! fits any width and its text keeps its size.
 
-use crate::markup::{Markup, markup};
+use wiber_api::words::real;
 
-use crate::words::{duration, millis};
+use crate::markup::{Markup, markup};
 
 /// A position: percent of the width, and pixels from the top.
 pub type Point = (f64, f64);
@@ -90,31 +90,5 @@ impl TimeScale {
             return 97.0;
         }
         self.left + (self.right - self.left) * real(at_us.max(0)) / real(self.end_us.max(1))
-    }
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "durations and counts are far below 2^52"
-)]
-pub fn real(number: impl TryInto<i64>) -> f64 {
-    number.try_into().unwrap_or(i64::MAX) as f64
-}
-
-/// Formats microseconds as milliseconds, without the unit.
-pub fn ms(us: i64) -> String {
-    if us <= 0 {
-        "0".to_owned()
-    } else {
-        millis(real(us) / 1e3)
-    }
-}
-
-/// Formats a duration: `1.48 ms`, `2.4 s`, `3 min 5 s`.
-pub fn lasting(us: i64) -> String {
-    match us {
-        ..1_000_000 => format!("{} ms", ms(us)),
-        1_000_000..60_000_000 => format!("{:.1} s", real(us) / 1e6),
-        _ => duration(us.unsigned_abs() / 1_000),
     }
 }

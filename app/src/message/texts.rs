@@ -1,10 +1,9 @@
 //! The headline and the sum of the page about one message.
 
-use super::{
-    ink::{lasting, ms},
-    story::{FollowedMessage, MessageSpan, MessageStep as Step, MessageWay},
+use wiber_api::{
+    message::{FollowedMessage, MessageSpan, MessageStep as Step, MessageWay},
+    words::{grouped, lasting, ms},
 };
-use crate::words::grouped;
 
 /// Returns the headline in three parts. The middle one is green.
 pub(super) fn headline(message: &FollowedMessage, way: &MessageWay) -> [String; 3] {

@@ -2,13 +2,15 @@
 
 use std::{fmt::Write as _, ops::RangeInclusive};
 
-use super::{ActivityReport, NodeActivity, SECONDS_KEPT, in_ms};
-use crate::{
-    markup::{Markup, markup},
-    ui::node_state::{Colour, NodeState},
+use wiber_api::{
+    activity::{ActivityReport, NodeActivity, SECONDS_KEPT},
+    node_state::{Colour, NodeState},
     view::NodeView,
     words::grouped,
 };
+
+use super::in_ms;
+use crate::markup::{Markup, markup};
 
 /// An idle node does not report in every second. A sparkline bridges this many seconds without a value.
 const BRIDGED_SECONDS: usize = 3;

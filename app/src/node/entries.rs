@@ -1,5 +1,6 @@
 //! Writes the rows of log entries and segments  as markup.
 
+use wiber_api::words::{bytes, counted, grouped, head_and_tail};
 use wiber_protocol::{
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, SegmentSummary, around},
     status::NodeStatus,
@@ -8,7 +9,6 @@ use wiber_protocol::{
 use crate::{
     markup::{Markup, markup},
     pages,
-    words::{bytes, counted, grouped, head_and_tail},
 };
 
 /// Returns the entries that a status lists. They are all that is known of a node that cannot be asked.

@@ -5,6 +5,7 @@ use leptos_router::{
     NavigateOptions,
     hooks::{use_navigate, use_query_map},
 };
+use wiber_api::words::{bytes, counted, duration, encoded};
 use wiber_protocol::log_page::{LogPage, PAGE_ENTRIES};
 
 use super::{
@@ -15,12 +16,11 @@ use super::{
 use crate::{
     pages,
     reactive::{derived, memo},
-    rest::{Refresh, encoded, load},
+    rest::{Refresh, load},
     ui::{
         glossary::{Word, explained},
         stale::held,
     },
-    words::{bytes, counted, duration},
 };
 
 /// Returns the selected index. Without one, the page follows the end of the log.

@@ -1,6 +1,10 @@
 //! A node's view of its peers, and its place among the members.
 
 use leptos::prelude::*;
+use wiber_api::{
+    view::{NodeView, round_trip_ms},
+    words::{NBSP, address, age, count_word, grouped, list, millis},
+};
 use wiber_protocol::status::{MemberList, NodeStatus, PeerStatus};
 
 use super::{Page, entries::position, remark, section, table};
@@ -9,8 +13,6 @@ use crate::{
     markup::{Markup, markup},
     reactive::memo,
     ui::glossary::Word,
-    view::{NodeView, round_trip_ms},
-    words::{NBSP, address, age, count_word, grouped, list, millis},
 };
 
 pub(super) fn peers(page: Page) -> AnyView {

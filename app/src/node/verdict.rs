@@ -1,17 +1,16 @@
 //! The headline of a node's page: its role, and the most serious thing that is wrong with it.
 
-use wiber_protocol::status::{self, NodeStatus, Outlook, Role};
-
-use super::{ActivityReport, in_ms};
-use crate::{
+use wiber_api::{
+    activity::ActivityReport,
     injected,
-    ui::{
-        headline::{Headline, coloured, plain},
-        node_state::{ClusterSummary, Colour, NodeState},
-    },
+    node_state::{ClusterSummary, Colour, NodeState},
     view::{NodeView, ProcessState, newest_members},
     words::{counted, duration, grouped, list, millis},
 };
+use wiber_protocol::status::{self, NodeStatus, Outlook, Role};
+
+use super::in_ms;
+use crate::ui::headline::{Headline, coloured, plain};
 
 /// A network is slow if every round trip takes this long, and [`SLOW_FACTOR`] times as long as between other nodes.
 const SLOW_ROUND_TRIP_MS: f64 = 20.0;
@@ -278,7 +277,7 @@ fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{gone, live, with_members};
+    use wiber_api::fixture::{gone, live, with_members};
 
     fn of_n2(change: impl FnOnce(&mut [NodeView])) -> String {
         let mut nodes = [

@@ -1,9 +1,12 @@
 //! One terminal: its state, its header and the element that holds its lines.
 
 use leptos::{html, prelude::*};
+use wiber_api::{
+    node_state::NodeState,
+    view::ProcessState,
+    words::{counted, grouped},
+};
 
-#[cfg(feature = "hydrate")]
-use super::draw::{copy, scrolled};
 use super::{
     Settings,
     lines::{Counts, Lines},
@@ -13,10 +16,10 @@ use crate::{
     pages,
     reactive::{derived, memo},
     reconnect::Link,
-    ui::node_state::NodeState,
-    view::ProcessState,
-    words::{counted, grouped},
 };
+
+#[cfg(feature = "hydrate")]
+use super::draw::{copy, scrolled};
 
 /// The state that the parts of one terminal share.
 #[derive(Clone, Copy)]

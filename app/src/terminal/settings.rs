@@ -5,11 +5,9 @@ use leptos_router::{
     NavigateOptions,
     hooks::{use_location, use_navigate},
 };
+use wiber_api::words::grouped;
 
-use crate::{
-    reactive::{derived, memo},
-    words::grouped,
-};
+use crate::reactive::{derived, memo};
 
 /// The numbers of lines that a terminal can keep.
 const LENGTHS: [usize; 3] = [200, DEFAULT_LENGTH, 10_000];

@@ -5,12 +5,10 @@ use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 use serde::Deserialize;
+use wiber_api::words::encoded;
 
 use super::screen::Screen;
-use crate::{
-    reconnect::{Backoff, Link, socket_url},
-    rest::encoded,
-};
+use crate::reconnect::{Backoff, Link, socket_url};
 
 /// A frame from the gateway. The event `lines` has `lines`, and the others have a `detail`.
 #[derive(Deserialize)]

@@ -5,9 +5,8 @@
 
 use std::{collections::VecDeque, fmt::Write};
 
+use wiber_api::{view::NodeView, words::grouped};
 use wiber_protocol::status::ClockPeer;
-
-use crate::{view::NodeView, words::grouped};
 
 /// Maximum number of estimates that the page keeps for each pair of nodes. Beyond that, the oldest estimate is dropped.
 pub const SAMPLES: usize = 60;
@@ -160,7 +159,7 @@ pub fn dots(samples: &VecDeque<Sample>, inside: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{clocks_agree, unsynchronised};
+    use wiber_api::fixture::{clocks_agree, unsynchronised};
 
     fn answered(nodes: &mut [NodeView], answered: u64) {
         for node in nodes {

@@ -3,13 +3,13 @@
 //! shaded part is the error bound.
 
 use leptos::prelude::*;
+use wiber_api::words::grouped;
 
 use super::bound_check::{BoundChecks, Pair, STRIP_REACH, dots, strip_x};
 use crate::{
     live::use_live,
     reactive::{derived, each_name, memo},
     ui::percent,
-    words::grouped,
 };
 
 #[component]

@@ -1,12 +1,11 @@
 //! Formats the cells of the table of measured offsets. Each cell shows one node's measurement of another node's clock.
 //! Pure.
 
-use wiber_protocol::status::{ClockPeer, ProbeState};
-
-use crate::{
-    ui::node_state::Colour,
+use wiber_api::{
+    node_state::Colour,
     words::{NBSP, age, grouped, millis, offset_and_bound, offset_parts, signed},
 };
+use wiber_protocol::status::{ClockPeer, ProbeState};
 
 /// One node's measurement of another node's clock, as text. An unknown offset is a dash. Other unknown
 /// values are empty strings.
@@ -124,7 +123,7 @@ pub fn phi(suspicion: Option<f64>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{one_outvoted, unsynchronised};
+    use wiber_api::fixture::{one_outvoted, unsynchronised};
 
     fn plain(text: &str) -> String {
         text.replace(NBSP, " ")

@@ -3,11 +3,10 @@
 //! A synchronised node reports its own offset. All other offsets come from one node, the *reference node*, because the
 //! reports of several nodes could contradict each other.
 
+use wiber_api::{injected::clock_fault as injected, node_state::NodeState, view::NodeView};
 use wiber_protocol::status::{
     ClockPeer, ClockState, ClockStatus, Falseticker, OffsetRange, ProbeState, Role, Standing,
 };
-
-use crate::{ui::node_state::NodeState, view::NodeView};
 
 /// The clock that all other clocks are compared with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -274,15 +273,6 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
     }
 }
 
-/// Returns the clock fault that is injected into the node; `None` if there is none or if all its values are zero.
-pub fn injected(clock: &ClockStatus) -> Option<wiber_protocol::status::InjectedFault> {
-    clock.injected.filter(|fault| {
-        [fault.skew_ms, fault.drift_ppm, fault.offset_ms]
-            .iter()
-            .any(|part| *part != 0.0)
-    })
-}
-
 /// Returns the word that the page shows for a node's clock, or for the node itself if it is offline.
 pub fn state_word(node: &NodeView, agreement: Agreement) -> &'static str {
     match agreement {
@@ -294,7 +284,7 @@ pub fn state_word(node: &NodeView, agreement: Agreement) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{blank, clocks_agree, gone, live, one_outvoted, unsynchronised};
+    use wiber_api::fixture::{blank, clocks_agree, gone, live, one_outvoted, unsynchronised};
 
     #[test]
     fn synchronised_nodes_report_their_own_offsets() {

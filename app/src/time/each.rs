@@ -2,15 +2,18 @@
 //! shows the drift, the steps and the injected faults of the machine's clock.
 
 use leptos::prelude::*;
+use wiber_api::{
+    injected::clock_fault as injected,
+    view::NodeView,
+    words::{NBSP, ahead_or_behind, counted, grouped, within},
+};
 use wiber_protocol::status::InjectedFault;
 
-use super::{TimeFacts, cells::drift_words, clocks::injected};
+use super::{TimeFacts, cells::drift_words};
 use crate::{
     live::{Live, use_live},
     reactive::{derived, each_name, memo},
     ui::glossary::{Word, explained},
-    view::NodeView,
-    words::{NBSP, ahead_or_behind, counted, grouped, within},
 };
 
 /// The texts in the table row of one node.
@@ -173,7 +176,7 @@ fn EachRow(#[prop(into)] id: String, facts: TimeFacts) -> impl IntoView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
+    use wiber_api::{
         fixture::{blank, one_outvoted},
         words::time_of_day,
     };

@@ -3,15 +3,15 @@
 //! also works without wasm.
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
+use wiber_api::{injected::clock_fault as injected, view::NodeView};
 
-use super::{TimeFacts, clocks::injected, each::describe_fault};
+use super::{TimeFacts, each::describe_fault};
 use crate::{
     api::{InjectClockFault, clock_fault, error_of_form},
     live::use_live,
     prefix::prefixed,
     reactive::{call, derived, each_name, memo},
     ui::ErrorNote,
-    view::NodeView,
 };
 
 /// Returns true if the node accepts clock faults.
@@ -161,7 +161,7 @@ mod tests {
     use wiber_protocol::status::{MAX_DRIFT_PPM, MAX_SKEW_MS};
 
     use super::*;
-    use crate::fixture::clocks_agree;
+    use wiber_api::fixture::clocks_agree;
 
     #[test]
     fn the_form_has_the_same_limits_as_the_nodes() {

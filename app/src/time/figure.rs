@@ -4,6 +4,11 @@
 //! All positions are percentages, because the server does not know the width of the figure.
 
 use leptos::prelude::*;
+use wiber_api::{
+    node_state::NodeState,
+    view::NodeView,
+    words::{NBSP, age, apart, offset_and_bound, signed},
+};
 
 use super::{
     TimeFacts,
@@ -17,11 +22,8 @@ use crate::{
     reactive::{derived, each_name, memo},
     ui::{
         glossary::{Word, explained},
-        node_state::NodeState,
         percent,
     },
-    view::NodeView,
-    words::{NBSP, age, apart, offset_and_bound, signed},
 };
 
 /// The texts and positions in one node's row of the figure.
@@ -303,10 +305,8 @@ fn edge_class(row: &Row) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        fixture::{clocks_agree, one_outvoted, unsynchronised},
-        time::extents,
-    };
+    use crate::time::extents;
+    use wiber_api::fixture::{clocks_agree, one_outvoted, unsynchronised};
 
     fn drawn(nodes: &[NodeView], place: usize) -> Row {
         let clocks = Clocks::of(nodes);
@@ -330,7 +330,7 @@ mod tests {
     fn a_failed_node_shows_the_age_of_its_last_status() {
         let mut nodes = clocks_agree();
         nodes[2].live = false;
-        nodes[2].process = crate::view::ProcessState::Exited {
+        nodes[2].process = wiber_api::view::ProcessState::Exited {
             how: "killed (SIGKILL)".into(),
             at_ms: 0,
             expected: false,

@@ -1,15 +1,15 @@
 //! The headline of the Time page. It says whether the clocks agree, and what this means for programs that use cluster
 //! time.
 
-use super::clocks::{Agreement, Clocks, OffsetOrigin, injected};
-use crate::{
-    ui::{
-        headline::{Headline, Piece, coloured, no_status, plain, unknown},
-        node_state::{ClusterSummary, Colour},
-    },
+use wiber_api::{
+    injected::clock_fault as injected,
+    node_state::{ClusterSummary, Colour},
     view::NodeView,
     words::{NBSP, ahead_of_or_behind, count_word, count_word_capital, list, within},
 };
+
+use super::clocks::{Agreement, Clocks, OffsetOrigin};
+use crate::ui::headline::{Headline, Piece, coloured, no_status, plain, unknown};
 
 pub fn headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let summary = ClusterSummary::of_nodes(nodes);
@@ -222,7 +222,7 @@ fn with_full_stop(sentence: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{blank, clocks_agree, gone, one_outvoted, unsynchronised};
+    use wiber_api::fixture::{blank, clocks_agree, gone, one_outvoted, unsynchronised};
 
     fn texts(nodes: &[NodeView]) -> (String, String) {
         let headline = headline(nodes, &Clocks::of(nodes));
@@ -286,7 +286,7 @@ mod tests {
             "Three clocks, and none of their nodes runs"
         );
         let mut unresponsive = gone("n1", true);
-        unresponsive.process = crate::view::ProcessState::Running {
+        unresponsive.process = wiber_api::view::ProcessState::Running {
             pid: 41_000,
             by_gateway: true,
         };

@@ -2,10 +2,10 @@
 //! without colour.
 
 use leptos::prelude::*;
+use wiber_api::node_state::Colour;
 use wiber_protocol::status::ProbeState;
 
 use super::clocks::Agreement;
-use crate::ui::node_state::Colour;
 
 const DISC: &str = "M6 1.6a4.4 4.4 0 1 0 .01 0Z";
 const WARNING: &str = "M6 .6 11.4 11H.6ZM6 4.4v3.2M6 8.9v.6";

@@ -1,6 +1,7 @@
 //! The table of measured clock offsets. It has one row for each measuring node and one column for each measured clock.
 
 use leptos::prelude::*;
+use wiber_api::{view::NodeView, words::duration};
 
 use super::{
     TimeFacts,
@@ -11,8 +12,6 @@ use crate::{
     live::use_live,
     reactive::{derived, each_name, memo},
     ui::glossary::{Word, explained},
-    view::NodeView,
-    words::duration,
 };
 
 #[component]
@@ -137,7 +136,7 @@ fn MatrixCell(by: String, of: String, node: Memo<NodeView>, facts: TimeFacts) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{blank, clocks_agree, gone};
+    use wiber_api::fixture::{blank, clocks_agree, gone};
 
     #[test]
     fn a_row_shows_its_age() {

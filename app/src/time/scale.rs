@@ -1,7 +1,7 @@
 //! The scale of the clock figure, which shows each clock's offset to the left or right of zero. The scale fits the
 //! clocks that agree. A clock that is far off is drawn at the edge, with an arrow and its offset.
 
-use crate::words::NBSP;
+use wiber_api::words::NBSP;
 
 /// To show clocks that disagree, the scale becomes at most this many times wider. Clocks that are farther off are drawn
 /// at the edge.

@@ -1,11 +1,12 @@
 //! The user's choices for the timeline, and their form in the URL. Invalid parameters get their defaults. Pure.
 
+use wiber_api::words::encoded;
+
 use super::{
     filter::{Filter, Layer},
     scale::Axis,
     trace::EventId,
 };
-use crate::rest::encoded;
 
 /// The zoom levels, in percent.
 pub const ZOOMS: [i64; 5] = [25, 50, 100, 200, 400];

@@ -1,6 +1,7 @@
 //! The texts about single events: a line about the event at the pointer, and all details of the selected event.
 
 use leptos::prelude::*;
+use wiber_api::words::grouped;
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use super::{
@@ -15,7 +16,6 @@ use crate::{
     pages,
     reactive::{derived, memo},
     ui::glossary::{Word, explained},
-    words::grouped,
 };
 
 const HINT: &str = "Point at an event to read it; select it to see its causes and effects. Drag to move. In the diagram, ← and → step through the events.";

@@ -9,6 +9,7 @@ mod messages;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
+use wiber_api::sort::sort_by_key;
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
@@ -25,7 +26,6 @@ use super::{
     trace::{EventId, Relation, Trace},
     window, writing,
 };
-use crate::sort::sort_by_key;
 
 /// The margin to the left of the first event, in pixels.
 const LEFT_PX: i64 = 14;

@@ -1,8 +1,7 @@
 //! Decides which events the diagram shows, by their kind, their node and their topic. Pure.
 
+use wiber_api::{sort::sort_by_key, view::is_beat};
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
-
-use crate::{sort::sort_by_key, view::is_beat};
 
 /// Maximum number of hidden nodes in a URL. Further names are ignored.
 const HIDDEN_NODES: usize = 32;

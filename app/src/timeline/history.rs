@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use serde::Deserialize;
+use wiber_api::{election::ElectionResult, sort::sort_by_key, view::ClusterEvent};
 use wiber_protocol::event::TraceEvent;
 
 use super::{address::Address, filter::Filter};
-use crate::{election::story::ElectionResult, sort::sort_by_key, view::ClusterEvent};
 
 /// How far the gateway's trace reaches back, in milliseconds.
 pub const HISTORY_MS: i64 = 600_000;
@@ -28,7 +28,7 @@ pub fn request(address: &Address) -> String {
             if value.is_empty() {
                 value
             } else {
-                format!("&{name}={}", crate::rest::encoded(&value))
+                format!("&{name}={}", wiber_api::words::encoded(&value))
             }
         });
         format!(

@@ -1,6 +1,7 @@
 //! The sentences around the diagram: what it shows, what it lacks, and how to read it.
 
 use leptos::prelude::*;
+use wiber_api::words::{counted, grouped, list};
 
 use super::{
     address::{Address, Moment},
@@ -15,7 +16,6 @@ use super::{
 use crate::{
     live::Connection,
     ui::glossary::{Word, explained},
-    words::{counted, grouped, list},
 };
 
 /// On the raw axis, a clock is named if it differs from cluster time by this many microseconds.

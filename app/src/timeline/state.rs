@@ -3,6 +3,7 @@
 //! A live timeline draws the live view's trace. A pause copies that trace. Any other moment comes from the gateway.
 
 use leptos::prelude::*;
+use wiber_api::view::NodeView;
 use wiber_protocol::event::TraceEvent;
 
 use super::{
@@ -19,7 +20,6 @@ use crate::{
     live::{Live, use_live},
     reactive::memo,
     rest::{Loaded, Refresh, load},
-    view::NodeView,
 };
 
 /// The width of the diagram that the server renders. It fills a window of 1,440 pixels.

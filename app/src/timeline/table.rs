@@ -1,9 +1,9 @@
 //! A table of the messages in the diagram, for screen readers and for users who want exact numbers.
 
 use leptos::{html, prelude::*};
+use wiber_api::words::{counted, grouped};
 
 use super::{figure::DrawnArrow, state::State};
-use crate::words::{counted, grouped};
 
 #[component]
 pub fn Table(state: State) -> impl IntoView {

@@ -1,11 +1,10 @@
 //! Describes events and messages in words. Pure functions.
 
+use wiber_api::words::{NBSP, age, counted, grouped, millis};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent},
     status::Role,
 };
-
-use crate::words::{NBSP, age, counted, grouped, millis};
 
 /// Returns the label for the arrow of an RPC message. `detail` is the detail text of its send or receive.
 pub fn arrow_word(rpc: &RpcMessage, detail: Option<&str>) -> &'static str {

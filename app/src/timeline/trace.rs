@@ -13,9 +13,8 @@ use std::{
     str::FromStr,
 };
 
+use wiber_api::sort::sort_by_key;
 use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
-
-use crate::sort::sort_by_key;
 
 /// Identifies an event in the whole cluster. `epoch` identifies one run of the node, and `seq` counts the events of
 /// this run.

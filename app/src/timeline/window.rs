@@ -5,13 +5,13 @@
 
 use std::{collections::VecDeque, ops::Range};
 
+use wiber_api::{sort::sort_by_key, view::is_beat};
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     address::{Address, Moment},
     scale::{Axis, Scale},
 };
-use crate::{sort::sort_by_key, view::is_beat};
 
 /// Maximum number of events in the diagram, at any width and zoom.
 const EVENTS_DRAWN: usize = 512;

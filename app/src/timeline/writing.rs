@@ -1,5 +1,6 @@
 //! Places the texts in the diagram: labels on the arrows, notes beside the lanes, and numbers below the axis. Pure.
 
+use wiber_api::{sort::sort_by_key, words::grouped};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
@@ -11,7 +12,6 @@ use super::{
     scale::{Axis, Places},
     tell::{role_in, short_lamport, with_node_names},
 };
-use crate::{sort::sort_by_key, words::grouped};
 
 /// The average width of a character in the serif italic font at 13 px, in pixels.
 const WORD_PX: f64 = 6.2;

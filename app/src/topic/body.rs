@@ -6,17 +6,14 @@
 use std::fmt::Write as _;
 
 use serde::de::IgnoredAny;
-use wiber_protocol::{line::RecordLine, text::controls_terminal};
+use wiber_api::preview::hex_bytes;
+use wiber_protocol::text::controls_terminal;
 
 use crate::markup::{Markup, markup};
 
 /// Deeper levels of JSON are not indented further, which bounds the size of the output.
 const MAX_INDENT: usize = 16;
 const HEX_LINE_BYTES: usize = 16;
-
-pub(super) fn is_binary(record: &RecordLine) -> bool {
-    record.data.is_some() || record.text.bytes().any(|byte| matches!(byte, 0..=6 | 14..=26))
-}
 
 pub(super) fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
@@ -111,16 +108,6 @@ pub(super) fn fields(preview: &str) -> Option<Markup> {
         depth -= i32::from(matches!(token, "}" | "]"));
     }
     Some(html)
-}
-
-/// Formats bytes in hexadecimal, in groups of two: `8950 4e47`.
-pub(super) fn hex_bytes(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for (at, byte) in bytes.iter().enumerate() {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{}{byte:02x}", if at > 0 && at % 2 == 0 { " " } else { "" });
-    }
-    text
 }
 
 pub(super) fn hex_dump(bytes: &[u8]) -> Markup {

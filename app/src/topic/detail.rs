@@ -5,10 +5,14 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use leptos::{html::Section, prelude::*, task::spawn_local};
 use serde::Deserialize;
+use wiber_api::{
+    preview::{hex_bytes, is_binary},
+    words::{bytes, grouped},
+};
 use wiber_protocol::line::RecordDetails;
 
 use super::{
-    body::{hex_bytes, hex_dump, indented, is_binary, is_json, visible},
+    body::{hex_dump, indented, is_json, visible},
     browser,
     controls::{button, link, note, only_if, text},
     facts::facts,
@@ -23,7 +27,6 @@ use crate::{
     reactive::memo,
     rest::{Refresh, load},
     ui::glossary::{Word, explained},
-    words::{bytes, grouped},
 };
 
 /// Of a larger body, only this many bytes are shown until the user asks for all.

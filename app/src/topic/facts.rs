@@ -1,19 +1,21 @@
 //! What the cluster knows of a message besides its body.
 
 use leptos::prelude::*;
+use wiber_api::{
+    preview::header_lines,
+    words::{grouped, time_of_day, within},
+};
 use wiber_protocol::line::RecordDetails;
 
 use super::{
     controls::{fact, text},
     manage::exact_span,
     place::Place,
-    preview::header_lines,
     state::Topic,
 };
 use crate::{
     group, pages,
     ui::glossary::{Word, explained},
-    words::{grouped, time_of_day, within},
 };
 
 pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {

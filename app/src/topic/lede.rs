@@ -4,8 +4,12 @@ use std::collections::VecDeque;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
-use wiber_protocol::line::TopicDetails;
-use wiber_protocol::status::Outlook;
+use wiber_api::{
+    node_state::ClusterSummary,
+    role::UserRole,
+    words::{bytes, counted, grouped, per_second},
+};
+use wiber_protocol::{line::TopicDetails, status::Outlook};
 
 use super::{
     controls::{button, is_empty, only_if, text},
@@ -17,9 +21,8 @@ use crate::{
     group,
     live::{Connection, RATE_SAMPLES},
     prefix::prefixed,
-    role::{UserRole, may},
-    ui::{headline::separator, node_state::ClusterSummary, title_text},
-    words::{bytes, counted, grouped, per_second},
+    role::may,
+    ui::{headline::separator, title_text},
 };
 
 pub(super) fn lede(topic: Topic) -> AnyView {

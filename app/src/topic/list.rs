@@ -12,8 +12,11 @@ use leptos::{
     ev::{KeyboardEvent, MouseEvent},
     prelude::*,
 };
+use wiber_api::{
+    preview::Needle,
+    words::{counted, grouped},
+};
 
-pub(super) use self::feed::Feed;
 use self::{
     feed::Tail,
     request::{Request, opens_at_top},
@@ -22,12 +25,10 @@ use self::{
 use super::{
     controls::{is_empty, note, only_if, text},
     place::Start,
-    preview::Needle,
 };
-use crate::{
-    reactive::{derived, memo},
-    words::{counted, grouped},
-};
+use crate::reactive::{derived, memo};
+
+pub(super) use self::feed::Feed;
 
 /// The column of keys is at most this many characters wide.
 const MAX_KEY_CHARS: usize = 16;

@@ -5,21 +5,25 @@ mod plan;
 mod values;
 
 use leptos::prelude::*;
+use wiber_api::{
+    role::UserRole,
+    words::{counted, grouped, list},
+};
 use wiber_protocol::topic_op::{Discard, TopicSettings};
 
 use self::values::exact_size;
-pub(super) use self::{
-    confirm::dialog,
-    values::{exact_span, parse_span},
-};
 use super::{
     controls::{button, fact, is_empty, note, only_if, text},
     state::Topic,
 };
 use crate::{
     reactive::{derived, memo},
-    role::{UserRole, may},
-    words::{counted, grouped, list},
+    role::may,
+};
+
+pub(super) use self::{
+    confirm::dialog,
+    values::{exact_span, parse_span},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

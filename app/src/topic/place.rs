@@ -1,9 +1,9 @@
 //! What the page of a topic shows, as written in the query of its URL.
 
+use wiber_api::words::encoded;
 use wiber_protocol::line::parse_seconds;
 
 use super::calendar::Zone;
-use crate::rest::encoded;
 
 /// Where the list opens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

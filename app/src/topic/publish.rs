@@ -9,18 +9,17 @@ use leptos::{
     prelude::*,
     task::spawn_local,
 };
+use wiber_api::words::{bytes, counted, list};
 
-pub(super) use self::composer::Composer;
 use self::composer::Phase;
 use super::{
     browser,
     controls::{button, checkbox, field, is_empty, link, note, only_if, text},
     place::Place,
 };
-use crate::{
-    reactive::derived,
-    words::{bytes, counted, list},
-};
+use crate::reactive::derived;
+
+pub(super) use self::composer::Composer;
 
 /// The box grows with its text up to this many lines, and then scrolls.
 const MAX_SHOWN_LINES: usize = 8;

@@ -7,6 +7,7 @@ use leptos_router::{
     location::Url,
 };
 use serde::Deserialize;
+use wiber_api::words::encoded;
 use wiber_protocol::line::TopicDetails;
 
 use super::{calendar::Zone, manage::Change, place::Place};
@@ -15,7 +16,7 @@ use crate::{
     live::{Live, use_live},
     pages,
     reactive::memo,
-    rest::{Loaded, Refresh, encoded, listing_of, load},
+    rest::{Loaded, Refresh, listing_of, load},
 };
 
 #[derive(Deserialize)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leptos::{ev::SubmitEvent, prelude::*};
 use leptos_router::{NavigateOptions, hooks::use_navigate};
 use serde::de::IgnoredAny;
+use wiber_api::{role::UserRole, words::encoded};
 use wiber_protocol::overview::TopicOrder;
 
 use super::{List, href, texts};
@@ -13,8 +14,8 @@ use crate::{
     pages,
     prefix::prefixed,
     reactive::memo,
-    rest::{self, Body, encoded},
-    role::{UserRole, may},
+    rest::{self, Body},
+    role::may,
 };
 
 /// The filter is applied after this pause in typing, because each search takes a node's time.

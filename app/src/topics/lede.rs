@@ -1,6 +1,7 @@
 //! The headline of the list of topics: totals, the worst trouble, and the cluster's limit.
 
 use leptos::prelude::*;
+use wiber_api::words::{counted, grouped};
 
 use super::{List, texts};
 use crate::{
@@ -8,7 +9,6 @@ use crate::{
     pages,
     reactive::{each_name, memo},
     ui::headline::separator,
-    words::{counted, grouped},
 };
 
 pub(super) fn lede(list: List) -> AnyView {

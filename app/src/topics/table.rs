@@ -1,6 +1,7 @@
 //! The table of topics, with the names of the families in its margin.
 
 use leptos::prelude::*;
+use wiber_api::words::{bytes, counted, grouped};
 use wiber_protocol::overview::{TopicFamily, TopicOrder, TopicRow};
 
 use super::{List, href, texts};
@@ -9,7 +10,6 @@ use crate::{
     pages,
     reactive::{each_name, memo},
     ui::glossary::{Word, explained},
-    words::{bytes, counted, grouped},
 };
 
 pub(super) fn table(list: List) -> AnyView {

@@ -1,5 +1,6 @@
 //! The words and the small drawings of the list of topics.
 
+use wiber_api::words::{bytes, compact, counted, duration, grouped, per_second};
 use wiber_protocol::{
     group_report::{Health, nats_consumer},
     line::check_topic,
@@ -14,7 +15,6 @@ use crate::{
         scale::position,
     },
     markup::{Markup, markup},
-    words::{bytes, compact, counted, duration, grouped, per_second},
 };
 
 /// The lag at the left end of the scale. Larger lags are drawn there too.

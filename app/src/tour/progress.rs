@@ -1,13 +1,14 @@
 //! Follows the cluster and the conversation, and remembers the results of the scenes.
 
 use leptos::prelude::*;
+use wiber_api::node_state::ClusterSummary;
 
 use super::scenes::{Scene, Seen, Step};
 use crate::{
     conversation::OpenConversation,
     live::{Live, use_live},
     reactive::memo,
-    ui::{node_state::ClusterSummary, stale::Cause},
+    ui::stale::Cause,
 };
 
 #[derive(Clone, Copy)]

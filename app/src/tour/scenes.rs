@@ -2,10 +2,9 @@
 //!
 //! A scene can be opened by its URL in any state of the cluster, so each scene first asks for what it needs.
 
-use crate::{
-    ui::{glossary::Word, node_state::ClusterSummary},
-    words::grouped,
-};
+use wiber_api::{node_state::ClusterSummary, words::grouped};
+
+use crate::ui::glossary::Word;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scene {
@@ -186,7 +185,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::{
+    use wiber_api::{
         fixture::{blank, cut, gone, live},
         view::NodeView,
     };

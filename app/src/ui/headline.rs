@@ -1,9 +1,13 @@
 //! The headline at the top of a page. It consists of short coloured clauses and an explanation below them.
 
 use leptos::prelude::*;
+use wiber_api::{
+    node_state::{Colour, NodeState, in_state},
+    view::NodeView,
+    words::list,
+};
 
-use super::node_state::{Colour, NodeState, in_state};
-use crate::{reactive::memo, view::NodeView, words::list};
+use crate::reactive::memo;
 
 /// A part of a clause that is drawn in one colour.
 #[derive(Clone, Debug, PartialEq, Eq)]

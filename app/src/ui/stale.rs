@@ -2,11 +2,11 @@
 //! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`).
 
 use leptos::prelude::*;
+use wiber_api::words::duration;
 
 use crate::{
     live::{Connection, Live, use_live},
     reactive::{derived, memo},
-    words::duration,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,14 @@ use wasm_bindgen_cli_support::Bindgen;
 use wasm_split_cli_support::{Options, transform};
 
 /// The files and folders of the workspace that the wasm module is built from.
-pub(crate) const SOURCES: [&str; 5] = ["app", "frontend", "node/protocol", "Cargo.toml", "Cargo.lock"];
+pub(crate) const SOURCES: [&str; 6] = [
+    "app",
+    "frontend",
+    "node/protocol",
+    "server/api",
+    "Cargo.toml",
+    "Cargo.lock",
+];
 
 const TARGET: &str = "wasm32-unknown-unknown";
 const PROFILE: &str = "wasm-release";

@@ -9,8 +9,8 @@
 //! Several nodes may report the same outvoted clock. Only the first report creates an event. The clock agrees again
 //! when no node reports it any more.
 
-use wiber_app::{
-    time::clocks::injected,
+use wiber_api::{
+    injected::clock_fault as injected,
     words::{ahead_of_or_behind, ahead_or_behind, grouped, within},
 };
 use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};

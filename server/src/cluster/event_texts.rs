@@ -10,8 +10,8 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use wiber_app::{
-    ui::node_state::NodeState,
+use wiber_api::{
+    node_state::NodeState,
     view::{NodeView, newest_members},
     words::{age, list},
 };

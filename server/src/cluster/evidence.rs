@@ -1,7 +1,7 @@
 //! Passes the nodes' unchanged reports to the invariant checks and to the history of their activity, and adds the
 //! findings to the view.
 
-use wiber_app::{invariants::InvariantsReport, node::ActivityReport};
+use wiber_api::{activity::ActivityReport, invariants::InvariantsReport};
 use wiber_protocol::{event::TraceBatch, status::NodeStatus};
 
 use super::{Cluster, now_ms};

@@ -1,6 +1,6 @@
 //! Writes a cluster event for each injected and each healed fault of a link or a disk.
 
-use wiber_app::injected::describe;
+use wiber_api::injected::describe;
 use wiber_protocol::status::{Fault, NodeStatus};
 
 use super::event_texts::EventText;

@@ -15,7 +15,7 @@ mod tests;
 use std::collections::{BTreeSet, VecDeque};
 
 use tokio::time::Instant;
-use wiber_app::view::{Change, ClusterEvent, ClusterView, NodeView, ProcessState, TRACE_EVENTS};
+use wiber_api::view::{Change, ClusterEvent, ClusterView, NodeView, ProcessState, TRACE_EVENTS};
 use wiber_protocol::{
     config::NodeSpec,
     event::{TraceBatch, TraceEvent},
@@ -23,14 +23,15 @@ use wiber_protocol::{
     status::{NodeStatus, Role, Standing},
 };
 
-pub(super) use self::liveness::SILENCE_TICK;
-pub(crate) use self::members::Topology;
 use self::{causal_order::CausalOrder, liveness::Hearing, moment::Reports};
 use super::{
     event_texts::EventText,
     pace::{self, FRAME_INTERVAL, HEARTBEAT_INTERVAL, STATUS_INTERVAL, Throttle, Urgency},
     rate::Rate,
 };
+
+pub(super) use self::liveness::SILENCE_TICK;
+pub(crate) use self::members::Topology;
 
 /// The newest state of one node. The browsers may not have all of it yet.
 #[derive(Debug)]

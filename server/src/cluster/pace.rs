@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wiber_app::{live::pace::clocks_stand_alike, view::HEARTBEAT_MS};
+use wiber_api::{live::pace::clocks_stand_alike, view::HEARTBEAT_MS};
 use wiber_protocol::{
     event::{RpcKind, TraceEvent},
     status::{NodeStatus, PeerStatus},

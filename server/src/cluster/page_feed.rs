@@ -14,7 +14,7 @@
 use std::{mem::take, time::Duration};
 
 use tokio::time::Instant;
-use wiber_app::{
+use wiber_api::{
     live::{
         codec::PageFrame,
         pace::{IDLE_FRAME_MS, node_state_changed},

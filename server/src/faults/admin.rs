@@ -7,7 +7,7 @@ use serde::{
     Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use wiber_app::service::ServiceError;
+use wiber_api::service::ServiceError;
 use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,

@@ -9,8 +9,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wiber_app::{
-    faults::api::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC, TimedPublish},
+use wiber_api::{
+    faults::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC, TimedPublish},
     injected,
     service::ServiceError,
 };

@@ -22,9 +22,8 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
-pub(super) use self::restricted::provide_service;
 use self::{
     credentials::Cookie,
     login::Login,
@@ -35,6 +34,8 @@ use crate::{
     reach::{Grant, Keyring, PublicUrl, ReachOptions},
     request::ApiError,
 };
+
+pub(super) use self::restricted::provide_service;
 
 const INVALID_TOKEN: &str = "This token is not valid. It may be incomplete, or it was replaced.";
 

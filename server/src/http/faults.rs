@@ -1,8 +1,8 @@
 //! The routes that inject and heal faults.
 
 use axum::{Json, extract::State};
-use wiber_app::{
-    faults::api::{FaultsReport, HealReport, MAX_FAULTS, MAX_SECONDS, MAX_TEXT_CHARS, Playback, Scenario},
+use wiber_api::{
+    faults::{FaultsReport, HealReport, MAX_FAULTS, MAX_SECONDS, MAX_TEXT_CHARS, Playback, Scenario},
     injected,
 };
 use wiber_protocol::status::{Fault, FaultKind};

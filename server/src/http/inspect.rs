@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
-use wiber_app::{invariants::InvariantsReport, node::ActivityReport, service::ServiceError};
+use wiber_api::{activity::ActivityReport, invariants::InvariantsReport, service::ServiceError};
 use wiber_net::admin;
 use wiber_protocol::log_page::LogPage;
 

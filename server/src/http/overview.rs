@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, http::StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::{sync::Semaphore, time::Instant};
-use wiber_app::{rest::encoded, service::ServiceError};
+use wiber_api::{service::ServiceError, words::encoded};
 use wiber_net::admin;
 use wiber_protocol::{
     group_report::DeadLetter,

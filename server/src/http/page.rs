@@ -20,7 +20,8 @@ use leptos::{
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
-use wiber_app::{App, foot::GatewayCommit, rest::Answers, service::ClusterService, shell};
+use wiber_api::service::ClusterService;
+use wiber_app::{App, foot::GatewayCommit, rest::Answers, shell};
 
 use super::{
     access::provide_service, headers::page_policy, prefix::provide_prefix, rest::no_such_path, site,

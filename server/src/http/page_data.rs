@@ -17,10 +17,8 @@ use futures_util::future::join_all;
 use leptos::prelude::GetValue as _;
 use tokio::time::{Instant, timeout_at};
 use tower::ServiceExt as _;
-use wiber_app::{
-    rest::{Answer, Answers},
-    role::UserRole,
-};
+use wiber_api::role::UserRole;
+use wiber_app::rest::{Answer, Answers};
 
 use crate::request::ApiError;
 

@@ -8,7 +8,7 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_app::{
+use wiber_api::{
     service::{
         ActionReport, Consistency, HistoryPage, MessageView, NodeAction, PublishReport, PublishRequest,
         StartReport,
@@ -197,7 +197,7 @@ const DEFAULT_COUNT: u64 = 50;
 /// older route ignores them.
 #[derive(JsonSchema)]
 struct HistoryQuery<const STRICT: bool> {
-    /// How many of the conversation's newest records to return, at most [`wiber_app::api::HISTORY_LIMIT`].
+    /// How many of the conversation's newest records to return, at most [`wiber_api::service::HISTORY_LIMIT`].
     count: u64,
 }
 

@@ -11,7 +11,7 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::timeout;
-use wiber_app::topic::preview::{Needle, SearchPage};
+use wiber_api::preview::{Needle, SearchPage};
 use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom, ReadPage};
 use wiber_protocol::line::check_key;
 

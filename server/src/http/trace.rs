@@ -4,11 +4,11 @@ mod message;
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
-use wiber_app::{
-    election::story::ElectionTrace,
-    timeline::{filter::Filter, history},
-    ui::node_state::{NodeState, in_state},
+use wiber_api::{
+    election::ElectionTrace,
+    node_state::{NodeState, in_state},
 };
+use wiber_app::timeline::{filter::Filter, history};
 
 use crate::{
     openapi::{Route, Routes, Section},

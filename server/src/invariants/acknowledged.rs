@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use wiber_app::words::{grouped, list};
+use wiber_api::words::{grouped, list};
 use wiber_protocol::{
     ids::RaftId,
     status::{NodeStatus, Role},

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use wiber_app::words::grouped;
+use wiber_api::words::grouped;
 use wiber_protocol::status::{EntryMark, NodeStatus};
 
 use super::{Outcome, has_entry, violation};

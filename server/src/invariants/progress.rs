@@ -1,7 +1,7 @@
 //! Commit never back, and gapless offsets. `before` and `now` are consecutive reports of one process: a restarted node
 //! may know an older commit index, because it stores the index without a flush.
 
-use wiber_app::{
+use wiber_api::{
     invariants::Violation,
     words::{counted, grouped},
 };

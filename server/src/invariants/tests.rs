@@ -1,6 +1,6 @@
 //! Each light turns red on a contradiction, and on nothing that a correct cluster can report.
 
-use wiber_app::invariants::Invariant::{CommitNeverBack, EqualLogs, GaplessOffsets, OnMajority, OneLeader};
+use wiber_api::invariants::Invariant::{CommitNeverBack, EqualLogs, GaplessOffsets, OnMajority, OneLeader};
 use wiber_protocol::{
     ids::RaftId,
     status::{Audit, EntryMark, MemberStatus, PeerStatus, TopicStatus},

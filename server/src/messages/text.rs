@@ -1,6 +1,6 @@
 //! Converts between the messages of a conversation and the records of its topic.
 
-use wiber_app::service::{MessageView, PublishRequest, ServiceError};
+use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{Publish, RecordLine};
 
 /// The header that tells a sender's name from other text before a colon.

@@ -2,7 +2,7 @@
 
 use schemars::r#gen::SchemaSettings;
 use serde_json::{Value, json};
-use wiber_app::{api::HISTORY_LIMIT, view};
+use wiber_api::{service::HISTORY_LIMIT, view};
 use wiber_protocol::status;
 
 use super::{Operation, Route, Section, Security, schemas};
@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "Publish and read messages, and control the nodes of 
 /// The constants that the comments of described types link to. The document shows their values instead.
 const CONSTANTS: [(&str, usize); 8] = [
     ("crate::tail::MAX_TAIL_LINES", crate::tail::MAX_TAIL_LINES),
-    ("wiber_app::api::HISTORY_LIMIT", HISTORY_LIMIT),
+    ("wiber_api::service::HISTORY_LIMIT", HISTORY_LIMIT),
     ("MAX_CLUSTER_EVENTS", view::MAX_CLUSTER_EVENTS),
     ("TRACE_EVENTS", view::TRACE_EVENTS),
     ("TRACE_BEATS", view::TRACE_BEATS),

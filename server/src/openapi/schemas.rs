@@ -2,7 +2,7 @@
 
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde_json::{Value, json};
-use wiber_app::service::NodeAction;
+use wiber_api::service::NodeAction;
 use wiber_protocol::{
     group_op::MAX_GROUP_BYTES,
     record::{MAX_ID_BYTES, MAX_TOPIC_BYTES},

@@ -2,7 +2,7 @@
 
 use axum::{http::Method, response::Html};
 use serde_json::{Value, json};
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 use super::{Describe, Route, Section};
 

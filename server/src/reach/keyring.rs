@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, sync::Arc, time::
 use constant_time_eq::constant_time_eq;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 use super::token_file::{TokenError, TokenFile};
 

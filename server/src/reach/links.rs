@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 use super::{
     ReachOptions,

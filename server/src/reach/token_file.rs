@@ -8,7 +8,7 @@ use std::{
 };
 
 use tempfile::NamedTempFile;
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 /// The allowed lengths of a token. Users may write their own token into a file.
 const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;

@@ -9,7 +9,7 @@ use axum::{
 };
 use serde::Serialize;
 use serde_json::Value;
-use wiber_app::service::ServiceError;
+use wiber_api::service::ServiceError;
 use wiber_client::{
     AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, TopicError,
 };

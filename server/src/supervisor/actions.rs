@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rustix::process::Signal;
-use wiber_app::{
+use wiber_api::{
     service::{ActionDone, ActionReport, NodeAction, ServiceError, StartError, StartReport, StartStatus},
     view::ProcessState,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
-use wiber_app::{service::ServiceError, view::ProcessState};
+use wiber_api::{service::ServiceError, view::ProcessState};
 
 use super::{Supervisor, process::Process};
 

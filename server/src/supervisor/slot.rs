@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use wiber_app::view::ProcessState;
+use wiber_api::view::ProcessState;
 use wiber_protocol::config::NodeSpec;
 
 use super::{

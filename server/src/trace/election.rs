@@ -11,8 +11,8 @@ mod voting;
 
 use std::collections::BTreeMap;
 
-use wiber_app::{
-    election::story::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
+use wiber_api::{
+    election::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
     words::list,
 };
 use wiber_protocol::event::{EventKind, RpcKind};

@@ -6,7 +6,7 @@ mod spans;
 mod tests;
 mod texts;
 
-use wiber_app::message::story::{MessageLane, MessagePlace, MessageSpan, MessageStep as Step, MessageWay};
+use wiber_api::message::{MessageLane, MessagePlace, MessageSpan, MessageStep as Step, MessageWay};
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use self::{

@@ -4,7 +4,7 @@
 use async_stream::stream;
 use axum::{extract::State, response::Response};
 use tokio::sync::broadcast::error::RecvError;
-use wiber_app::view::LiveFrame;
+use wiber_api::view::LiveFrame;
 
 use super::{LiveState, Upgrade, json};
 use crate::request::{ApiError, NoParams, QueryOf};

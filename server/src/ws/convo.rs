@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
-use wiber_app::service::MessageView;
+use wiber_api::service::MessageView;
 
 use super::{LiveState, Upgrade, json};
 use crate::{

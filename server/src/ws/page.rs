@@ -10,7 +10,7 @@ use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
 };
-use wiber_app::{live::codec::Encoder, view::LiveFrame};
+use wiber_api::{live::codec::Encoder, view::LiveFrame};
 
 use super::{LiveState, Upgrade, json};
 use crate::{

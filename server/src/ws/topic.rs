@@ -5,7 +5,7 @@ use axum::{extract::State, response::Response};
 use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_app::service::MessageView;
+use wiber_api::service::MessageView;
 
 use super::{LiveState, Upgrade, json};
 use crate::{

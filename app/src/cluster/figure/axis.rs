@@ -5,9 +5,8 @@
 //!
 //! Positions are percentages, because the server does not know the width of the figure.
 
+use wiber_api::view::NodeView;
 use wiber_protocol::status::{Formation, NodeStatus, Role};
-
-use crate::view::NodeView;
 
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
 /// a node reports.
@@ -187,7 +186,7 @@ mod tests {
     use wiber_protocol::status::Standing;
 
     use super::*;
-    use crate::fixture::{at_positions, blank, gone, live};
+    use wiber_api::fixture::{at_positions, blank, gone, live};
 
     #[test]
     fn a_short_log_starts_at_the_left_with_entry_zero() {

@@ -113,7 +113,7 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::fixture::{at_positions, live};
+    use wiber_api::fixture::{at_positions, live};
 
     fn drawn([applied, commit, flushed, last]: [u64; 4]) -> [usize; 5] {
         let node = at_positions(live("n1", Role::Follower, 7), [applied, commit, flushed, last]);

@@ -4,10 +4,10 @@
 //! A line connects each label with its position. The labels are in several rows, so that no line crosses the text of
 //! another label.
 
+use wiber_api::{node_state::Colour, sort::sort_by_key};
 use wiber_protocol::status::{NodeStatus, Role};
 
 use super::axis::Axis;
-use crate::{sort::sort_by_key, ui::node_state::Colour};
 
 /// The labelled positions in a node's log, usually from the lowest log index to the highest.
 pub const POSITIONS: [&str; 4] = ["applied", "commit", "flushed", "last"];
@@ -77,7 +77,7 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
         } else {
             joined.join(", ")
         };
-        marks[slot] = Some(mark(axis, crate::words::list(&joined), short, index, colour));
+        marks[slot] = Some(mark(axis, wiber_api::words::list(&joined), short, index, colour));
     }
     place_labels(marks.iter_mut().flatten());
     marks
@@ -100,7 +100,7 @@ pub fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     let mut marks: Vec<Mark> = matched
         .into_iter()
         .map(|(index, ids)| {
-            let whose = crate::words::list(&ids);
+            let whose = wiber_api::words::list(&ids);
             mark(
                 axis,
                 format!("{whose}’s match"),
@@ -118,7 +118,7 @@ pub fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
             first.long = format!(
                 "{} {}, {}",
                 other.long,
-                crate::words::grouped(other.index),
+                wiber_api::words::grouped(other.index),
                 first.long
             );
         }
@@ -172,7 +172,7 @@ fn mark(axis: &Axis, long: String, short: String, index: u64, colour: Colour) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
+    use wiber_api::{
         fixture::{at_positions, live},
         view::NodeView,
     };

@@ -1,16 +1,14 @@
 //! The headline of a cluster without a majority, and how to regain one.
 
-use wiber_protocol::status::Trouble;
-
-use super::alive_clause;
-use crate::{
-    ui::{
-        headline::{Headline, coloured, plain},
-        node_state::{ClusterSummary, Colour, NodeState, in_state},
-    },
+use wiber_api::{
+    node_state::{ClusterSummary, Colour, NodeState, in_state},
     view::NodeView,
     words::{count_word, list},
 };
+use wiber_protocol::status::Trouble;
+
+use super::alive_clause;
+use crate::ui::headline::{Headline, coloured, plain};
 
 pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     let candidates = in_state(nodes, NodeState::Candidate);

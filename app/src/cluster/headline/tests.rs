@@ -1,12 +1,12 @@
 //! Tests of the headline in each state of the cluster.
 
-use wiber_protocol::status::Role;
-
-use super::*;
-use crate::{
+use wiber_api::{
     fixture::{blank, cut, gone, live, with_members, with_other_folder},
     view::ProcessState,
 };
+use wiber_protocol::status::Role;
+
+use super::*;
 
 fn three(roles: [Role; 3], term: u64) -> Vec<NodeView> {
     ["n1", "n2", "n3"]

@@ -1,5 +1,7 @@
 //! Gives each gap in the axis its size and its reason.
 
+use wiber_api::{view::is_beat, words::compact};
+
 use super::{
     super::{
         figure::Band,
@@ -9,7 +11,6 @@ use super::{
     },
     Drawing,
 };
-use crate::{view::is_beat, words::compact};
 
 /// After this many microseconds with heartbeats only, a band follows the last event.
 const QUIET_US: i64 = 500_000;

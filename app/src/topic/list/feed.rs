@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use leptos::{prelude::*, task::spawn_local};
+use wiber_api::preview::SearchPage;
 use wiber_protocol::line::Consistency;
 
 use super::{
@@ -19,7 +20,6 @@ use crate::{
     rest::{self, Refresh},
     topic::{
         place::{Place, Start},
-        preview::SearchPage,
         state::Topic,
     },
 };

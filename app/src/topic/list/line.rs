@@ -3,6 +3,10 @@
 use std::{ops::Range, sync::Arc};
 
 use leptos::prelude::*;
+use wiber_api::{
+    preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
+    words::{bytes, grouped, head_and_tail, time_of_day},
+};
 
 use crate::{
     group,
@@ -11,10 +15,8 @@ use crate::{
     topic::{
         body::{fields, visible},
         calendar::Zone,
-        preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
         state::Topic,
     },
-    words::{bytes, grouped, head_and_tail, time_of_day},
 };
 
 pub(super) fn message(

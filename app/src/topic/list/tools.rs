@@ -1,6 +1,7 @@
 //! The controls above the list, and the sentence that says what the list shows.
 
 use leptos::{ev::SubmitEvent, prelude::*};
+use wiber_api::words::{counted, grouped};
 
 use super::{
     Finder,
@@ -14,7 +15,6 @@ use crate::{
         lede::problem,
         place::{Place, Start},
     },
-    words::{counted, grouped},
 };
 
 pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {

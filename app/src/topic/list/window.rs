@@ -4,7 +4,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use crate::topic::preview::{Preview, SearchPage};
+use wiber_api::preview::{Preview, SearchPage};
 
 /// The window keeps at most this many messages. Loading more at one end drops messages at the other.
 pub(super) const MAX_ROWS: usize = 400;

@@ -2,6 +2,7 @@
 
 use leptos::{ev::SubmitEvent, html::Dialog, prelude::*, task::spawn_local};
 use serde::Deserialize;
+use wiber_api::words::{counted, grouped};
 use wiber_protocol::{
     line::TopicDetails,
     topic_op::{Discard, TopicSettings},
@@ -20,7 +21,6 @@ use crate::{
         controls::{button, checkbox, field, note, only_if, text},
         state::Topic,
     },
-    words::{counted, grouped},
 };
 
 /// The fields of a form, and the plan that they describe or the reason why they are invalid.

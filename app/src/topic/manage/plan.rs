@@ -1,13 +1,13 @@
 //! The request for a change of a topic, together with its consequence in words.
 
 use serde_json::{Map, Value};
+use wiber_api::words::{bytes, counted, grouped};
 use wiber_protocol::{
     line::TopicDetails,
     topic_op::{Discard, TopicSettings},
 };
 
 use super::values::{exact_size, exact_span};
-use crate::words::{bytes, counted, grouped};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {

@@ -1,6 +1,10 @@
 //! The state of the publish box.
 
 use leptos::{html::Textarea, prelude::*, task::spawn_local};
+use wiber_api::{
+    preview::{header_lines, is_binary},
+    words::grouped,
+};
 use wiber_protocol::line::RecordDetails;
 
 use super::{
@@ -9,10 +13,7 @@ use super::{
 };
 use crate::{
     rest::{Body, send_with_headers},
-    topic::{
-        body::is_binary, browser::new_producer, manage::exact_span, preview::header_lines, state::Topic,
-    },
-    words::grouped,
+    topic::{browser::new_producer, manage::exact_span, state::Topic},
 };
 
 /// *Publish again* attaches a larger body as a file, because a text area becomes slow with it.

@@ -2,16 +2,13 @@
 
 use std::fmt::Write as _;
 
+use wiber_api::words::{encoded, grouped};
 use wiber_protocol::{
     line::{LineError, check_headers, check_id, check_key},
     record::MAX_BODY_BYTES,
 };
 
-use crate::{
-    rest::encoded,
-    topic::{manage::parse_span, place::query},
-    words::grouped,
-};
+use crate::topic::{manage::parse_span, place::query};
 
 /// More lines than this are refused, if each is to be a message.
 const MAX_LINES: usize = 1_000;
@@ -49,7 +46,7 @@ pub(super) struct Outgoing {
 impl Draft {
     /// Returns the requests for the text and then for each file. Without an id in the draft, ids begin with `producer`.
     pub(super) fn requests(self, producer: &str) -> Result<Vec<Outgoing>, String> {
-        let refused = |error: LineError| format!("{}.", crate::words::broken_rule(error));
+        let refused = |error: LineError| format!("{}.", wiber_api::words::broken_rule(error));
         let texts = if self.per_line {
             self.text.lines().collect()
         } else {

@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use serde::Deserialize;
+use wiber_api::words::{counted, grouped};
 
 use super::draft::Outgoing;
-use crate::{
-    api::ApiError,
-    words::{counted, grouped},
-};
+use crate::api::ApiError;
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct Published {

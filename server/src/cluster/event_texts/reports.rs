@@ -1,6 +1,6 @@
 //! The texts of the cluster events that come from a node's statuses and from its trace.
 
-use wiber_app::words::list;
+use wiber_api::words::list;
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::{Formation, MemberList, NodeStatus, Role},

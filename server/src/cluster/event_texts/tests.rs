@@ -1,4 +1,4 @@
-use wiber_app::view::ProcessState;
+use wiber_api::view::ProcessState;
 use wiber_protocol::{
     ids::RaftId,
     status::{Formation, MemberList, MemberStatus, NodeStatus, Role},

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use wiber_app::view::MAX_CLUSTER_EVENTS;
+use wiber_api::view::MAX_CLUSTER_EVENTS;
 use wiber_protocol::ids::ClusterId;
 
 /// A step that is moved keeps this distance from its neighbour, so that further steps fit in between.

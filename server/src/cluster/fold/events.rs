@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wiber_app::view::{ClusterEvent, MAX_CLUSTER_EVENTS};
+use wiber_api::view::{ClusterEvent, MAX_CLUSTER_EVENTS};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::NodeStatus,

@@ -1,7 +1,7 @@
 //! Compares the nodes with the cluster's newest membership: which processes are members, which members are missing on
 //! the page, and which nodes can serve clients.
 
-use wiber_app::view::{NodeView, newest_members};
+use wiber_api::view::{NodeView, newest_members};
 use wiber_protocol::{
     config::NodeSpec,
     status::{MemberList, Standing},
@@ -146,7 +146,7 @@ impl Fold {
 #[cfg(test)]
 mod tests {
     use tokio::time::Instant;
-    use wiber_app::view::ProcessState;
+    use wiber_api::view::ProcessState;
     use wiber_protocol::{
         ids::RaftId,
         status::{Formation, MemberStatus, NodeStatus},

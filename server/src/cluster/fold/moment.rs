@@ -8,7 +8,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
-use wiber_app::view::NodeView;
+use wiber_api::view::NodeView;
 use wiber_protocol::status::{NodeStatus, Role};
 
 use super::{Fold, NodeFold};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wiber_app::ui::node_state::{ClusterSummary, NodeState};
+use wiber_api::node_state::{ClusterSummary, NodeState};
 use wiber_protocol::{ids::RaftId, status::PeerStatus};
 
 use super::{liveness::SILENT_TICKS, *};

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use wiber_app::view::MAX_CLUSTER_EVENTS;
+use wiber_api::view::MAX_CLUSTER_EVENTS;
 use wiber_protocol::event::EventKind;
 
 use super::*;

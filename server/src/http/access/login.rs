@@ -10,7 +10,7 @@ use axum::{
 };
 use tokio::time::timeout;
 use url::form_urlencoded;
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 use super::{Access, INVALID_TOKEN, credentials::Cookie, login_page::LoginPage, with_challenge};
 

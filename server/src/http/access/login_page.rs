@@ -8,7 +8,8 @@ use axum::{
 };
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use leptos::{nonce::Nonce, prelude::*};
-use wiber_app::{role::UserRole, theme::BEFORE_PAINT};
+use wiber_api::role::UserRole;
+use wiber_app::theme::BEFORE_PAINT;
 
 static STYLE: LazyLock<String> = LazyLock::new(|| {
     let font = include_bytes!("../../../../style/public/fonts/charis-sil-latin-400-normal.woff2");

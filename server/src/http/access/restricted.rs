@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use leptos::context::{provide_context, use_context};
-use wiber_app::{
+use wiber_api::{
     role::UserRole,
     service::{
         ActionReport, ClusterService, HistoryPage, MemberChange, MembersReport, NodeAction, PublishReport,

@@ -2,7 +2,7 @@
 //! the other roles. The table in `docs/remote-access.md` states the same rules, and a test checks each of its cells.
 
 use axum::http::Method;
-use wiber_app::role::UserRole;
+use wiber_api::role::UserRole;
 
 /// The routes that show no message and change nothing. The pages leave out messages for the role `look`.
 const LOOK: &[(&str, &str)] = &[

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{Json, extract::State};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
-use wiber_app::rest::encoded;
+use wiber_api::words::encoded;
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups, keep_most_lagging, nats_group},
     line::{check_group, check_topic},

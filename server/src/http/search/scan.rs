@@ -6,7 +6,7 @@
 use std::{ops::Range, time::Duration};
 
 use tokio::time::Instant;
-use wiber_app::topic::preview::{Needle, Preview};
+use wiber_api::preview::{Needle, Preview};
 use wiber_client::{ReadError, RecordDetails};
 
 /// Maximum size of one read from a node.

@@ -2,8 +2,8 @@
 
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
-use wiber_app::{
-    message::story::{FollowedMessage, MessagePlace, MessageTrace},
+use wiber_api::{
+    message::{FollowedMessage, MessagePlace, MessageTrace},
     role::UserRole,
 };
 use wiber_client::{Consistency, Read, ReadError, ReadFrom, RecordLine};

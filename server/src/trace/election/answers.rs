@@ -1,6 +1,6 @@
 //! Works out why a node granted or refused a vote, by the rules of Raft (Ongaro 2014, sections 3.4, 3.6.1 and 9.6).
 
-use wiber_app::words::{grouped, list};
+use wiber_api::words::{grouped, list};
 
 use super::facts::{Facts, Round, ballot};
 use crate::trace::exchange::Exchange;

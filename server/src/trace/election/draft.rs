@@ -1,6 +1,6 @@
 //! The steps of an election before they are put in order. Each says only what it changes.
 
-use wiber_app::election::story::{ElectionArrow, ElectionNode, ElectionRole, ElectionStep};
+use wiber_api::election::{ElectionArrow, ElectionNode, ElectionRole, ElectionStep};
 
 pub(super) enum Change {
     Role(ElectionRole),

@@ -1,7 +1,7 @@
 //! The last steps of an election: its result, and what became of the old leader and its messages.
 
-use wiber_app::{
-    election::story::ElectionRole as Role,
+use wiber_api::{
+    election::ElectionRole as Role,
     words::{counted, grouped},
 };
 use wiber_protocol::event::{EventKind, TraceEvent};

@@ -1,6 +1,6 @@
 //! The first steps of an election: why it began.
 
-use wiber_app::{election::story::ElectionRole as Role, message::ink::lasting};
+use wiber_api::{election::ElectionRole as Role, words::lasting};
 
 use super::{
     draft::{Change, Draft},

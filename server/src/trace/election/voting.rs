@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use wiber_app::{
-    election::story::ElectionRole as Role,
+use wiber_api::{
+    election::ElectionRole as Role,
     words::{count_word, list},
 };
 use wiber_protocol::event::TraceEvent;

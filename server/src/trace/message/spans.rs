@@ -1,7 +1,7 @@
 //! Turns the events of a message into its steps on one time axis.
 
-use wiber_app::{
-    message::story::{MessageHop, MessageSpan, MessageStep as Step},
+use wiber_api::{
+    message::{MessageHop, MessageSpan, MessageStep as Step},
     words::{count_word, counted},
 };
 use wiber_protocol::event::TraceEvent;

@@ -1,11 +1,8 @@
 //! Says in sentences what happened to a message, and what the trace lacks.
 
-use wiber_app::{
-    message::{
-        ink::lasting,
-        story::{MessageStep as Step, MessageWay},
-    },
-    words::{count_word, list},
+use wiber_api::{
+    message::{MessageStep as Step, MessageWay},
+    words::{count_word, lasting, list},
 };
 
 use super::{Subject, facts::Facts};

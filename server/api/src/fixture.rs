@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 use crate::view::{ClusterView, NodeView, ProcessState, newest_members};
 
-pub(crate) fn live(id: &str, role: Role, term: u64) -> NodeView {
+pub fn live(id: &str, role: Role, term: u64) -> NodeView {
     NodeView {
         id: id.into(),
         host: "127.0.0.1".into(),
@@ -29,7 +29,7 @@ pub(crate) fn live(id: &str, role: Role, term: u64) -> NodeView {
 }
 
 /// Returns a node whose process was killed. `expected` is true if the gateway was asked to kill it.
-pub(crate) fn gone(id: &str, expected: bool) -> NodeView {
+pub fn gone(id: &str, expected: bool) -> NodeView {
     NodeView {
         process: ProcessState::Exited {
             how: "killed (SIGKILL)".into(),
@@ -42,7 +42,7 @@ pub(crate) fn gone(id: &str, expected: bool) -> NodeView {
 }
 
 /// Returns a node that was never started.
-pub(crate) fn blank(id: &str) -> NodeView {
+pub fn blank(id: &str) -> NodeView {
     NodeView {
         id: id.into(),
         host: "127.0.0.1".into(),
@@ -51,7 +51,7 @@ pub(crate) fn blank(id: &str) -> NodeView {
     }
 }
 
-pub(crate) fn status(id: &str, role: Role, term: u64) -> NodeStatus {
+pub fn status(id: &str, role: Role, term: u64) -> NodeStatus {
     let peers = ["n1", "n2", "n3"].into_iter().filter(|peer| *peer != id);
     NodeStatus {
         id: id.into(),
@@ -76,13 +76,13 @@ pub(crate) fn status(id: &str, role: Role, term: u64) -> NodeStatus {
 }
 
 /// Returns the Raft id of a node in these samples: the digits of its name.
-pub(crate) fn raft_id(id: &str) -> RaftId {
+pub fn raft_id(id: &str) -> RaftId {
     RaftId(id.trim_start_matches('n').parse().unwrap_or(0))
 }
 
 /// Makes the first `voters` nodes of `ids` voters and the others learners. Every live node of `nodes` knows this
 /// membership.
-pub(crate) fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) {
+pub fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) {
     let member = |(place, id): (usize, &&str)| MemberStatus {
         id: (*id).into(),
         raft_id: raft_id(id),
@@ -104,7 +104,7 @@ pub(crate) fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) 
 }
 
 /// Makes the requests of the node at `from` to the node `to` go unanswered, although the connection stays open.
-pub(crate) fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
+pub fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
     let peers = nodes[from].status.iter_mut().flat_map(|status| &mut status.peers);
     for peer in peers.filter(|peer| peer.id == to) {
         (peer.last_ack_ms, peer.suspicion) = (peer.last_ack_ms.map(|_| 9_000), Some(20.0));
@@ -112,7 +112,7 @@ pub(crate) fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
 }
 
 /// Gives the node another data folder, while another process is the member of its name.
-pub(crate) fn with_other_folder(mut node: NodeView) -> NodeView {
+pub fn with_other_folder(mut node: NodeView) -> NodeView {
     if let Some(status) = &mut node.status {
         status.raft_id = RaftId(900);
         status.out_of_service = Some("another process has its name; stop one of them".into());
@@ -121,7 +121,7 @@ pub(crate) fn with_other_folder(mut node: NodeView) -> NodeView {
 }
 
 /// Sets the log positions of `node`. Its last 64 entries have ten records each.
-pub(crate) fn at_positions(mut node: NodeView, [applied, commit, flushed, last]: [u64; 4]) -> NodeView {
+pub fn at_positions(mut node: NodeView, [applied, commit, flushed, last]: [u64; 4]) -> NodeView {
     if let Some(status) = &mut node.status {
         status.applied_index = applied;
         status.commit_index = commit;
@@ -140,7 +140,7 @@ pub(crate) fn at_positions(mut node: NodeView, [applied, commit, flushed, last]:
     node
 }
 
-pub(crate) fn cluster(nodes: &[NodeView]) -> ClusterView {
+pub fn cluster(nodes: &[NodeView]) -> ClusterView {
     ClusterView {
         seq: 1,
         at_ms: 1_041_000,
@@ -152,12 +152,12 @@ pub(crate) fn cluster(nodes: &[NodeView]) -> ClusterView {
 }
 
 /// Returns three nodes on one machine whose clocks agree within microseconds. The leader is n2.
-pub(crate) fn clocks_agree() -> Vec<NodeView> {
+pub fn clocks_agree() -> Vec<NodeView> {
     clocks([0.0; 3])
 }
 
 /// Returns the nodes of [`clocks_agree`], but with n3's clock set five seconds ahead.
-pub(crate) fn one_outvoted() -> Vec<NodeView> {
+pub fn one_outvoted() -> Vec<NodeView> {
     let mut nodes = clocks([0.0, 0.0, 5_000.0]);
     for node in &mut nodes {
         if let Some(status) = &mut node.status {
@@ -184,7 +184,7 @@ pub(crate) fn one_outvoted() -> Vec<NodeView> {
 }
 
 /// Returns three nodes of which only n1 runs, so that there is no majority of clocks.
-pub(crate) fn unsynchronised() -> Vec<NodeView> {
+pub fn unsynchronised() -> Vec<NodeView> {
     let mut n1 = live("n1", Role::Candidate, 8);
     if let Some(status) = &mut n1.status {
         status.uptime_ms = 60_000;

@@ -7,7 +7,7 @@ pub const SECONDS_KEPT: u16 = 180;
 
 /// The activity of the nodes in the last three minutes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ActivityReport {
     /// The end of the series by the gateway's clock, in milliseconds since the Unix epoch.
     pub until_ms: i64,
@@ -17,7 +17,7 @@ pub struct ActivityReport {
 
 /// Each series has one value a second, oldest first. A value is `null` if nothing was measured in that second.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeActivity {
     pub id: String,
     /// The median of the newest values of `flush_us`, three at most. `null` after 30 s without a flush.

@@ -12,7 +12,7 @@ use crate::view::{ClusterView, LiveFrame};
 
 /// A frame for one page.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PageFrame {
     pub frame: LiveFrame,
     /// The nodes whose `tail` is left out of the frame, because it has not changed.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A property that must hold whatever fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
     OneLeader,
@@ -36,14 +36,14 @@ impl Invariant {
 
 /// The results of the checks on this cluster since the gateway started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InvariantsReport {
     pub lights: Vec<Light>,
 }
 
 /// The result for one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Light {
     pub invariant: Invariant,
     /// The number of passed checks. With 0, nothing is known.
@@ -54,7 +54,7 @@ pub struct Light {
 
 /// Reports that contradict an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Violation {
     /// The time of the last of these reports, in milliseconds since the Unix epoch.
     pub at_ms: i64,

@@ -1,6 +1,6 @@
 //! The injected faults of a node, and their descriptions. The Cluster page, the fault studio and the gateway use them.
 
-use wiber_protocol::status::{Fault, FaultKind};
+use wiber_protocol::status::{ClockStatus, Fault, FaultKind, InjectedFault};
 
 use crate::{
     view::{NodeView, ProcessState},
@@ -54,4 +54,13 @@ pub fn describe(fault: &Fault) -> String {
         Some(to) => format!("{}{NBSP}→{NBSP}{to}{state}", fault.node),
         None => format!("{}{state}", fault.node),
     }
+}
+
+/// Returns the clock fault that is injected into the node; `None` if there is none or if all its values are zero.
+pub fn clock_fault(clock: &ClockStatus) -> Option<InjectedFault> {
+    clock.injected.filter(|fault| {
+        [fault.skew_ms, fault.drift_ppm, fault.offset_ms]
+            .iter()
+            .any(|part| *part != 0.0)
+    })
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// What the trace tells about one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageTrace {
     /// `null` if there is no such message, or if none was named and none is traced in every step.
     pub message: Option<FollowedMessage>,
@@ -15,7 +15,7 @@ pub struct MessageTrace {
 
 /// Where a message is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessagePlace {
     pub topic: String,
     pub offset: u64,
@@ -23,7 +23,7 @@ pub struct MessagePlace {
 
 /// The stored facts of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FollowedMessage {
     pub place: MessagePlace,
     pub id: String,
@@ -43,7 +43,7 @@ pub struct FollowedMessage {
 
 /// The steps of a message. Times are microseconds since a node received it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageWay {
     /// The members of the cluster at that time.
     pub lanes: Vec<MessageLane>,
@@ -59,7 +59,7 @@ pub struct MessageWay {
 
 /// A node and its role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageLane {
     pub node: String,
     /// `leader`, `follower` or `learner`. Empty if the leader is unknown.
@@ -68,7 +68,7 @@ pub struct MessageLane {
 
 /// A step in the life of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum MessageStep {
     Received,
@@ -98,7 +98,7 @@ impl MessageStep {
 
 /// One step on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageSpan {
     pub step: MessageStep,
     /// Empty if it is unknown.
@@ -124,7 +124,7 @@ impl MessageSpan {
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageHop {
     pub from: String,
     pub to: String,

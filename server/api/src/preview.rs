@@ -1,11 +1,9 @@
 //! The answer of `/api/topics/{topic}/search`, and the rule by which a message matches a text.
 
-use std::ops::Range;
+use std::{fmt::Write as _, ops::Range};
 
 use serde::{Deserialize, Serialize};
-use wiber_protocol::line::{Consistency, RecordDetails};
-
-use super::body::{hex_bytes, is_binary};
+use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
 
 /// A preview has at most this many bytes of the body, and as many of the headers.
 pub const PREVIEW_BYTES: usize = 400;
@@ -17,7 +15,7 @@ const BINARY_BYTES: usize = 16;
 
 /// The matching records in a range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SearchPage {
     /// The matches, oldest first.
     pub records: Vec<Preview>,
@@ -35,7 +33,7 @@ pub struct SearchPage {
 
 /// A record with only an excerpt of its body and its headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Preview {
     pub offset: u64,
     /// The publish time in cluster time, in microseconds since the Unix epoch.
@@ -78,14 +76,14 @@ impl Preview {
         })
     }
 
-    pub(super) fn contains(&self, needle: &Needle) -> bool {
+    pub fn contains(&self, needle: &Needle) -> bool {
         let mut texts = [&self.text, &self.headers].into_iter().chain(&self.key);
         texts.any(|text| needle.find(text).is_some())
     }
 }
 
 /// Returns the headers as lines of `name: value`.
-pub(super) fn header_lines(record: &RecordDetails) -> String {
+pub fn header_lines(record: &RecordDetails) -> String {
     let lines = record
         .headers
         .iter()
@@ -94,7 +92,7 @@ pub(super) fn header_lines(record: &RecordDetails) -> String {
 }
 
 /// Returns the part of `text` around `found`, or else its start.
-pub(super) fn excerpt(text: &str, found: Option<Range<usize>>) -> String {
+pub fn excerpt(text: &str, found: Option<Range<usize>>) -> String {
     let late = found.filter(|found| found.start > VISIBLE_BYTES);
     let start = late.map_or(0, |found| {
         text.floor_char_boundary(found.start - VISIBLE_BYTES / 2)
@@ -118,7 +116,7 @@ impl Needle {
     }
 
     /// Returns the bytes of the first match.
-    pub(super) fn find(&self, text: &str) -> Option<Range<usize>> {
+    pub fn find(&self, text: &str) -> Option<Range<usize>> {
         let start = if self.is_empty() {
             0
         } else {
@@ -142,6 +140,20 @@ fn folded(text: &str) -> String {
     text.chars()
         .map(|letter| lower(letter).unwrap_or(letter))
         .collect()
+}
+
+pub fn is_binary(record: &RecordLine) -> bool {
+    record.data.is_some() || record.text.bytes().any(|byte| matches!(byte, 0..=6 | 14..=26))
+}
+
+/// Formats bytes in hexadecimal, in groups of two: `8950 4e47`.
+pub fn hex_bytes(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (at, byte) in bytes.iter().enumerate() {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{}{byte:02x}", if at > 0 && at % 2 == 0 { " " } else { "" });
+    }
+    text
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ mod wire;
 use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-
-use crate::sort::sort_by_key;
 use wiber_protocol::{
     census::Census,
     config::NodeSpec,
     event::{RpcKind, TraceEvent},
     status::{MemberList, NodeStatus, Role, Standing},
 };
+
+use crate::sort::sort_by_key;
 
 /// Maximum number of trace events that are kept for the timeline, for all nodes together. Beyond that, old events are
 /// dropped.
@@ -32,7 +32,7 @@ pub const HEARTBEAT_MS: u64 = 1_000;
 
 /// The state of a node's process, as the gateway knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "lowercase", try_from = "wire::FlatProcess")]
 pub enum ProcessState {
     /// The node does not run. The gateway does not know how it ended.
@@ -55,7 +55,7 @@ impl ProcessState {
 
 /// A node: its address, its process and its last status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeView {
     pub id: String,
     pub host: String,
@@ -151,7 +151,7 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
 /// An entry of the list *What happened*: an event that a node reported, or an action of the gateway, such as starting a
 /// node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterEvent {
     /// The number of the entry, from 1.
     pub seq: u64,
@@ -170,7 +170,7 @@ pub struct ClusterEvent {
 
 /// All data that the dashboard shows, as of one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterView {
     /// The number of the last applied change. The next change must have the number `seq + 1`; otherwise a change was
     /// lost.
@@ -191,7 +191,7 @@ pub struct ClusterView {
 
 /// A frame that the gateway sends on the WebSocket `/live/cluster`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "event", rename_all = "lowercase", try_from = "wire::FlatFrame")]
 pub enum LiveFrame {
     /// The whole view. This is the first frame on a connection. The gateway sends it again if the browser has fallen
@@ -203,7 +203,7 @@ pub enum LiveFrame {
 
 /// The values that have changed since the previous frame.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Change {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeView>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// What the trace tells about elections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionTrace {
     /// `null` if the election was not recorded.
     pub story: Option<ElectionStory>,
@@ -14,7 +14,7 @@ pub struct ElectionTrace {
 
 /// The result of an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionResult {
     pub term: u64,
     pub winner: Option<String>,
@@ -24,7 +24,7 @@ pub struct ElectionResult {
 
 /// One election. Times are microseconds since its first step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionStory {
     pub result: ElectionResult,
     /// One sentence: who won and why.
@@ -38,7 +38,7 @@ pub struct ElectionStory {
 
 /// One step of an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionStep {
     pub at_us: i64,
     /// One to three words.
@@ -58,7 +58,7 @@ pub struct ElectionStep {
 
 /// A voter at one step. `null` stands for a fact that is not known at this step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionNode {
     pub id: String,
     pub role: ElectionRole,
@@ -70,7 +70,7 @@ pub struct ElectionNode {
 
 /// What a voter does at one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ElectionRole {
     Leader,
@@ -85,7 +85,7 @@ pub enum ElectionRole {
 
 /// A message between two voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionArrow {
     pub from: String,
     pub to: String,

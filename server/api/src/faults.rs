@@ -15,7 +15,7 @@ pub const MAX_TEXT_CHARS: usize = 1_000;
 
 /// Faults that begin together and are healed together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Scenario {
     pub title: String,
     /// What to watch for. The dashboard shows this text.
@@ -27,7 +27,7 @@ pub struct Scenario {
 
 /// The progress of a scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Playback {
     pub scenario: Scenario,
     /// One publish for every 500 ms.
@@ -42,7 +42,7 @@ pub struct Playback {
 
 /// A publish of a scenario. Both fields are `null` while it waits.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TimedPublish {
     /// The time until the acknowledgement, including retries.
     pub took_ms: Option<f64>,
@@ -51,7 +51,7 @@ pub struct TimedPublish {
 
 /// The faults that the nodes have last reported, and the newest scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FaultsReport {
     pub faults: Vec<Fault>,
     pub playback: Option<Playback>,
@@ -59,7 +59,7 @@ pub struct FaultsReport {
 
 /// The result of healing everything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "ssr", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HealReport {
     /// A sentence for each node that may still have faults.
     pub not_healed: Vec<String>,

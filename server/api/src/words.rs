@@ -1,5 +1,7 @@
 //! Formats numbers, durations and times, so that the same value looks the same on every page.
 
+use std::fmt::Write as _;
+
 /// The no-break space, which keeps a number and its unit on the same line.
 pub const NBSP: char = '\u{a0}';
 
@@ -265,6 +267,46 @@ pub fn time_of_day(at_ms: i64, offset_min: i32) -> String {
 pub fn broken_rule(error: wiber_protocol::line::LineError) -> String {
     let text = error.to_string();
     text.trim_start_matches("ERR usage: ").to_owned()
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "durations and counts are far below 2^52"
+)]
+pub fn real(number: impl TryInto<i64>) -> f64 {
+    number.try_into().unwrap_or(i64::MAX) as f64
+}
+
+/// Formats microseconds as milliseconds, without the unit.
+pub fn ms(us: i64) -> String {
+    if us <= 0 {
+        "0".to_owned()
+    } else {
+        millis(real(us) / 1e3)
+    }
+}
+
+/// Formats a duration: `1.48 ms`, `2.4 s`, `3 min 5 s`.
+pub fn lasting(us: i64) -> String {
+    match us {
+        ..1_000_000 => format!("{} ms", ms(us)),
+        1_000_000..60_000_000 => format!("{:.1} s", real(us) / 1e6),
+        _ => duration(us.unsigned_abs() / 1_000),
+    }
+}
+
+/// Percent-encodes `text` for a path segment or a query value.
+pub fn encoded(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
 }
 
 #[cfg(test)]

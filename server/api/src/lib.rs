@@ -1,0 +1,19 @@
+//! What the gateway and the page share: the documents of the HTTP API, the view of the cluster, and the words for both.
+//! No Leptos and no I/O; also compiles to wasm.
+
+pub mod activity;
+pub mod election;
+pub mod faults;
+#[cfg(any(test, feature = "fixture"))]
+pub mod fixture;
+pub mod injected;
+pub mod invariants;
+pub mod live;
+pub mod message;
+pub mod node_state;
+pub mod preview;
+pub mod role;
+pub mod service;
+pub mod sort;
+pub mod view;
+pub mod words;
