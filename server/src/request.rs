@@ -19,7 +19,7 @@ pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
-    params::{FromParams, NoParams, Params},
+    params::{FromParams, NoParams, Params, from_params},
 };
 
 /// The state that the handlers of all routes share.

@@ -16,7 +16,7 @@ use crate::{
         Route, Routes, Section,
         schemas::{MessageId, TopicName},
     },
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, QueryOf, batch_error},
+    request::{ApiError, GatewayState, NoParams, QueryOf, batch_error, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -36,15 +36,7 @@ struct Batch {
     messages: Vec<BatchMessage>,
 }
 
-impl FromParams for Batch {
-    const NAMES: &'static [&'static str] = &["messages"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            messages: params.objects("messages")?,
-        })
-    }
-}
+from_params!(Batch { messages: objects() });
 
 /// One message of a batch.
 #[derive(JsonSchema)]
@@ -75,43 +67,24 @@ struct BatchMessage {
     ttl_ms: Option<u64>,
 }
 
-impl FromParams for BatchMessage {
-    const NAMES: &'static [&'static str] = &[
-        "topic",
-        "text",
-        "data",
-        "headers",
-        "id",
-        "expect",
-        "key",
-        "end_key",
-        "expect_key",
-        "ttl_ms",
-    ];
+from_params!(BatchMessage {
+    topic: required_text(),
+    text: text(),
+    data: parsed("base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok()),
+    headers: parsed("an object of strings", |all| BTreeMap::deserialize(all).ok()),
+    id: checked(check_id),
+    expect: number(),
+    key: checked(check_key),
+    end_key: flag(),
+    expect_key: number(),
+    ttl_ms: number_in(1..=u64::MAX),
+} then has_one_body);
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let text = params.text("text")?;
-        let data = params.parsed("data", "base64", |data| {
-            BASE64_STANDARD.decode(data.as_str()?).ok()
-        })?;
-        if text.is_some() && data.is_some() {
-            return Err(ApiError::invalid("`text` and `data` exclude each other."));
-        }
-        Ok(Self {
-            topic: params.required_text("topic")?,
-            text,
-            data,
-            headers: params.parsed("headers", "an object of strings", |all| {
-                BTreeMap::deserialize(all).ok()
-            })?,
-            id: params.checked("id", check_id)?,
-            expect: params.number("expect")?,
-            key: params.checked("key", check_key)?,
-            end_key: params.flag("end_key")?,
-            expect_key: params.number("expect_key")?,
-            ttl_ms: params.number_in("ttl_ms", 1..=u64::MAX)?,
-        })
+fn has_one_body(message: &BatchMessage) -> Result<(), ApiError> {
+    if message.text.is_some() && message.data.is_some() {
+        return Err(ApiError::invalid("`text` and `data` exclude each other."));
     }
+    Ok(())
 }
 
 impl BatchMessage {

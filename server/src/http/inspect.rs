@@ -11,7 +11,7 @@ use wiber_protocol::log_page::LogPage;
 use crate::{
     node_login::unanswered,
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,15 +43,7 @@ struct EntriesQuery {
     index: Option<u64>,
 }
 
-impl FromParams for EntriesQuery {
-    const NAMES: &'static [&'static str] = &["index"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            index: params.number("index")?,
-        })
-    }
-}
+from_params!(EntriesQuery { index: number() });
 
 async fn log(
     State(gateway): State<GatewayState>,

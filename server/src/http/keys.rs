@@ -4,10 +4,10 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use wiber_client::{Consistency, Read, ReadFrom, RecordDetails};
 
-use super::records::{Page, consistency, read_page};
+use super::records::{Page, read_page};
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -36,15 +36,9 @@ struct ValueQuery {
     consistency: Consistency,
 }
 
-impl FromParams for ValueQuery {
-    const NAMES: &'static [&'static str] = &["consistency"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            consistency: consistency(params)?,
-        })
-    }
-}
+from_params!(ValueQuery {
+    consistency: consistency(),
+});
 
 async fn value(
     State(gateway): State<GatewayState>,
@@ -74,18 +68,12 @@ struct TableQuery {
     consistency: Consistency,
 }
 
-impl FromParams for TableQuery {
-    const NAMES: &'static [&'static str] = &["from", "limit", "bytes", "consistency"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            from: params.number("from")?,
-            limit: params.number_in("limit", 1..=u64::MAX)?.unwrap_or(u64::MAX),
-            bytes: params.number("bytes")?,
-            consistency: consistency(params)?,
-        })
-    }
-}
+from_params!(TableQuery {
+    from: number(),
+    limit: number_in(1..=u64::MAX).unwrap_or(u64::MAX),
+    bytes: number(),
+    consistency: consistency(),
+});
 
 async fn table(
     State(gateway): State<GatewayState>,

@@ -11,7 +11,7 @@ use super::body::JsonBody;
 use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section, schemas::TopicName},
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -60,18 +60,12 @@ struct TopicsQuery {
     limit: u64,
 }
 
-impl FromParams for TopicsQuery {
-    const NAMES: &'static [&'static str] = &["pattern", "after", "limit"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            pattern: params.checked("pattern", check_pattern)?,
-            after: params.checked("after", check_topic)?,
-            // A limit of 0 is rejected, because an empty page would look like the last page.
-            limit: params.number_in("limit", 1..=u64::MAX)?.unwrap_or(MAX_LISTED),
-        })
-    }
-}
+from_params!(TopicsQuery {
+    pattern: checked(check_pattern),
+    after: checked(check_topic),
+    // A limit of 0 is rejected, because an empty page would look like the last page.
+    limit: number_in(1..=u64::MAX).unwrap_or(MAX_LISTED),
+});
 
 #[derive(Serialize, JsonSchema)]
 struct Topics {
@@ -100,15 +94,9 @@ struct GroupsQuery {
     pattern: Option<String>,
 }
 
-impl FromParams for GroupsQuery {
-    const NAMES: &'static [&'static str] = &["pattern"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            pattern: params.checked("pattern", check_pattern)?,
-        })
-    }
-}
+from_params!(GroupsQuery {
+    pattern: checked(check_pattern),
+});
 
 #[derive(Serialize, JsonSchema)]
 struct Groups {
@@ -162,15 +150,9 @@ struct Seek {
     next_offset: u64,
 }
 
-impl FromParams for Seek {
-    const NAMES: &'static [&'static str] = &["next_offset"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            next_offset: params.required_number("next_offset")?,
-        })
-    }
-}
+from_params!(Seek {
+    next_offset: required_number(),
+});
 
 async fn seek(
     State(gateway): State<GatewayState>,
@@ -199,16 +181,10 @@ struct Ack {
     through: Option<u64>,
 }
 
-impl FromParams for Ack {
-    const NAMES: &'static [&'static str] = &["offset", "through"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            offset: params.required_number("offset")?,
-            through: params.number("through")?,
-        })
-    }
-}
+from_params!(Ack {
+    offset: required_number(),
+    through: number(),
+});
 
 async fn ack(
     State(gateway): State<GatewayState>,

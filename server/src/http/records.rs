@@ -18,7 +18,7 @@ use super::{body::RawBody, message_headers};
 use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section, schemas::MessageId},
-    request::{self, ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+    request::{self, ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 /// Timeout for a reply if the request has no `timeout_ms`.
@@ -78,31 +78,16 @@ struct PublishQuery {
     at: Option<i64>,
 }
 
-impl FromParams for PublishQuery {
-    const NAMES: &'static [&'static str] = &[
-        "id",
-        "expect",
-        "key",
-        "end_key",
-        "expect_key",
-        "ttl_ms",
-        "delay_ms",
-        "at",
-    ];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            id: params.checked("id", check_id)?,
-            expect: params.number("expect")?,
-            key: params.checked("key", check_key)?,
-            end_key: params.flag("end_key")?,
-            expect_key: params.number("expect_key")?,
-            ttl_ms: params.number_in("ttl_ms", 1..=u64::MAX)?,
-            delay_ms: params.number("delay_ms")?,
-            at: params.seconds("at")?,
-        })
-    }
-}
+from_params!(PublishQuery {
+    id: checked(check_id),
+    expect: number(),
+    key: checked(check_key),
+    end_key: flag(),
+    expect_key: number(),
+    ttl_ms: number_in(1..=u64::MAX),
+    delay_ms: number(),
+    at: seconds(),
+});
 
 impl PublishQuery {
     fn options(&self) -> Result<PublishOptions, ApiError> {
@@ -199,29 +184,15 @@ struct ReadQuery {
     consistency: Consistency,
 }
 
-impl FromParams for ReadQuery {
-    const NAMES: &'static [&'static str] = &["last", "from", "since", "key", "limit", "bytes", "consistency"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            last: params.number("last")?,
-            from: params.number("from")?,
-            since: params.seconds("since")?,
-            key: params.checked("key", check_key)?,
-            limit: params.number("limit")?,
-            bytes: params.number("bytes")?,
-            consistency: consistency(params)?,
-        })
-    }
-}
-
-/// Reads the parameter `consistency`.
-pub(super) fn consistency(params: &Params) -> Result<Consistency, ApiError> {
-    let levels = [Consistency::Strong, Consistency::Local].map(|level| (level.as_str(), level));
-    Ok(params
-        .one_of("consistency", &levels)?
-        .unwrap_or(Consistency::Strong))
-}
+from_params!(ReadQuery {
+    last: number(),
+    from: number(),
+    since: seconds(),
+    key: checked(check_key),
+    limit: number(),
+    bytes: number(),
+    consistency: consistency(),
+});
 
 impl ReadQuery {
     fn read(self, topic: &str) -> Result<Read, ApiError> {
@@ -311,16 +282,9 @@ struct RequestQuery {
     timeout_ms: u64,
 }
 
-impl FromParams for RequestQuery {
-    const NAMES: &'static [&'static str] = &["timeout_ms"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let timeout_ms = params.number_in("timeout_ms", 1..=MAX_REPLY_TIMEOUT_MS)?;
-        Ok(Self {
-            timeout_ms: timeout_ms.unwrap_or(DEFAULT_REPLY_TIMEOUT_MS),
-        })
-    }
-}
+from_params!(RequestQuery {
+    timeout_ms: number_in(1..=MAX_REPLY_TIMEOUT_MS).unwrap_or(DEFAULT_REPLY_TIMEOUT_MS),
+});
 
 async fn request(
     State(gateway): State<GatewayState>,

@@ -18,7 +18,7 @@ use wiber_protocol::line::check_key;
 use self::scan::{Chunk, READ_BYTES, Scan, Source};
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 const DEFAULT_LIMIT: u64 = 100;
@@ -71,23 +71,18 @@ struct SearchQuery {
     limit: u64,
 }
 
-impl FromParams for SearchQuery {
-    const NAMES: &'static [&'static str] = &["q", "key", "from", "before", "since", "last", "order", "limit"];
+const ORDERS: [(&str, SearchOrder); 2] = [("newest", SearchOrder::Newest), ("oldest", SearchOrder::Oldest)];
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let orders = [("newest", SearchOrder::Newest), ("oldest", SearchOrder::Oldest)];
-        Ok(Self {
-            q: params.text("q")?,
-            key: params.checked("key", check_key)?,
-            from: params.number("from")?,
-            before: params.number("before")?,
-            since: params.seconds("since")?,
-            last: params.number("last")?,
-            order: params.one_of("order", &orders)?.unwrap_or(SearchOrder::Newest),
-            limit: params.number_in("limit", 1..=MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT),
-        })
-    }
-}
+from_params!(SearchQuery {
+    q: text(),
+    key: checked(check_key),
+    from: number(),
+    before: number(),
+    since: seconds(),
+    last: number(),
+    order: one_of(&ORDERS).unwrap_or(SearchOrder::Newest),
+    limit: number_in(1..=MAX_LIMIT).unwrap_or(DEFAULT_LIMIT),
+});
 
 async fn search(
     State(gateway): State<GatewayState>,

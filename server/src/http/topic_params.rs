@@ -6,7 +6,7 @@ use wiber_protocol::line::{check_id, check_key};
 
 use crate::{
     openapi::schemas::MessageId,
-    request::{ApiError, FromParams, Params},
+    request::{ApiError, FromParams, Params, from_params},
 };
 
 #[derive(JsonSchema)]
@@ -16,15 +16,9 @@ pub(super) struct ChangeQuery {
     pub(super) id: Option<String>,
 }
 
-impl FromParams for ChangeQuery {
-    const NAMES: &'static [&'static str] = &["id"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            id: params.checked("id", check_id)?,
-        })
-    }
-}
+from_params!(ChangeQuery {
+    id: checked(check_id),
+});
 
 #[derive(JsonSchema)]
 pub(super) struct CreateQuery {

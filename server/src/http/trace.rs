@@ -12,7 +12,7 @@ use wiber_app::timeline::{filter::Filter, history};
 
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+    request::{ApiError, GatewayState, QueryOf, from_params},
     trace::TracePage,
 };
 
@@ -70,29 +70,15 @@ struct EventsQuery {
     topic: Option<String>,
 }
 
-impl FromParams for EventsQuery {
-    const NAMES: &'static [&'static str] = &[
-        "from_us",
-        "to_us",
-        "limit",
-        "around_us",
-        "hide",
-        "without",
-        "topic",
-    ];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            from_us: params.number("from_us")?,
-            to_us: params.number("to_us")?,
-            limit: params.number("limit")?.unwrap_or(DEFAULT_EVENTS),
-            around_us: params.number("around_us")?,
-            hide: params.text("hide")?,
-            without: params.text("without")?,
-            topic: params.text("topic")?,
-        })
-    }
-}
+from_params!(EventsQuery {
+    from_us: number(),
+    to_us: number(),
+    limit: number().unwrap_or(DEFAULT_EVENTS),
+    around_us: number(),
+    hide: text(),
+    without: text(),
+    topic: text(),
+});
 
 async fn events(
     State(gateway): State<GatewayState>,
@@ -122,15 +108,7 @@ struct ElectionQuery {
     term: Option<u64>,
 }
 
-impl FromParams for ElectionQuery {
-    const NAMES: &'static [&'static str] = &["term"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            term: params.number("term")?,
-        })
-    }
-}
+from_params!(ElectionQuery { term: number() });
 
 async fn election(
     State(GatewayState { cluster, .. }): State<GatewayState>,

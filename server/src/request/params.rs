@@ -9,7 +9,7 @@ use serde::{
     de::{Deserializer, MapAccess, Visitor},
 };
 use serde_json::Value;
-use wiber_protocol::line::{LineError, parse_seconds};
+use wiber_protocol::line::{Consistency, LineError, parse_seconds};
 
 use super::error::{self, ApiError};
 
@@ -27,6 +27,25 @@ pub(crate) trait FromParams: Sized {
 
     fn from_params(params: &Params) -> Result<Self, ApiError>;
 }
+
+/// Implements [`FromParams`] for a struct whose fields are its parameters. Each field names the method of [`Params`] that
+/// reads it, and may go on with methods of the value. After `then`, a function checks the whole struct.
+macro_rules! from_params {
+    ($type:ty { $($field:ident: $read:ident($($how:expr),*) $(.$map:ident($($with:expr),*))*),+ $(,)? } $(then $check:expr)?) => {
+        impl $crate::request::FromParams for $type {
+            const NAMES: &'static [&'static str] = &[$(stringify!($field)),+];
+
+            fn from_params(params: &$crate::request::Params) -> Result<Self, $crate::request::ApiError> {
+                let read = Self {
+                    $($field: params.$read(stringify!($field), $($how),*)?$(.$map($($with),*))*),+
+                };
+                $($check(&read)?;)?
+                Ok(read)
+            }
+        }
+    };
+}
+pub(crate) use from_params;
 
 /// For routes without parameters: any parameter is an error.
 #[derive(JsonSchema)]
@@ -221,6 +240,19 @@ impl Params {
                 .find(|(word, _)| *word == given)
                 .map(|(_, value)| *value)
         })
+    }
+
+    /// Returns the consistency of a read, by default `strong`.
+    pub(crate) fn consistency(&self, name: &str) -> Result<Consistency, ApiError> {
+        let levels = [Consistency::Strong, Consistency::Local].map(|level| (level.as_str(), level));
+        Ok(self.one_of(name, &levels)?.unwrap_or(Consistency::Strong))
+    }
+
+    /// Like [`Self::number`], but a number beyond 32 bits counts as `u32::MAX`, which later checks reject.
+    pub(crate) fn count(&self, name: &str) -> Result<Option<u32>, ApiError> {
+        Ok(self
+            .number(name)?
+            .map(|number| u32::try_from(number).unwrap_or(u32::MAX)))
     }
 
     /// Returns a parameter that must be a time in Unix seconds. The result is in microseconds since the Unix epoch.

@@ -16,7 +16,7 @@ use wiber_client::{Detailed, GroupOptions, LineError, MemberEvent, MemberHandle,
 use super::{json, records::Frame};
 use crate::{
     messages::{CHANGE_TIMEOUT, Messages},
-    request::{ApiError, FromParams, Params},
+    request::{ApiError, Params, from_params},
 };
 
 /// Maximum number of messages from the browser that wait in the queue.
@@ -36,17 +36,11 @@ struct MemberMessage {
     nack: Option<u64>,
 }
 
-impl FromParams for MemberMessage {
-    const NAMES: &'static [&'static str] = &["ack", "through", "nack"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            ack: params.number("ack")?,
-            through: params.number("through")?,
-            nack: params.number("nack")?,
-        })
-    }
-}
+from_params!(MemberMessage {
+    ack: number(),
+    through: number(),
+    nack: number(),
+});
 
 /// A valid command from the browser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

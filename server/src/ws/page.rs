@@ -15,7 +15,7 @@ use wiber_api::{live::codec::Encoder, view::LiveFrame};
 use super::{LiveState, Upgrade, json};
 use crate::{
     cluster::{PageFeed, now_ms},
-    request::{ApiError, FromParams, Params, QueryOf},
+    request::{ApiError, QueryOf, from_params},
 };
 
 #[derive(JsonSchema)]
@@ -25,15 +25,7 @@ pub(super) struct PageQuery {
     trace: bool,
 }
 
-impl FromParams for PageQuery {
-    const NAMES: &'static [&'static str] = &["trace"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            trace: params.flag("trace")?,
-        })
-    }
-}
+from_params!(PageQuery { trace: flag() });
 
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,

@@ -15,7 +15,7 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 use super::{LiveState, Upgrade, json, member};
 use crate::{
     messages::CLUSTER_REPLACED,
-    request::{ApiError, FromParams, Params, PathOf, QueryOf},
+    request::{ApiError, PathOf, QueryOf, from_params},
 };
 
 #[derive(JsonSchema)]
@@ -52,43 +52,19 @@ pub(super) struct RecordsQuery {
     limit: Option<u64>,
 }
 
-impl FromParams for RecordsQuery {
-    const NAMES: &'static [&'static str] = &[
-        "from",
-        "start",
-        "since",
-        "after",
-        "order",
-        "table",
-        "group",
-        "ack_timeout",
-        "max_deliveries",
-        "max_in_flight",
-        "limit",
-    ];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let max_order_ms = u64::try_from(MAX_ORDER_MS).unwrap_or(u64::MAX);
-        // A number that is too large for 32 bits becomes `u32::MAX`. The client library rejects it as out of range.
-        let count = |name: &str| -> Result<Option<u32>, ApiError> {
-            let number = params.number(name)?;
-            Ok(number.map(|number| u32::try_from(number).unwrap_or(u32::MAX)))
-        };
-        Ok(Self {
-            from: params.number("from")?,
-            start: params.flag("start")?,
-            since: params.seconds("since")?,
-            after: params.number("after")?,
-            order: params.number_in("order", 1..=max_order_ms)?,
-            table: params.flag("table")?,
-            group: params.checked("group", check_group)?,
-            ack_timeout: params.number("ack_timeout")?,
-            max_deliveries: count("max_deliveries")?,
-            max_in_flight: count("max_in_flight")?,
-            limit: params.number("limit")?,
-        })
-    }
-}
+from_params!(RecordsQuery {
+    from: number(),
+    start: flag(),
+    since: seconds(),
+    after: number(),
+    order: number_in(1..=MAX_ORDER_MS.try_into().unwrap_or(u64::MAX)),
+    table: flag(),
+    group: checked(check_group),
+    ack_timeout: number(),
+    max_deliveries: count(),
+    max_in_flight: count(),
+    limit: number(),
+});
 
 impl RecordsQuery {
     fn start(&self) -> Result<SubscribeStart, ApiError> {

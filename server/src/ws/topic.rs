@@ -10,7 +10,7 @@ use wiber_api::service::MessageView;
 use super::{LiveState, Upgrade, json};
 use crate::{
     messages::FollowEvent,
-    request::{ApiError, FromParams, Params, PathOf, QueryOf},
+    request::{ApiError, PathOf, QueryOf, from_params},
 };
 
 #[derive(JsonSchema)]
@@ -20,15 +20,7 @@ pub(super) struct TopicQuery {
     from: Option<u64>,
 }
 
-impl FromParams for TopicQuery {
-    const NAMES: &'static [&'static str] = &["from"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            from: params.number("from")?,
-        })
-    }
-}
+from_params!(TopicQuery { from: number() });
 
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "lowercase")]

@@ -12,7 +12,7 @@ use super::Reports;
 use crate::{
     http::{body::JsonBody, records::Published},
     messages::CHANGE_TIMEOUT,
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, publish_error},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params, publish_error},
 };
 
 /// Maximum number of listed dead letters of a group.
@@ -97,15 +97,9 @@ pub(super) struct Republish {
     offset: u64,
 }
 
-impl FromParams for Republish {
-    const NAMES: &'static [&'static str] = &["offset"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            offset: params.required_number("offset")?,
-        })
-    }
-}
+from_params!(Republish {
+    offset: required_number(),
+});
 
 pub(super) async fn republish(
     State(gateway): State<GatewayState>,

@@ -15,7 +15,7 @@ use super::{Reports, ask, dead_letters};
 use crate::{
     cluster::now_ms,
     openapi::schemas::{GroupName, TopicName},
-    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 /// How long a node may take for a report. Then the next node is asked.
@@ -31,16 +31,10 @@ pub(super) struct ReportQuery {
     consumer: Option<String>,
 }
 
-impl FromParams for ReportQuery {
-    const NAMES: &'static [&'static str] = &["group", "consumer"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            group: params.checked("group", check_group)?,
-            consumer: params.checked("consumer", check_topic)?,
-        })
-    }
-}
+from_params!(ReportQuery {
+    group: checked(check_group),
+    consumer: checked(check_topic),
+});
 
 pub(super) async fn report(
     State(reports): State<Reports>,

@@ -12,7 +12,7 @@ use wiber_protocol::line::check_topic;
 use super::search;
 use crate::{
     openapi::schemas::TopicName,
-    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+    request::{ApiError, GatewayState, QueryOf, from_params},
     trace::Subject,
 };
 
@@ -29,16 +29,10 @@ pub(super) struct MessageQuery {
     offset: Option<u64>,
 }
 
-impl FromParams for MessageQuery {
-    const NAMES: &'static [&'static str] = &["topic", "offset"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            topic: params.checked("topic", check_topic)?,
-            offset: params.number("offset")?,
-        })
-    }
-}
+from_params!(MessageQuery {
+    topic: checked(check_topic),
+    offset: number(),
+});
 
 pub(super) async fn follow(
     State(gateway): State<GatewayState>,
