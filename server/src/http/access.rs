@@ -141,7 +141,7 @@ pub(super) async fn check_role(
     next: Next,
 ) -> Response {
     let route = request.extensions().get().map(MatchedPath::as_str);
-    match rights::require(role, rights::needed(request.method(), route)) {
+    match rights::require(role, request.method(), route) {
         Ok(()) => next.run(request).await,
         Err(reason) => refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
     }
@@ -171,8 +171,7 @@ fn authorize(
         }
     };
     let route = request.extensions().get().map(MatchedPath::as_str);
-    rights::require(role, rights::needed(request.method(), route))
-        .map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
+    rights::require(role, request.method(), route).map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
     Ok(role)
 }
 

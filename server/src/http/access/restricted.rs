@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::http::request::Parts;
+use axum::http::{Method, request::Parts};
 use leptos::context::{provide_context, use_context};
 use wiber_api::{
     role::UserRole,
@@ -37,12 +37,13 @@ struct Restricted {
 }
 
 impl Restricted {
-    fn with_role<'a, T: 'a>(
+    /// Makes the call if the role may use the server function at `route`.
+    fn as_route<'a, T: 'a>(
         &self,
-        needed: UserRole,
+        route: &str,
         call: impl FnOnce() -> ServiceFuture<'a, T>,
     ) -> ServiceFuture<'a, T> {
-        match require(self.role, needed) {
+        match require(self.role, &Method::POST, Some(route)) {
             Ok(()) => call(),
             Err(reason) => Box::pin(async { Err(ServiceError::Forbidden(reason)) }),
         }
@@ -55,26 +56,26 @@ impl ClusterService for Restricted {
     }
 
     fn start_cluster(&self) -> ServiceFuture<'_, StartReport> {
-        self.with_role(UserRole::Operate, || self.service.start_cluster())
+        self.as_route("/api/fn/start_cluster", || self.service.start_cluster())
     }
 
     fn act(&self, node: String, action: NodeAction) -> ServiceFuture<'_, ActionReport> {
-        self.with_role(UserRole::Operate, || self.service.act(node, action))
+        self.as_route("/api/fn/node_action", || self.service.act(node, action))
     }
 
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport> {
-        self.with_role(UserRole::Operate, || self.service.change_members(change))
+        self.as_route("/api/fn/add_member", || self.service.change_members(change))
     }
 
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {
-        self.with_role(UserRole::Operate, || self.service.clock_fault(node, fault))
+        self.as_route("/api/fn/clock_fault", || self.service.clock_fault(node, fault))
     }
 
     fn publish(&self, convo: String, request: PublishRequest) -> ServiceFuture<'_, PublishReport> {
-        self.with_role(UserRole::Publish, || self.service.publish(convo, request))
+        self.as_route("/api/fn/publish", || self.service.publish(convo, request))
     }
 
     fn history(&self, convo: String, count: usize) -> ServiceFuture<'_, HistoryPage> {
-        self.with_role(UserRole::Publish, || self.service.history(convo, count))
+        self.as_route("/api/fn/history", || self.service.history(convo, count))
     }
 }

@@ -79,8 +79,9 @@ pub(super) fn needed(method: &Method, route: Option<&str>) -> UserRole {
     }
 }
 
-/// Fails with a sentence for the user if `role` is lower than `needed`.
-pub(super) fn require(role: UserRole, needed: UserRole) -> Result<(), String> {
+/// Fails with a sentence for the user if `role` may not send the request. See [`needed`] for `route`.
+pub(super) fn require(role: UserRole, method: &Method, route: Option<&str>) -> Result<(), String> {
+    let needed = needed(method, route);
     if role >= needed {
         return Ok(());
     }
