@@ -166,24 +166,14 @@ impl Sample {
         clock.0 = clock.0.max(seen) + 1;
         clock.1 += 1;
         let event = TraceEvent {
-            node: node.to_owned(),
             seq: clock.1,
             epoch: EPOCH_US,
             lamport: clock.0,
             ts_us: EPOCH_US + self.now_us,
             corrected_us: EPOCH_US + self.now_us,
-            kind,
             peer: peer.map(str::to_owned),
             rpc,
-            term: 2,
-            log_index: None,
-            records: None,
-            detail: None,
-            topic: None,
-            offset: None,
-            first_index: None,
-            record_lamports: None,
-            ballot: None,
+            ..TraceEvent::new(node, kind, 2)
         };
         let id = EventId::of(&event);
         self.events.push(event);

@@ -130,6 +130,32 @@ pub struct TraceEvent {
     pub ballot: Option<Box<Ballot>>,
 }
 
+impl TraceEvent {
+    /// Returns an event without a number, times or details.
+    pub fn new(node: impl Into<String>, kind: EventKind, term: u64) -> Self {
+        Self {
+            node: node.into(),
+            seq: 0,
+            epoch: 0,
+            lamport: 0,
+            ts_us: 0,
+            corrected_us: 0,
+            kind,
+            peer: None,
+            rpc: None,
+            term,
+            log_index: None,
+            records: None,
+            detail: None,
+            topic: None,
+            offset: None,
+            first_index: None,
+            record_lamports: None,
+            ballot: None,
+        }
+    }
+}
+
 /// The content of a request for a vote or a pre-vote, or of its answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -1,6 +1,5 @@
 //! Writes traces for tests.
 
-use serde_json::json;
 use wiber_protocol::event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent};
 
 use super::{Excerpt, roster::Roster};
@@ -13,11 +12,14 @@ pub(super) struct Script {
 impl Script {
     /// Adds an event of term 2.
     pub(super) fn add(&mut self, node: &str, at_us: i64, kind: EventKind) -> &mut TraceEvent {
-        let event = json!({
-            "node": node, "seq": self.events.len() + 1, "epoch": 1, "lamport": at_us,
-            "ts_us": at_us, "corrected_us": at_us, "kind": kind, "term": 2,
+        self.events.push(TraceEvent {
+            seq: self.events.len() as u64 + 1,
+            epoch: 1,
+            lamport: at_us.unsigned_abs(),
+            ts_us: at_us,
+            corrected_us: at_us,
+            ..TraceEvent::new(node, kind, 2)
         });
-        self.events.push(serde_json::from_value(event).unwrap());
         self.events.last_mut().unwrap()
     }
 

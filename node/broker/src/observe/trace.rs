@@ -178,24 +178,11 @@ impl Trace {
     fn event(&self, kind: EventKind, lamport: u64, term: u64) -> TraceEvent {
         let moment = self.0.clock.moment();
         TraceEvent {
-            node: self.0.node.clone(),
-            seq: 0,
             epoch: self.0.epoch_us,
             lamport,
             ts_us: moment.ts_us,
             corrected_us: moment.corrected_us,
-            kind,
-            peer: None,
-            rpc: None,
-            term,
-            log_index: None,
-            records: None,
-            detail: None,
-            topic: None,
-            offset: None,
-            first_index: None,
-            record_lamports: None,
-            ballot: None,
+            ..TraceEvent::new(self.0.node.clone(), kind, term)
         }
     }
 

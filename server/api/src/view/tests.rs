@@ -4,28 +4,14 @@ use super::*;
 
 fn event(seq: u64, kind: RpcKind) -> TraceEvent {
     TraceEvent {
-        node: "n1".into(),
         seq,
-        epoch: 0,
         lamport: seq,
-        ts_us: 0,
-        corrected_us: 0,
-        kind: EventKind::Send,
-        peer: None,
         rpc: Some(RpcMessage {
             kind,
             id: format!("{seq:016x}"),
             leg: Leg::Request,
         }),
-        term: 1,
-        log_index: None,
-        records: None,
-        detail: None,
-        topic: None,
-        offset: None,
-        first_index: None,
-        record_lamports: None,
-        ballot: None,
+        ..TraceEvent::new("n1", EventKind::Send, 1)
     }
 }
 

@@ -38,24 +38,11 @@ fn status(role: Role, commit_index: u64) -> NodeStatus {
 
 fn event(epoch: i64, seq: u64) -> TraceEvent {
     TraceEvent {
-        node: "n1".into(),
         seq,
         epoch,
         lamport: seq,
-        ts_us: 0,
-        corrected_us: 0,
-        kind: EventKind::Commit,
-        peer: None,
-        rpc: None,
-        term: 3,
         log_index: Some(seq),
-        records: None,
-        detail: None,
-        topic: None,
-        offset: None,
-        first_index: None,
-        record_lamports: None,
-        ballot: None,
+        ..TraceEvent::new("n1", EventKind::Commit, 3)
     }
 }
 
