@@ -7,6 +7,7 @@
 mod access;
 mod batch;
 mod body;
+mod compat;
 mod error_codes;
 mod faults;
 mod headers;
@@ -58,6 +59,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())
+        .merge(compat::routes())
         .merge(inspect::routes())
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));

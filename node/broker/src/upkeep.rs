@@ -3,5 +3,6 @@
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
 pub(crate) mod log_format;
+pub(crate) mod purge;
 pub(crate) mod retention;
 pub(crate) mod timers;

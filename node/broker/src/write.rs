@@ -7,6 +7,7 @@
 //! The records of one submitter keep their order, because they all pass through the same queues.
 
 mod batcher;
+mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
 pub(crate) mod log_format;
@@ -190,24 +191,6 @@ impl PendingBatch {
         self.submissions
             .iter()
             .all(|(_, submission)| submission.reply.is_closed())
-    }
-
-    /// Takes out the records that need log format 2, including the last record of each atomic batch. Their outcome will
-    /// be [`PublishOutcome::NeedsFormat2`]. If no record is left, answers the submitters and returns `None`.
-    fn without_format_2(mut self) -> Option<Self> {
-        let (mut position, mut is_in_atomic_batch) = (0, false);
-        self.records.retain(|record| {
-            let is_refused = is_in_atomic_batch || record.extras.is_some();
-            is_in_atomic_batch = record.extras().with_next;
-            self.refused.extend(is_refused.then_some(position));
-            position += 1;
-            !is_refused
-        });
-        if self.records.is_empty() {
-            self.finish_each(Vec::new(), PublishResult::Committed);
-            return None;
-        }
-        Some(self)
     }
 
     /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock.

@@ -1,5 +1,6 @@
 //! Answers the commands of one client in their order, and writes the output of its subscriptions in between.
 
+mod compat;
 mod follow;
 mod groups;
 mod origin;

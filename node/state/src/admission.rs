@@ -48,7 +48,7 @@ impl State {
     /// that a retry of a stored message counts as a duplicate.
     pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
         let extras = record.extras();
-        if record.extras.is_some() && !self.is_format_2() {
+        if self.lacks_format_for(record) {
             return Some(PublishOutcome::NeedsFormat2);
         }
         if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {

@@ -9,6 +9,7 @@ mod checkpoint;
 mod chunks;
 mod command;
 mod committed;
+mod compat;
 mod dedup;
 mod delayed;
 mod delta;
@@ -16,7 +17,6 @@ mod extent;
 mod filter;
 mod find;
 mod forgotten;
-mod format_1;
 mod groups;
 mod index_segment;
 mod jobs;
@@ -223,10 +223,7 @@ impl State {
             limits,
             ..Self::default()
         };
-        if !state.is_format_2() {
-            // Files of the first release lack this field. In format 1, the log is cleaned exactly as far as it is expired.
-            state.chunks.uncleaned = state.ages.expired_index().map_or(0, |index| index + 1);
-        }
+        state.complete_restored();
         state.dedup.producers = checkpoint.producers;
         for id in ids {
             state.dedup.put(id);

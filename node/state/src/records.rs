@@ -6,7 +6,7 @@ use std::sync::Arc;
 use wiber_protocol::{
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
-    topic_op::{CONVERSATION_PREFIX, TopicSettings},
+    topic_op::TopicSettings,
 };
 
 use super::{
@@ -19,12 +19,6 @@ use super::{
     weight::{share, weight},
 };
 use crate::mutant::{self, Mutant};
-
-/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
-/// leader appends further entries until nothing is overdue.
-const EXPIRIES_PER_ENTRY: usize = 2_048;
-/// The same before log format 3.
-const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 
 impl State {
     pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
@@ -83,14 +77,6 @@ impl State {
     fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let (steps, in_steps) = (0..self.expiries_per_entry(), self.is_format_3);
         trimmed.extend(steps.map_while(|_| self.topics.expire_next(self.clock_ms, in_steps)));
-    }
-
-    fn expiries_per_entry(&self) -> usize {
-        if self.is_format_3 {
-            EXPIRIES_PER_ENTRY
-        } else {
-            EARLIER_EXPIRIES_PER_ENTRY
-        }
     }
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
@@ -218,8 +204,7 @@ impl State {
 
     /// Changes the topic of a message, and creates it first if necessary.
     fn open_topic<T>(&mut self, name: &Arc<str>, log_index: u64, change: impl FnOnce(&mut Topic) -> T) -> T {
-        let is_conversation = self.is_format_2() && name.starts_with(CONVERSATION_PREFIX);
-        let created_index = if self.is_format_2() { log_index } else { 0 };
+        let (is_conversation, created_index) = (self.is_conversation(name), self.created_index(log_index));
         self.topics.edit(name, created_index, |topic| {
             topic.revive();
             if is_conversation && topic.settings().is_none() {

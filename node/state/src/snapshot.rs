@@ -69,20 +69,6 @@ impl Snapshot {
         self
     }
 
-    /// Returns whether the first release cannot read this snapshot.
-    pub fn is_format_2(&self) -> bool {
-        self.checkpoint.cut_entry.is_some() || self.checkpoint.format_2.is_some()
-    }
-
-    /// Returns the oldest log format that has this snapshot.
-    pub fn log_format(&self) -> u32 {
-        match (self.checkpoint.sweeps.is_some(), self.is_format_2()) {
-            (true, _) => 3,
-            (false, true) => 2,
-            (false, false) => 1,
-        }
-    }
-
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
         let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);

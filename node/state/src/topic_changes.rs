@@ -20,7 +20,7 @@ const CHANGES: u64 = u64::MAX;
 
 impl State {
     pub(super) fn change_topic(&mut self, log_index: u64, record: &Record, op: &TopicOp) -> PublishOutcome {
-        if !self.is_format_2() {
+        if self.lacks_format_for(record) {
             return PublishOutcome::NeedsFormat2;
         }
         match self

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
+use wiber_protocol::upkeep::{Chunk, Upkeep};
+
 use super::{Job, State, Topic, sweeps::work_per_entry, topic::Work, weight::weight};
-use wiber_protocol::{
-    entry::Cut,
-    upkeep::{Chunk, ClusterLimits, Upkeep},
-};
 
 /// A change to every topic. It takes several locks of the state, but no other entry comes in between.
 #[derive(Clone, Debug)]
@@ -20,23 +18,6 @@ pub(super) struct Walk {
 }
 
 impl State {
-    /// Returns whether the log may contain forms that the first release cannot read.
-    pub fn is_format_2(&self) -> bool {
-        self.format_2.is_some()
-    }
-
-    pub fn log_format(&self) -> u32 {
-        match (self.is_format_3, self.is_format_2()) {
-            (true, _) => 3,
-            (false, true) => 2,
-            (false, false) => 1,
-        }
-    }
-
-    pub fn cluster_limits(&self) -> ClusterLimits {
-        self.format_2.unwrap_or(ClusterLimits::FORMAT_1)
-    }
-
     /// Returns whether this node has all records of its state. After a snapshot, it lacks some until it has applied the
     /// chunks with their copies. It must not answer reads until then.
     pub fn has_all_records(&self) -> bool {
@@ -59,17 +40,6 @@ impl State {
             .min()
     }
 
-    /// Applies a retention entry of log format 1, which deletes the records and their log entries in one step. In format
-    /// 2 the entry is outdated: its range may contain records of topics with settings by now.
-    pub(super) fn apply_cut(&mut self, cut: Cut) {
-        if !self.is_format_2() {
-            self.advance_clock(cut.clock_ms);
-            if self.expire(cut.last_index) {
-                self.cut_log(cut.last_index, None);
-            }
-        }
-    }
-
     pub(super) fn apply_upkeep(&mut self, log_index: u64, entry_bytes: u64, step: &Upkeep) {
         match step {
             Upkeep::Limits(limits) => self.format_2 = Some(*limits),
@@ -86,7 +56,7 @@ impl State {
     }
 
     /// Deletes the records of topics without settings up to `last_index`. Returns false if no segment ended there.
-    fn expire(&mut self, last_index: u64) -> bool {
+    pub(super) fn expire(&mut self, last_index: u64) -> bool {
         let is_step = self.ages.expire(last_index);
         if is_step {
             self.walk_mut().expired = Some(last_index);
@@ -150,7 +120,7 @@ impl State {
     }
 
     /// Deletes the index segments up to the one that ends at `last_index`, and queues the job that deletes their files.
-    fn cut_log(&mut self, last_index: u64, cut_entry: Option<u64>) {
+    pub(super) fn cut_log(&mut self, last_index: u64, cut_entry: Option<u64>) {
         self.chunks.cut(last_index);
         self.walk_mut().cut = Some(last_index);
         // A node that started from a snapshot never had these segments.

@@ -1,30 +1,18 @@
-//! The routes that start and stop nodes, and the routes for conversations. New scripts should use the routes under
-//! `/api/`. The older ones under `/cluster/` and `/dm/` are kept for existing scripts.
+//! The routes that show the cluster, and start and stop its nodes.
 
-use axum::{
-    Json,
-    extract::State,
-    http::{HeaderName, StatusCode},
-};
+use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::{
-    service::{
-        ActionReport, Consistency, HistoryPage, MessageView, NodeAction, PublishReport, PublishRequest,
-        StartReport,
-    },
+    service::{ActionReport, NodeAction, StartReport},
     view::{ClusterView, ProcessState},
 };
 use wiber_protocol::status::{Role, Standing};
 
-use super::body::JsonBody;
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf},
 };
-
-/// The response header that says whether a conversation's history comes from a `strong` or a `local` read.
-pub(super) const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new()
@@ -46,55 +34,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
                 .summary(Section::Cluster, "Start or stop a node")
                 .errors(&[400]),
         )
-        .add(
-            publish,
-            Route::post("/dm/{convo}", "publish_line")
-                .summary(Section::Older, "Publish a line")
-                .errors(&[409, 507]),
-        )
-        .add(
-            history,
-            Route::get("/dm/{convo}/history", "read_lines")
-                .summary(Section::Older, "Read the last lines")
-                .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
-                .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str())),
-        )
-        .add(
-            history_page::<true>,
-            Route::get("/api/history/{convo}", "read_history")
-                .summary(Section::Older, "Read a conversation")
-                .details("Without a majority, returns what one node has."),
-        )
-        .add(
-            kill,
-            Route::post("/cluster/node/{id}/kill", "kill_node")
-                .summary(Section::Older, "Kill a node")
-                .errors(&[400]),
-        )
-        .add(
-            restart,
-            Route::post("/cluster/node/{id}/restart", "restart_node")
-                .summary(Section::Older, "Restart a node")
-                .errors(&[400]),
-        )
 }
 
 async fn start_cluster(State(gateway): State<GatewayState>) -> Result<Json<StartReport>, ApiError> {
     Ok(Json(gateway.service.start_cluster().await?))
-}
-
-async fn kill(
-    gateway: State<GatewayState>,
-    PathOf(id): PathOf<String>,
-) -> Result<Json<ActionReport>, ApiError> {
-    act(gateway, PathOf((id, "kill".to_owned()))).await
-}
-
-async fn restart(
-    gateway: State<GatewayState>,
-    PathOf(id): PathOf<String>,
-) -> Result<Json<ActionReport>, ApiError> {
-    act(gateway, PathOf((id, "restart".to_owned()))).await
 }
 
 async fn act_without_params(
@@ -105,7 +48,7 @@ async fn act_without_params(
     act(gateway, path).await
 }
 
-async fn act(
+pub(super) async fn act(
     State(gateway): State<GatewayState>,
     PathOf((id, action)): PathOf<(String, String)>,
 ) -> Result<Json<ActionReport>, ApiError> {
@@ -165,69 +108,6 @@ async fn nodes(State(gateway): State<GatewayState>) -> Json<Vec<NodeLine>> {
 
 async fn cluster(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ClusterView> {
     Json(gateway.service.view())
-}
-
-impl FromParams for PublishRequest {
-    const NAMES: &'static [&'static str] = &["message", "sender", "message_id"];
-    const IGNORES_UNKNOWN: bool = true;
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            message: params.required_text("message")?,
-            sender: params.text("sender")?,
-            message_id: params.text("message_id")?,
-            exact: false,
-        })
-    }
-}
-
-async fn publish(
-    State(gateway): State<GatewayState>,
-    PathOf(convo): PathOf<String>,
-    JsonBody(request): JsonBody<PublishRequest>,
-) -> Result<Json<PublishReport>, ApiError> {
-    // `gateway.service` is not used here, because its errors have no separate field for the message's id.
-    Ok(Json(gateway.messages.publish(&convo, request).await?))
-}
-
-/// The number of records in the answer if a request for a conversation's history has no `count`.
-const DEFAULT_COUNT: u64 = 50;
-
-/// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true. The
-/// older route ignores them.
-#[derive(JsonSchema)]
-struct HistoryQuery<const STRICT: bool> {
-    /// How many of the conversation's newest records to return, at most [`wiber_api::service::HISTORY_LIMIT`].
-    count: u64,
-}
-
-impl<const STRICT: bool> FromParams for HistoryQuery<STRICT> {
-    const NAMES: &'static [&'static str] = &["count"];
-    const IGNORES_UNKNOWN: bool = !STRICT;
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            count: params.number("count")?.unwrap_or(DEFAULT_COUNT),
-        })
-    }
-}
-
-async fn history(
-    gateway: State<GatewayState>,
-    convo: PathOf<String>,
-    query: QueryOf<HistoryQuery<false>>,
-) -> Result<([(HeaderName, &'static str); 1], Json<Vec<MessageView>>), ApiError> {
-    let Json(page) = history_page(gateway, convo, query).await?;
-    Ok(([(CONSISTENCY, page.consistency.as_str())], Json(page.messages)))
-}
-
-async fn history_page<const STRICT: bool>(
-    State(gateway): State<GatewayState>,
-    PathOf(convo): PathOf<String>,
-    QueryOf(query): QueryOf<HistoryQuery<STRICT>>,
-) -> Result<Json<HistoryPage>, ApiError> {
-    let count = usize::try_from(query.count).unwrap_or(usize::MAX);
-    Ok(Json(gateway.service.history(convo, count).await?))
 }
 
 /// Returns the error answer for an unknown path.

@@ -21,7 +21,7 @@ use crate::{
     platform::runtime,
     raft::{self, LogStore, Network, Raft, StateMachine},
     replica::Replica,
-    upkeep::retention,
+    upkeep::purge,
     write::{Batcher, Forwarder, Publisher, disk_space::DiskSpace, log_format::LogFormat},
 };
 
@@ -161,7 +161,7 @@ impl Broker {
         let candidacy = network.candidacy.clone();
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
         let backups = watch::Sender::new(0);
-        let purging = retention::purge(raft.clone(), histories.clone(), cuts, backups.subscribe());
+        let purging = purge::run(raft.clone(), histories.clone(), cuts, backups.subscribe());
         spawn_until(ended, purge_log(purging, fatal));
         let (publisher, queues) = Publisher::new();
         let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));

@@ -1,29 +1,16 @@
 //! Retention: deletes the oldest records of topics without settings, by age and size.
 //!
-//! The leader decides and appends an entry, so that every node deletes the same records. In log format 1, that entry
-//! also cuts the log. In format 2, cleaning does this afterwards.
+//! The leader decides and appends an entry, so that every node deletes the same records.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use tokio::sync::watch;
-use wiber_protocol::{
-    config::Retention,
-    entry::{Cut, EntryKind},
-    ids::LogId,
-    upkeep::Upkeep,
-};
+use wiber_protocol::config::Retention;
 use wiber_state::Age;
 
-use crate::{
-    history::Histories,
-    raft::{Proposal, Raft},
-    replica::{Replica, leader::Leader},
-};
+use crate::replica::{Replica, leader::Leader};
 
 /// How often the leader checks whether records must be deleted.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
-const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 
 /// Returns the index of the last log entry to delete, or `None` if there is nothing to delete. Only whole index
 /// segments are deleted.
@@ -66,56 +53,16 @@ pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
             continue;
         };
         let clock_ms = replica.leader_clock.now_ms(term);
-        let (cut, is_format_2) = {
+        let cut = {
             let state = replica.state.read();
-            let cut = decide(retention, state.ages.kept.iter(), state.growing_bytes(), clock_ms);
-            (cut, state.is_format_2())
+            decide(retention, state.ages.kept.iter(), state.growing_bytes(), clock_ms)
         };
         if let Some(last_index) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
-            let proposal = if is_format_2 {
-                Upkeep::Expire { last_index }.into()
-            } else {
-                Proposal {
-                    kind: EntryKind::Cut,
-                    payload: Cut { last_index, clock_ms }.encode(),
-                    records: 0,
-                    trace: (0, false),
-                }
-            };
+            let proposal = replica.log_format.expiry(last_index, clock_ms);
             if let Err(error) = replica.raft.write(proposal).await {
                 tracing::debug!(target: "storage", "cannot commit the retention entry for the log up to entry {last_index}; the leader tries again in a second: {error}");
             }
-        }
-    }
-}
-
-/// Deletes this node's log entries up to `cut`, each time that `cut` changes. `backups` is the number of backups that
-/// are reading the log. Runs until the engine stops. Returns an error if the disk fails.
-pub(crate) async fn purge(
-    raft: Raft,
-    histories: Arc<Histories>,
-    mut cut: watch::Receiver<Option<LogId>>,
-    mut backups: watch::Receiver<usize>,
-) -> io::Result<()> {
-    loop {
-        let target = *cut.borrow_and_update();
-        if let Some(at) = target {
-            let unused = backups.wait_for(|backups| *backups == 0);
-            // After a timeout, the entries are deleted nevertheless, and the backup fails.
-            drop(tokio::time::timeout(MAX_BACKUP_WAIT, unused).await);
-            histories.prepare_deletion(at.index).await?;
-            match raft.purge(at).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    let index = at.index;
-                    tracing::warn!(target: "storage", "the log up to entry {index} is not deleted yet, because the snapshot took too long; the next retention cut deletes it");
-                }
-                Err(_) => return Ok(()),
-            }
-        }
-        if cut.changed().await.is_err() {
-            return Ok(());
         }
     }
 }

@@ -19,12 +19,12 @@ use crate::{
     raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
     write::{
         disk_space::{DiskSpace, Purpose},
-        log_format::{Demand, LogFormat, NewTopics, Switch},
+        log_format::{LogFormat, NewTopics},
     },
 };
 
 /// How often the batcher checks whether a majority answers the leader again.
-const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+pub(super) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The task that combines submissions into batches and proposes them in order.
 pub(crate) struct Batcher {
@@ -165,46 +165,6 @@ impl Batcher {
                 drop(slot);
             });
         }
-    }
-
-    /// Switches the log to a newer format if the batch has a use for that. Returns the part of the batch that the log can
-    /// store, or `None` if all submitters are answered.
-    async fn fit_format(
-        &self,
-        term: u64,
-        batch: PendingBatch,
-        new_topics: &mut NewTopics,
-    ) -> Option<PendingBatch> {
-        let format = &self.log_format;
-        let needs_sweep = || {
-            let state = format.state.read();
-            batch.records.iter().any(|record| state.needs_sweep(record))
-        };
-        let (wanted, is_required) = match format.current() {
-            1 => {
-                let demand = new_topics.demand(&batch.records, &format.state.read().topics);
-                let for_batch = if demand == Demand::None { 1 } else { 2 };
-                (
-                    format.standing_demand().max(for_batch),
-                    demand == Demand::Required,
-                )
-            }
-            2 if needs_sweep() => (3, false),
-            _ => return Some(batch),
-        };
-        if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
-            return Some(batch);
-        }
-        while self.raft.votes_in(term) && !batch.is_abandoned() {
-            match format.switch(term, wanted).await {
-                Switch::Done => return Some(batch),
-                Switch::Blocked if format.is_format_2() => return Some(batch),
-                Switch::Blocked => return batch.without_format_2(),
-                Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
-            }
-        }
-        batch.finish(&PublishResult::NotLeader);
-        None
     }
 
     /// Waits while more than [`UNFLUSHED_BYTES`] of this node's log are not flushed to disk yet.

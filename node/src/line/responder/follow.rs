@@ -1,4 +1,4 @@
-//! Answers `SUB`, and `SUBSCRIBE` commands that name no group.
+//! Answers `SUBSCRIBE` commands that name no group.
 
 use std::time::Duration;
 
@@ -16,28 +16,6 @@ use super::{Disconnected, Responder, Subscribed, steps::SubscribeStep};
 use crate::line::subscription::{Form, Subscription};
 
 impl Responder {
-    /// Answers `SUB`: delivers new records in `MSG` lines of nine fields.
-    pub(super) async fn sub(&mut self, topic: String) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica_in_time().await? else {
-            return Ok(());
-        };
-        let key = (topic, Form::Msg);
-        if !self.can_subscribe(&key) {
-            return Ok(());
-        }
-        self.flush().await?;
-        let cursor = replica.follow_anyway(&key.0, &self.own_writes).await;
-        Reply::Subscribed {
-            topic: &key.0,
-            next_offset: None,
-        }
-        .write(&mut self.out);
-        if !self.subscriptions.contains_key(&key) {
-            self.start(key, cursor, None);
-        }
-        Ok(())
-    }
-
     /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
     /// replaces an earlier `SUBSCRIBE` of the connection to the same topic or pattern.
     pub(super) async fn subscribe(&mut self, step: SubscribeStep) -> Result<(), Disconnected> {
@@ -84,7 +62,7 @@ impl Responder {
         Ok(())
     }
 
-    fn start(&mut self, key: (String, Form), cursor: Cursor, order: Option<Duration>) {
+    pub(super) fn start(&mut self, key: (String, Form), cursor: Cursor, order: Option<Duration>) {
         self.last_number += 1;
         let number = self.last_number;
         let subscription = Subscription {

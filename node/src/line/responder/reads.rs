@@ -1,7 +1,7 @@
-//! Answers `READ` and `HISTORY`. The records are read page by page, so that a long answer is never in memory as a
+//! Answers `READ`. The records are read page by page, so that a long answer is never in memory as a
 //! whole.
 
-mod newest;
+pub(super) mod newest;
 
 use wiber_broker::{
     Replica,
@@ -11,14 +11,14 @@ use wiber_broker::{
 use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 use wiber_state::{Committed, Filter, Query, Selection, Start};
 
-use self::newest::{newest_pages, start_of_last};
+use self::newest::newest_pages;
 use super::{Disconnected, FLUSH_BYTES, Responder, steps::ReadStep};
 
 /// A function that formats a record.
-type Write = fn(&Committed, &mut Vec<u8>);
+pub(super) type Write = fn(&Committed, &mut Vec<u8>);
 
 /// The reason why a read ends with an error.
-enum Refusal {
+pub(super) enum Refusal {
     Unavailable(String),
     Forbidden(String),
     Fetch(FetchError),
@@ -26,7 +26,7 @@ enum Refusal {
 
 /// The values in the last line of the answer to a `READ`.
 #[derive(Clone, Copy)]
-struct ReadEnd {
+pub(super) struct ReadEnd {
     high_watermark: u64,
     log_start_offset: u64,
     next_offset: u64,
@@ -49,30 +49,6 @@ impl From<FetchError> for Refusal {
 }
 
 impl Responder {
-    pub(super) async fn history(&mut self, topic: &str, records: u64) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica_in_time().await? else {
-            return Ok(());
-        };
-        self.await_caught_up(&replica).await?;
-        self.own_writes
-            .await_messages(&replica, |written| written == topic)
-            .await;
-        if let Err(text) = self.check_read(topic, None) {
-            self.refuse_read(topic, Refusal::Forbidden(text), false);
-            return Ok(());
-        }
-        let query = Query {
-            limit: records,
-            ..Query::new(topic, start_of_last(&replica, topic, records).await)
-        };
-        let write: Write = |committed, out| committed.view().write_history(out);
-        match self.pages(&replica, query, usize::MAX, write).await? {
-            Ok(_) => Reply::HistoryEnd.write(&mut self.out),
-            Err(error) => self.refuse_read(topic, Refusal::Fetch(error), false),
-        }
-        Ok(())
-    }
-
     pub(super) async fn read(&mut self, read: ReadStep) -> Result<(), Disconnected> {
         let consistency = read.consistency;
         match self.read_records(&read).await? {
@@ -162,7 +138,7 @@ impl Responder {
     }
 
     /// Writes the records of a query, and stops before their lines exceed `max_bytes`. Always writes the first record.
-    async fn pages(
+    pub(super) async fn pages(
         &mut self,
         replica: &Replica,
         mut query: Query<'_>,
@@ -241,7 +217,7 @@ impl Responder {
         Ok(Ok(end))
     }
 
-    fn refuse_read(&mut self, topic: &str, refusal: Refusal, json: bool) {
+    pub(super) fn refuse_read(&mut self, topic: &str, refusal: Refusal, json: bool) {
         let text;
         let reply = match refusal {
             Refusal::Unavailable(reason) => {

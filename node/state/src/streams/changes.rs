@@ -68,7 +68,7 @@ impl State {
         op: &StreamOp,
         deliveries: &mut Vec<Delivery>,
     ) -> PublishOutcome {
-        if !self.is_format_2() {
+        if self.lacks_format_for(record) {
             return PublishOutcome::NeedsFormat2;
         }
         let name = &record.topic;

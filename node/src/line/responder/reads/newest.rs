@@ -15,7 +15,11 @@ use super::{ReadEnd, Write};
 const BACK_STEP: u64 = 1_024;
 
 /// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
-pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
+pub(in crate::line::responder) async fn start_of_last(
+    replica: &Replica,
+    topic: &str,
+    mut count: u64,
+) -> Start {
     let mut before = u64::MAX;
     while count > selection_steps() {
         match replica.state().topics.get(topic) {

@@ -1,0 +1,165 @@
+//! What differs in the older log formats. Their entries keep the rules under which they were first applied.
+//!
+//! In the files of the first release, each checkpoint lists the end of every topic, and each index segment lists its
+//! topics. These are converted to deltas. A cluster in log format 1 still writes such snapshots, because nodes of the
+//! first release may receive them.
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    entry::Cut,
+    record::Record,
+    topic_op::CONVERSATION_PREFIX,
+    upkeep::ClusterLimits,
+};
+
+use super::{
+    Age, Checkpoint, Delta, RunRange, SegmentMeta, Snapshot, State, Topic,
+    delta::put_topic,
+    extent::{SegmentTopic, TopicEnd},
+    topic::Since,
+    weight::weight,
+};
+
+/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
+/// leader appends further entries until nothing is overdue.
+const EXPIRIES_PER_ENTRY: usize = 2_048;
+
+/// The same before log format 3.
+const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
+
+impl State {
+    /// Returns whether the log may contain forms that the first release cannot read.
+    pub fn is_format_2(&self) -> bool {
+        self.format_2.is_some()
+    }
+
+    pub fn log_format(&self) -> u32 {
+        match (self.is_format_3, self.is_format_2()) {
+            (true, _) => 3,
+            (false, true) => 2,
+            (false, false) => 1,
+        }
+    }
+
+    pub fn cluster_limits(&self) -> ClusterLimits {
+        self.format_2.unwrap_or(ClusterLimits::FORMAT_1)
+    }
+
+    /// Applies a retention entry of log format 1, which deletes the records and their log entries in one step. In format
+    /// 2 the entry is outdated: its range may contain records of topics with settings by now.
+    pub(super) fn apply_cut(&mut self, cut: Cut) {
+        if !self.is_format_2() {
+            self.advance_clock(cut.clock_ms);
+            if self.expire(cut.last_index) {
+                self.cut_log(cut.last_index, None);
+            }
+        }
+    }
+
+    pub(super) fn expiries_per_entry(&self) -> usize {
+        if self.is_format_3 {
+            EXPIRIES_PER_ENTRY
+        } else {
+            EARLIER_EXPIRIES_PER_ENTRY
+        }
+    }
+
+    /// Returns whether the log's format lacks what `record` needs: format 1 has only plain messages and consumer groups.
+    pub(super) fn lacks_format_for(&self, record: &Record) -> bool {
+        record.extras.is_some() && !self.is_format_2()
+    }
+
+    /// Returns what identifies a topic that begins at `log_index`. In format 1, no topic begins twice.
+    pub(super) fn created_index(&self, log_index: u64) -> u64 {
+        if self.is_format_2() { log_index } else { 0 }
+    }
+
+    /// Returns whether the topic has settings from its start, so that the cluster's `retention` spares it.
+    pub(super) fn is_conversation(&self, name: &str) -> bool {
+        self.is_format_2() && name.starts_with(CONVERSATION_PREFIX)
+    }
+
+    /// Fills in what the files of the first release lack. In format 1, the log is cleaned exactly as far as it is expired.
+    pub(super) fn complete_restored(&mut self) {
+        if !self.is_format_2() {
+            self.chunks.uncleaned = self.ages.expired_index().map_or(0, |index| index + 1);
+        }
+    }
+}
+
+impl Snapshot {
+    /// Returns whether the first release cannot read this snapshot.
+    pub fn is_format_2(&self) -> bool {
+        self.checkpoint.cut_entry.is_some() || self.checkpoint.format_2.is_some()
+    }
+
+    /// Returns the oldest log format that has this snapshot.
+    pub fn log_format(&self) -> u32 {
+        match (self.checkpoint.sweeps.is_some(), self.is_format_2()) {
+            (true, _) => 3,
+            (false, true) => 2,
+            (false, false) => 1,
+        }
+    }
+}
+
+impl Delta {
+    /// Converts the sections `checkpoint` and `topics` of an index segment, and fills in the segment's weight.
+    pub fn of_old_segment(
+        meta: &mut SegmentMeta,
+        checkpoint: Bytes,
+        topics: Bytes,
+    ) -> Result<Self, DecodeError> {
+        let (checkpoint, ends) = Checkpoint::read(&mut Reader::new(checkpoint))?;
+        let ends = ends.unwrap_or_default();
+        let (mut reader, mut out) = (Reader::new(topics), BytesMut::new());
+        for _ in 0..reader.count("index segment topics")? {
+            let name = reader.string("topic name")?;
+            let records = SegmentTopic {
+                base_offset: reader.varint("topic base offset")?,
+                bytes: reader.varint_u32("topic bytes")?,
+                runs: RunRange {
+                    first: reader.varint_u32("first run")?,
+                    count: reader.varint_u32("run count")?,
+                },
+            };
+            let at = ends.binary_search_by(|end| (*end.name).cmp(&name));
+            let at = at.map_err(|at| DecodeError::unknown("topic of an index segment", at as u64))?;
+            let topic = Topic::of_format_1(&ends[at], Some((meta, &records)));
+            meta.weight += weight(topic.records(), topic.bytes());
+            put_topic(&mut out, &name, Some(&topic), Since::START);
+        }
+        reader.finish("index segment topics")?;
+        Ok(Self::of_old(&checkpoint, meta.bytes, out))
+    }
+
+    /// Converts a snapshot, in which no topic has records.
+    pub(super) fn of_old_snapshot(checkpoint: &Checkpoint, ends: &[TopicEnd]) -> Self {
+        let mut out = BytesMut::new();
+        for end in ends {
+            put_topic(
+                &mut out,
+                &end.name,
+                Some(&Topic::of_format_1(end, None)),
+                Since::START,
+            );
+        }
+        Self::of_old(checkpoint, 0, out)
+    }
+
+    fn of_old(checkpoint: &Checkpoint, bytes: u64, topics: BytesMut) -> Self {
+        let age = checkpoint.applied.map(|last| Age {
+            last_index: last.index,
+            bytes,
+            clock_ms: checkpoint.clock_ms,
+            lamport: checkpoint.lamport,
+        });
+        Self {
+            expired: checkpoint.cut.map(|cut| cut.index),
+            ages: age.into_iter().collect(),
+            topics: topics.freeze(),
+            ..Self::default()
+        }
+    }
+}

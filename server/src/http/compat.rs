@@ -1,0 +1,128 @@
+//! The older routes, which existing scripts use. New scripts should use those under `/api/topics` and `/api/nodes`.
+
+use axum::{Json, extract::State, http::HeaderName};
+use schemars::JsonSchema;
+use wiber_api::service::{
+    ActionReport, Consistency, HistoryPage, MessageView, PublishReport, PublishRequest,
+};
+
+use super::{body::JsonBody, rest::act};
+use crate::{
+    openapi::{Route, Routes, Section},
+    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+};
+
+/// The response header that says whether a conversation's history comes from a `strong` or a `local` read.
+const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            publish,
+            Route::post("/dm/{convo}", "publish_line")
+                .summary(Section::Older, "Publish a line")
+                .errors(&[409, 507]),
+        )
+        .add(
+            history,
+            Route::get("/dm/{convo}/history", "read_lines")
+                .summary(Section::Older, "Read the last lines")
+                .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
+                .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str())),
+        )
+        .add(
+            history_page::<true>,
+            Route::get("/api/history/{convo}", "read_history")
+                .summary(Section::Older, "Read a conversation")
+                .details("Without a majority, returns what one node has."),
+        )
+        .add(
+            kill,
+            Route::post("/cluster/node/{id}/kill", "kill_node")
+                .summary(Section::Older, "Kill a node")
+                .errors(&[400]),
+        )
+        .add(
+            restart,
+            Route::post("/cluster/node/{id}/restart", "restart_node")
+                .summary(Section::Older, "Restart a node")
+                .errors(&[400]),
+        )
+}
+
+async fn kill(
+    gateway: State<GatewayState>,
+    PathOf(id): PathOf<String>,
+) -> Result<Json<ActionReport>, ApiError> {
+    act(gateway, PathOf((id, "kill".to_owned()))).await
+}
+
+async fn restart(
+    gateway: State<GatewayState>,
+    PathOf(id): PathOf<String>,
+) -> Result<Json<ActionReport>, ApiError> {
+    act(gateway, PathOf((id, "restart".to_owned()))).await
+}
+
+impl FromParams for PublishRequest {
+    const NAMES: &'static [&'static str] = &["message", "sender", "message_id"];
+    const IGNORES_UNKNOWN: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            message: params.required_text("message")?,
+            sender: params.text("sender")?,
+            message_id: params.text("message_id")?,
+            exact: false,
+        })
+    }
+}
+
+async fn publish(
+    State(gateway): State<GatewayState>,
+    PathOf(convo): PathOf<String>,
+    JsonBody(request): JsonBody<PublishRequest>,
+) -> Result<Json<PublishReport>, ApiError> {
+    // `gateway.service` is not used here, because its errors have no separate field for the message's id.
+    Ok(Json(gateway.messages.publish(&convo, request).await?))
+}
+
+/// The number of records in the answer if a request for a conversation's history has no `count`.
+const DEFAULT_COUNT: u64 = 50;
+
+/// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true. The
+/// older route ignores them.
+#[derive(JsonSchema)]
+struct HistoryQuery<const STRICT: bool> {
+    /// How many of the conversation's newest records to return, at most [`wiber_api::service::HISTORY_LIMIT`].
+    count: u64,
+}
+
+impl<const STRICT: bool> FromParams for HistoryQuery<STRICT> {
+    const NAMES: &'static [&'static str] = &["count"];
+    const IGNORES_UNKNOWN: bool = !STRICT;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            count: params.number("count")?.unwrap_or(DEFAULT_COUNT),
+        })
+    }
+}
+
+async fn history(
+    gateway: State<GatewayState>,
+    convo: PathOf<String>,
+    query: QueryOf<HistoryQuery<false>>,
+) -> Result<([(HeaderName, &'static str); 1], Json<Vec<MessageView>>), ApiError> {
+    let Json(page) = history_page(gateway, convo, query).await?;
+    Ok(([(CONSISTENCY, page.consistency.as_str())], Json(page.messages)))
+}
+
+async fn history_page<const STRICT: bool>(
+    State(gateway): State<GatewayState>,
+    PathOf(convo): PathOf<String>,
+    QueryOf(query): QueryOf<HistoryQuery<STRICT>>,
+) -> Result<Json<HistoryPage>, ApiError> {
+    let count = usize::try_from(query.count).unwrap_or(usize::MAX);
+    Ok(Json(gateway.service.history(convo, count).await?))
+}
