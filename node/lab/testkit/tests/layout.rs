@@ -153,6 +153,19 @@ fn no_crate_has_an_import_circle_between_its_top_level_modules() {
 }
 
 #[test]
+fn no_port_imports_another_port() {
+    let ports = ["admin", "line", "nats", "peer", "time"];
+    let imports = imports(&root().join("node/src"));
+    for port in ports {
+        let others: Vec<_> = ports
+            .iter()
+            .filter(|other| imports[port].contains(**other))
+            .collect();
+        assert!(others.is_empty(), "{port} imports {others:?}");
+    }
+}
+
+#[test]
 fn a_circle_is_found_through_lists_exports_and_relative_paths() {
     let source = tempfile::tempdir().expect("a temporary folder");
     let write =
