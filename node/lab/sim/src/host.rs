@@ -112,6 +112,21 @@ struct Running {
     written: CancellationToken,
 }
 
+/// Lets go of a host's node when the simulation ends. The node refers to its host and to the network, so all three
+/// would otherwise stay in memory.
+struct Vacated<'a>(&'a Host);
+
+impl Drop for Vacated<'_> {
+    fn drop(&mut self) {
+        let Self(host) = self;
+        host.network.unlisten(host.index, false);
+        let running = host.running.lock().take();
+        if let Some(running) = running {
+            running.process.die_when(None);
+        }
+    }
+}
+
 impl Host {
     pub fn new(
         world: World,
@@ -274,6 +289,7 @@ impl Host {
 
     /// Runs the node for ever: whenever its process has ended, starts a new one.
     pub async fn keep(self: Arc<Self>) {
+        let _vacated = Vacated(&self);
         loop {
             while self.held_down.load(Relaxed) {
                 self.released.notified().await;

@@ -59,6 +59,8 @@ pub struct Outcome {
     pub trace_lines: u64,
     pub trace: String,
     pub simulated: Duration,
+    /// Whether nothing of the simulation stays in memory.
+    pub is_freed: bool,
 }
 
 thread_local! {
@@ -210,6 +212,7 @@ fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
         trace_lines,
         trace,
         simulated,
+        is_freed: world.is_unshared(),
     }
 }
 

@@ -67,6 +67,11 @@ impl World {
         }))
     }
 
+    /// Returns whether no clone of this world exists.
+    pub(crate) fn is_unshared(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
     pub fn seed(&self) -> u64 {
         self.0.seed
     }

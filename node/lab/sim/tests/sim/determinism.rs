@@ -41,3 +41,16 @@ fn storing_the_trace_does_not_change_the_run() {
     });
     assert_eq!((kept.failure, kept.simulated), (bare.failure, bare.simulated));
 }
+
+/// Otherwise a run of many seeds fills the memory.
+#[test]
+fn a_simulation_leaves_nothing_in_memory() {
+    for seed in 0..6 {
+        let plan = Plan {
+            seed,
+            broken: None,
+            is_kept: false,
+        };
+        assert!(run(plan).is_freed, "seed {seed}");
+    }
+}
