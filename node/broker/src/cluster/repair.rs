@@ -99,6 +99,8 @@ pub(crate) async fn run(
     log.on_damage(Box::new(move || finding.notify_one()));
     while !mutant::is_broken(Mutant::DamageNotRepaired) {
         let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_PAUSE, None, false);
+        // Whether the last round has tried a handover.
+        let mut has_tried = false;
         while let Some(damage) = log.damage() {
             let Err(Unrepaired {
                 reason,
@@ -107,21 +109,22 @@ pub(crate) async fn run(
             else {
                 continue;
             };
+            if std::mem::take(&mut has_tried) && blocks_cluster {
+                let reason = format!(
+                    "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets \
+                     the others go on. Start this node again"
+                );
+                return drop(fatal.send(reason).await);
+            }
             repairs.wait(&format!("{damage}; {reason}"));
             leads_since = leads(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
             let is_due = leads_since.is_some_and(|since| since.elapsed() >= HANDOVER_AFTER);
             // Nodes that all have this damage must not pass leadership around for ever.
             if is_due && (blocks_cluster || !has_handed_over) {
-                has_handed_over = true;
+                (has_handed_over, has_tried) = (true, true);
                 // After a timeout, this node still leads.
                 drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
-                if blocks_cluster && leads(&replica) {
-                    let reason = format!(
-                        "{damage}, and no other node has the entry. It is not committed, so this leader ends and lets \
-                         the others go on. Start this node again"
-                    );
-                    return drop(fatal.send(reason).await);
-                }
+                continue;
             }
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(2 * pause);
