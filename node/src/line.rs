@@ -34,11 +34,15 @@ pub struct Clients {
 impl Clients {
     /// A subscriber gets a `LAG` line when more than `lag_records` are waiting for it, normally [`LAG_RECORDS`].
     pub fn new(broker: Arc<Broker>, lag_records: u64) -> Arc<Self> {
+        let [messages, records] = Renderer::all([
+            |committed, out| committed.view().write_msg(out),
+            |committed, out| committed.view().write_record(out),
+        ]);
         Arc::new(Self {
             broker,
             cursors: AtomicUsize::new(0),
-            messages: Renderer::new(|committed, out| committed.view().write_msg(out)),
-            records: Renderer::new(|committed, out| committed.view().write_record(out)),
+            messages,
+            records,
             lag_records,
         })
     }

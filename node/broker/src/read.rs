@@ -12,6 +12,6 @@ pub mod standing;
 pub mod start;
 mod subjects;
 mod sweeps;
-mod topics;
+pub(crate) mod topics;
 
 pub use read_index::ReadIndexError;

@@ -115,6 +115,7 @@ impl Subscription {
             self.deliver(Some(lines), false).await?;
             let first_index = next_index
                 .replace(page.last.index + 1)
+                .filter(|_| !is_in_table)
                 .unwrap_or(u64::MAX)
                 .min(page.last.index);
             self.note(page.count, first_index, page.last, |event| {

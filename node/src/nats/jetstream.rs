@@ -91,7 +91,7 @@ impl JetStream {
             .broker
             .submit(write, route(Instant::now() + LEADER_TIMEOUT))
             .await;
-        let outcomes = ApiError::unless_committed(pending.result().await)?;
+        let outcomes = ApiError::unless_committed(pending.result().await.0)?;
         match outcomes[..] {
             [PublishOutcome::TopicChanged { removed }] => Ok(removed),
             [PublishOutcome::Sweeping { .. }] => Err(ApiError::UNKNOWN_RESULT),

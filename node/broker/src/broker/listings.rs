@@ -12,11 +12,9 @@ use wiber_state::Topic;
 use super::Broker;
 use crate::{
     delivery::consumer_groups::dead_letter_topic,
+    read::topics::NAMES_PER_LOCK,
     replica::{Replica, leader::Leader},
 };
-
-/// A scan releases the state's lock and yields after this many names, so that it does not delay commits.
-const NAMES_PER_LOCK: usize = 1_024;
 
 /// Maximum number of records that a report reads for their times. Further times stay unknown.
 const MAX_TIMES: usize = 16;

@@ -1,10 +1,6 @@
 //! Takes the records of every port to the leader, and their result back.
 
-use std::{
-    collections::BTreeMap,
-    ops::RangeInclusive,
-    sync::{Arc, atomic::Ordering::Relaxed},
-};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
@@ -33,6 +29,9 @@ pub struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether every node traces every step of the records.
     pub is_followed: bool,
+    /// Whether the records wait for a leader and for a place in its queue before their time to commit begins. This is
+    /// for publishers that may expect no answer, and so would not notice a timeout.
+    pub is_patient: bool,
 }
 
 /// To which leader records go.
@@ -68,18 +67,17 @@ impl Broker {
     pub async fn submit(&self, write: Write, route: Route) -> Pending {
         let (mut submission, result) = Submission::new(0, write.records);
         (submission.memory, submission.is_followed) = (write.memory, write.is_followed);
-        let found = self.find_leader(route).await;
-        let (submitted_at, mut deletions) = (Instant::now(), None);
-        if let Some((replica, leader)) = found {
+        let (mut submitted_at, mut deletions) = (Instant::now(), None);
+        if let Some((replica, leader)) = self.find_leader(route).await {
             deletions = Deletions::of(&replica, &submission.records);
-            // If the queue stays full, the records are dropped and the result is unknown.
-            drop(
-                timeout_at(
-                    submitted_at + COMMIT_TIMEOUT,
-                    self.queue(&replica, leader, submission),
-                )
-                .await,
-            );
+            let queued = self.queue(&replica, leader, submission);
+            if write.is_patient {
+                queued.await;
+                submitted_at = Instant::now();
+            } else {
+                // If the queue stays full, the records are dropped and the result is unknown.
+                drop(timeout_at(submitted_at + COMMIT_TIMEOUT, queued).await);
+            }
         } else {
             submission.finish(PublishResult::NotLeader);
         }
@@ -99,7 +97,7 @@ impl Broker {
                 };
                 let is_usable = match (&leader, route) {
                     (_, Route::Known) => true,
-                    (Leader::Own { .. }, _) => !replica.majority_lost.load(Relaxed),
+                    (Leader::Own { .. }, _) => replica.has_working_leader(),
                     (Leader::Other { id, member, .. }, _) => replica.links.reaches(*id, member),
                     (Leader::Unknown, _) => false,
                 };
@@ -142,20 +140,18 @@ impl Broker {
 }
 
 impl Pending {
-    pub fn submitted_at(&self) -> Instant {
-        self.submitted_at
-    }
-
-    /// Waits for the commit, and for the end of the deletions that the records ask for.
-    pub async fn result(self) -> PublishResult {
+    /// Waits for the commit, and for the end of the deletions that the records ask for. Also returns how long the
+    /// commit took.
+    pub async fn result(self) -> (PublishResult, Duration) {
         let result = timeout_at(self.submitted_at + COMMIT_TIMEOUT, self.result).await;
         let mut result = result.ok().and_then(Result::ok).unwrap_or(PublishResult::Unknown);
+        let elapsed = self.submitted_at.elapsed();
         if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
             && let Some(deletions) = self.deletions
         {
             Box::pin(deletions.await_end(outcomes)).await;
         }
-        result
+        (result, elapsed)
     }
 }
 

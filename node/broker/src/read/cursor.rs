@@ -21,6 +21,7 @@ pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCurs
 /// Limits of a page: the number of records, and the total size of their bodies or lines in bytes.
 const PAGE_RECORDS: usize = 1_024;
 pub const PAGE_BYTES: usize = 64 << 10;
+
 /// The position of a subscription. `read/start.rs` makes one.
 pub struct Cursor {
     pub(super) replica: Arc<Replica>,

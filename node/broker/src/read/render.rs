@@ -69,28 +69,33 @@ impl Lines {
 }
 
 /// Appends a record in the form of a port.
-pub(crate) type WriteRecord = fn(&Committed, &mut Vec<u8>);
+pub type WriteRecord = fn(&Committed, &mut Vec<u8>);
 
-/// One output form of records, with a cache of its newest lines.
+/// One output form of records, and a cache of the newest lines.
 pub struct Renderer {
     pub(super) write: WriteRecord,
-    cache: Mutex<CachedLines>,
+    /// Tells the lines of this form from those of the others in the cache.
+    form: usize,
+    cache: Arc<Mutex<CachedLines>>,
 }
 
 #[derive(Debug, Default)]
 struct CachedLines {
-    /// The lines by log index, and then by topic or pattern.
-    lines: BTreeMap<u64, BTreeMap<String, Arc<Lines>>>,
+    /// The lines by log index and form, and then by topic or pattern.
+    lines: BTreeMap<(u64, usize), BTreeMap<String, Arc<Lines>>>,
     count: usize,
     bytes: usize,
 }
 
 impl Renderer {
-    pub fn new(write: WriteRecord) -> Self {
-        Self {
-            write,
-            cache: Mutex::default(),
-        }
+    /// Returns a renderer for each form. They share one cache.
+    pub fn all<const N: usize>(forms: [WriteRecord; N]) -> [Self; N] {
+        let cache = Arc::default();
+        std::array::from_fn(|form| Self {
+            write: forms[form],
+            form,
+            cache: Arc::clone(&cache),
+        })
     }
 
     /// Returns the lines of a log entry for a topic or pattern. If they are not cached, formats what `read` returns.
@@ -110,14 +115,19 @@ impl Renderer {
     }
 
     fn get(&self, log_index: u64, topic: &str) -> Option<Arc<Lines>> {
-        self.cache.lock().lines.get(&log_index)?.get(topic).cloned()
+        self.cache
+            .lock()
+            .lines
+            .get(&(log_index, self.form))?
+            .get(topic)
+            .cloned()
     }
 
     fn put(&self, topic: &str, lines: Arc<Lines>) {
         let kept = &mut *self.cache.lock();
         kept.count += 1;
         kept.bytes += lines.bytes.len();
-        let of_entry = kept.lines.entry(lines.log_id.index).or_default();
+        let of_entry = kept.lines.entry((lines.log_id.index, self.form)).or_default();
         if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
             kept.forget(&replaced);
         }
@@ -200,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_drops_the_oldest_lines_and_distinguishes_topics() {
-        let cache = Renderer::new(MSG);
+    fn the_cache_drops_the_oldest_lines_and_distinguishes_formats_and_topics() {
+        let [cache, other] = Renderer::all([MSG; 2]);
         let cached = |first: u64, len| Arc::new(Lines::of(&records(first, 1, len), MSG).expect("a record"));
         cache.put("t", cached(1, 10));
         assert!(cache.get(1, "t").is_some());
-        assert!(cache.get(1, "u").is_none());
+        assert!(other.get(1, "t").is_none() && cache.get(1, "u").is_none());
         let after = MAX_CACHED as u64 + 2;
         for index in 2..after {
             cache.put("t", cached(index, 10));

@@ -3,9 +3,12 @@
 use std::{ops::Bound, sync::Arc};
 
 use wiber_protocol::{line::TopicDetails, pattern::Pattern};
-use wiber_state::{MAX_CANDIDATES, Rate, State, Topic};
+use wiber_state::{Rate, State, Topic};
 
 use crate::replica::Replica;
+
+/// A scan releases the state's lock and yields after this many names, so that it does not delay commits.
+pub(crate) const NAMES_PER_LOCK: usize = 1_024;
 
 impl Replica {
     /// Describes up to `limit` requested topics whose names sort after `after`. `pattern` shortens the search.
@@ -35,7 +38,7 @@ impl Replica {
     }
 
     /// Visits the topics that begin with `prefix` and sort after `after`, until `is_it` returns `true`. Returns whether
-    /// it did. Releases the lock after every [`MAX_CANDIDATES`] topics, so that a search among millions delays no commit.
+    /// it did. Releases the lock after every [`NAMES_PER_LOCK`] topics, so that a search among millions delays no commit.
     pub(super) async fn find_topic(
         &self,
         prefix: &str,
@@ -52,7 +55,7 @@ impl Replica {
                     .starting_at(start)
                     .take_while(|(name, _)| name.starts_with(prefix));
                 let mut last = None;
-                for _ in 0..MAX_CANDIDATES {
+                for _ in 0..NAMES_PER_LOCK {
                     let Some((name, topic)) = topics.next() else {
                         return false;
                     };

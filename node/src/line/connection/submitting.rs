@@ -71,6 +71,7 @@ impl Reader {
                     records,
                     memory,
                     is_followed,
+                    is_patient: false,
                 },
                 Route::Known,
             )

@@ -1,11 +1,12 @@
 //! Answers the older verbs `SUB` and `HISTORY`.
 
+use wiber_broker::read::render::WriteRecord;
 use wiber_protocol::line::Reply;
 use wiber_state::Query;
 
 use super::{
     Disconnected, Responder,
-    reads::{Refusal, Write, newest::start_of_last},
+    reads::{Refusal, newest::start_of_last},
 };
 use crate::line::subscription::Form;
 
@@ -49,7 +50,7 @@ impl Responder {
             limit: records,
             ..Query::new(topic, start_of_last(&replica, topic, records).await)
         };
-        let write: Write = |committed, out| committed.view().write_history(out);
+        let write: WriteRecord = |committed, out| committed.view().write_history(out);
         match self.pages(&replica, query, usize::MAX, write).await? {
             Ok(_) => Reply::HistoryEnd.write(&mut self.out),
             Err(error) => self.refuse_read(topic, Refusal::Fetch(error), false),

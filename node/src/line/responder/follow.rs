@@ -26,7 +26,10 @@ impl Responder {
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        self.flush().await?;
+        // Other starts may wait for the leader or the disk, which must not delay the earlier answers.
+        if step.table || !matches!(step.start, SubscribeStart::Beginning | SubscribeStart::From(_)) {
+            self.flush().await?;
+        }
         let (topic, own) = (key.0.as_str(), &self.own_writes);
         let started = match step.start {
             SubscribeStart::From(offset) if step.table => {

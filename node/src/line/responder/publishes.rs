@@ -1,7 +1,8 @@
 //! Answers publishes when their results are known.
 
-use std::{future::poll_fn, ops::RangeInclusive, task::Poll};
+use std::ops::RangeInclusive;
 
+use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 use wiber_broker::{
     observe::{
@@ -40,11 +41,9 @@ impl Responder {
             pending,
             is_followed,
         } = step;
-        let submitted_at = pending.submitted_at();
         let mut waiting = std::pin::pin!(pending.result());
-        let result = loop {
-            if let Poll::Ready(result) = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await
-            {
+        let (result, elapsed) = loop {
+            if let Some(result) = waiting.as_mut().now_or_never() {
                 break result;
             }
             // Send the answers to earlier commands now, because this commit may take long.
@@ -61,7 +60,7 @@ impl Responder {
             PublishResult::Committed(_) | PublishResult::Forwarded(_) | PublishResult::Unknown
         ) {
             let times = &self.clients.broker.counters().publish_times;
-            times.record_many(submitted_at.elapsed(), named.len() as u64);
+            times.record_many(elapsed, named.len() as u64);
         }
         self.answer_publishes(&named, result, is_followed);
         Ok(())

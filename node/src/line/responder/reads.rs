@@ -3,19 +3,13 @@
 
 pub(super) mod newest;
 
-use wiber_broker::{
-    Replica,
-    platform::pauses::share_thread,
-    read::fetch::{FetchError, PAGE_BYTES},
-};
+use wiber_broker::{Replica, platform::pauses::share_thread, read::{fetch::{FetchError, PAGE_BYTES}, render::WriteRecord}};
 use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
-use wiber_state::{Committed, Filter, Query, Selection, Start};
+use wiber_state::{Filter, Query, Selection, Start};
 
 use self::newest::newest_pages;
 use super::{Disconnected, FLUSH_BYTES, Responder, steps::ReadStep};
 
-/// A function that formats a record.
-pub(super) type Write = fn(&Committed, &mut Vec<u8>);
 
 /// The reason why a read ends with an error.
 pub(super) enum Refusal {
@@ -104,7 +98,7 @@ impl Responder {
         if let Err(text) = self.check_read(topic, key) {
             return Ok(Err(Refusal::Forbidden(text)));
         }
-        let write: Write = if read.json {
+        let write: WriteRecord = if read.json {
             |committed, out| committed.view().write_json(out)
         } else {
             |committed, out| committed.view().write_record(out)
@@ -143,7 +137,7 @@ impl Responder {
         replica: &Replica,
         mut query: Query<'_>,
         max_bytes: usize,
-        write: Write,
+        write: WriteRecord,
     ) -> Result<Result<ReadEnd, FetchError>, Disconnected> {
         let (mut left_bytes, mut unread, mut shown) = (max_bytes, Selection::default(), None::<ReadEnd>);
         loop {
@@ -200,7 +194,7 @@ impl Responder {
         replica: &Replica,
         query: Query<'_>,
         max_bytes: usize,
-        write: Write,
+        write: WriteRecord,
     ) -> Result<Result<ReadEnd, FetchError>, Disconnected> {
         let account = self.pages.account.clone();
         let (pages, end) = match newest_pages(replica, &account, query, max_bytes, write).await {

@@ -72,7 +72,7 @@ pub(in crate::line) struct MemberStep {
     pub limit: Option<u64>,
 }
 
-/// Publishes that were submitted together, and the channel for their result.
+/// Publishes that were submitted together, and their result.
 pub(in crate::line) struct PublishStep {
     pub named: Named,
     pub pending: Pending,

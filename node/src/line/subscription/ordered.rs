@@ -82,7 +82,7 @@ impl Buffer {
 }
 
 impl Subscription {
-    /// Like [`Subscription::run`], but holds each record back for up to `hold` and sorts the records by publish
+    /// Like [`Subscription::run_in_log_order`], but holds each record back for up to `hold` and sorts the records by publish
     /// time.
     pub(super) async fn run_ordered(&self, mut cursor: Cursor, hold: Duration) -> Option<()> {
         let mut ordered = Ordered {

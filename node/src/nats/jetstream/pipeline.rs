@@ -97,6 +97,7 @@ async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, sta
                     records,
                     memory: batch.memory.take(),
                     is_followed: false,
+                    is_patient: true,
                 };
                 let pending = jetstream.broker.submit(write, Route::Working(until)).await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
@@ -128,7 +129,7 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
     while let Some(step) = waiting.recv().await {
         match step {
             Started::Batch(batch, pending) => {
-                answer_batch(jetstream, &batch, pending.result().await);
+                answer_batch(jetstream, &batch, pending.result().await.0);
                 current_at = None;
             }
             Started::Call(call, _done) => {

@@ -64,7 +64,11 @@ impl ClusterService for Restricted {
     }
 
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport> {
-        self.as_route("/api/fn/add_member", || self.service.change_members(change))
+        let route = match change {
+            MemberChange::Remove { .. } => "/api/fn/remove_member",
+            MemberChange::Add { .. } | MemberChange::Replace { .. } => "/api/fn/add_member",
+        };
+        self.as_route(route, || self.service.change_members(change))
     }
 
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {

@@ -5,11 +5,14 @@ use std::{collections::VecDeque, sync::Arc};
 use wiber_broker::{
     Replica,
     budget::output::{Account, Charge},
-    read::fetch::{FetchError, PAGE_BYTES},
+    read::{
+        fetch::{FetchError, PAGE_BYTES},
+        render::WriteRecord,
+    },
 };
 use wiber_state::{Filter, Query, Start, selection_steps};
 
-use super::{ReadEnd, Write};
+use super::ReadEnd;
 
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
 const BACK_STEP: u64 = 1_024;
@@ -40,7 +43,7 @@ pub(super) async fn newest_pages(
     account: &Arc<Account>,
     query: Query<'_>,
     max_bytes: usize,
-    write: Write,
+    write: WriteRecord,
 ) -> Result<(Vec<(Vec<u8>, Charge)>, ReadEnd), FetchError> {
     // Most answers are short. A long one reserves all its memory at once, because reads that wait for more while they
     // hold some would block each other.
@@ -65,7 +68,7 @@ async fn read_back(
     mut query: Query<'_>,
     max_bytes: usize,
     room_bytes: usize,
-    write: Write,
+    write: WriteRecord,
 ) -> Result<Option<(VecDeque<Vec<u8>>, ReadEnd)>, FetchError> {
     let (mut pages, mut shown) = (VecDeque::new(), None);
     let (mut left_bytes, mut step) = (max_bytes, BACK_STEP);
