@@ -3,13 +3,19 @@
 
 pub(super) mod newest;
 
-use wiber_broker::{Replica, platform::pauses::share_thread, read::{fetch::{FetchError, PAGE_BYTES}, render::WriteRecord}};
+use wiber_broker::{
+    Replica,
+    platform::pauses::share_thread,
+    read::{
+        fetch::{FetchError, PAGE_BYTES},
+        render::WriteRecord,
+    },
+};
 use wiber_protocol::line::{Consistency, ReadJson, ReadSelect, ReadStart, Reply};
 use wiber_state::{Filter, Query, Selection, Start};
 
 use self::newest::newest_pages;
 use super::{Disconnected, FLUSH_BYTES, Responder, steps::ReadStep};
-
 
 /// The reason why a read ends with an error.
 pub(super) enum Refusal {
