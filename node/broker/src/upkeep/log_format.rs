@@ -35,6 +35,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
+        if !format.has_applied(term) {
+            continue;
+        }
         let limits = replica.state.read().cluster_limits();
         let wanted = format.standing_demand();
         if format.current() < wanted {

@@ -42,6 +42,10 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
+        let is_wanted = || self.raft.votes_in(term) && !batch.is_abandoned();
+        while format.is_new() && !format.has_applied(term) && is_wanted() {
+            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
         let needs_sweep = || {
             let state = format.state.read();
             batch.records.iter().any(|record| state.needs_sweep(record))
@@ -61,7 +65,7 @@ impl Batcher {
         if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
             return Some(batch);
         }
-        while self.raft.votes_in(term) && !batch.is_abandoned() {
+        while is_wanted() {
             match format.switch(term, wanted).await {
                 Switch::Done => return Some(batch),
                 Switch::Blocked if format.is_format_2() => return Some(batch),

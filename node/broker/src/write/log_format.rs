@@ -60,7 +60,14 @@ impl LogFormat {
         self.state.read().log_format()
     }
 
-    /// Returns whether the log has stored nothing yet, and is not in the format of new clusters.
+    /// Returns whether the leader of `term` has applied an entry of its own. Until then, earlier switches and records may
+    /// be missing in its state.
+    pub(crate) fn has_applied(&self, term: u64) -> bool {
+        self.state.read().applied.is_some_and(|at| at.term >= term)
+    }
+
+    /// Returns whether the log has stored nothing yet, and is not in the format of new clusters. After a start, a log with
+    /// records also looks new until [`Self::has_applied`].
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
@@ -123,8 +130,7 @@ impl LogFormat {
     pub(crate) async fn switch(&self, term: u64, format: u32) -> Switch {
         let attempt = async {
             let _members = self.members_lock.lock().await;
-            // Until a leader has applied an entry of its own term, an earlier switch may still be unapplied.
-            let is_current = self.state.read().applied.is_some_and(|at| at.term >= term);
+            let is_current = self.has_applied(term);
             if self.current() >= format {
                 return Switch::Done;
             }
