@@ -123,6 +123,15 @@ impl Consumers {
     }
 }
 
+/// Forgets the consumers when it is dropped. They refer back to [`JetStream`], so they would keep it alive.
+struct Cleared<'a>(&'a Consumers);
+
+impl Drop for Cleared<'_> {
+    fn drop(&mut self) {
+        self.0.served.lock().clear();
+    }
+}
+
 impl JetStream {
     /// Returns a consumer, and starts its task if necessary.
     pub(super) fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<Served>> {
@@ -227,9 +236,8 @@ impl JetStream {
 
     /// Reviews the consumers whenever one is defined or deleted, until the node stops.
     pub(super) async fn supervise(self: Arc<Self>) {
+        let _cleared = Cleared(&self.consumers);
         self.stop.run_until_cancelled(self.review_at_changes()).await;
-        // The consumers refer back to this value, so they would keep it alive.
-        self.consumers.served.lock().clear();
     }
 
     async fn review_at_changes(self: &Arc<Self>) {
