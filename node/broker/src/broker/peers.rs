@@ -34,8 +34,10 @@ impl Broker {
     pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, Peer> {
         let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
         Box::pin(async move {
-            let first = connection.frames_in.next().await;
-            if let Some(Ok(first)) = &first
+            let Some(first) = connection.frames_in.next().await else {
+                return Peer::Ended("the peer closed the connection".to_owned());
+            };
+            if let Ok(first) = &first
                 && let Some(sender) = sender(first)
             {
                 return match server.local.identity.ids() {
@@ -45,7 +47,7 @@ impl Broker {
                     _ => Peer::Ended("the connection is for another cluster or node".to_owned()),
                 };
             }
-            connection.frames_in = Box::pin(futures_util::stream::iter(first).chain(connection.frames_in));
+            connection.frames_in = Box::pin(futures_util::stream::iter([first]).chain(connection.frames_in));
             Peer::Ended(serve_connection(connection, server).await)
         })
     }
