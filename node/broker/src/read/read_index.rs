@@ -2,15 +2,19 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::timeout;
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
-    rpc::{ReadIndexReply, Request, Response},
+    rpc::{HistoryRequest, ReadIndexReply, Request, Response},
 };
 
-use crate::replica::{Replica, leader::Leader};
+use crate::{
+    history::can_compare,
+    raft::PeerCheck as _,
+    replica::{Replica, leader::Leader},
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
@@ -48,8 +52,8 @@ impl Replica {
         }
     }
 
-    /// Returns the read index for the start of a subscription, unless no majority answers in time. It also finds a leader
-    /// that this node does not hear.
+    /// Returns the read index for the start of a subscription. It also finds a leader that this node does not hear. If no
+    /// majority answers in time, returns the newest committed entry that this node lacks and another one has.
     pub(crate) async fn start_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {
@@ -57,7 +61,31 @@ impl Replica {
                 _ => Some(self.find_read_index().await?.0),
             }
         };
-        timeout(self.timings.subscription_start, asked).await.ok()?
+        match timeout(self.timings.subscription_start, asked).await {
+            Ok(Some(read_index)) => Some(read_index),
+            Ok(None) | Err(_) => self.commit_of_others().await,
+        }
+    }
+
+    async fn commit_of_others(&self) -> Option<LogId> {
+        let ask = |(id, member): (RaftId, Member)| async move {
+            let link = self
+                .links
+                .get(&member)
+                .filter(|_| self.histories.refusal(id).is_none())?;
+            link.connected().filter(|connected| can_compare(connected))?;
+            let request = Request::History(HistoryRequest { at: Vec::new() });
+            match link
+                .call(request, Some(id), self.timings.subscription_start)
+                .await
+            {
+                Ok(Response::History(reply)) => reply.committed,
+                _ => None,
+            }
+        };
+        let answers = join_all(self.other_members().into_iter().map(ask)).await;
+        let newest = answers.into_iter().flatten().max_by_key(|at| at.index);
+        newest.filter(|at| at.index > self.applied_index())
     }
 
     /// Asks the leader for the read index, or all other members if the leader is unknown. Also returns who has answered.

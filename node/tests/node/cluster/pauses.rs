@@ -184,6 +184,33 @@ fn a_new_subscription_on_a_lagging_node_delivers_no_old_records() {
     }
 }
 
+#[test]
+fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old() {
+    const RECORDS: usize = 200;
+    let mut cluster = Cluster::start_steady();
+    let (leader, lagging) = (cluster.wait_for_leader(), cluster.follower());
+    cluster.publish_surely("t", "first");
+    cluster.settled_history("t");
+    let mut subscriber = cluster.conn(lagging);
+    cluster.signal(lagging, Signal::STOP);
+    // More than the sockets to the suspended node can hold.
+    let (mut conn, command) = (cluster.conn(leader), format!("PUB t {}", "x".repeat(100_000)));
+    for _ in 1..RECORDS {
+        assert!(conn.ask(&command).starts_with("OK published"));
+    }
+    let current = 3 - leader - lagging;
+    wait_for("the third node has all records", TIMEOUT, || {
+        cluster.conn(current).reads_strongly("t").then_some(())
+    });
+    subscriber.send("SUBSCRIBE t\n");
+    cluster.kill(leader);
+    cluster.signal(lagging, Signal::CONT);
+    let answer = subscriber.line();
+    let is_right =
+        answer == format!("OK subscribed t {}", RECORDS + 1) || answer.starts_with("ERR unavailable");
+    assert!(is_right, "{answer}");
+}
+
 /// A follower that has forwarded messages to a hung leader must not delay new messages to the next leader.
 #[test]
 fn a_hung_leader_does_not_delay_messages_to_the_next_leader() {
