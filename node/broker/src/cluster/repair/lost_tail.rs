@@ -49,7 +49,7 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
     // After an error the log has failed, which stops the node.
     if replica.log.settle_lost_tail().await.is_ok() {
         repairs.0.lock().lost_tail = None;
-        tracing::info!(target: "storage", "the removed end of the log is settled: no other member has an entry of it that this node lacks");
+        tracing::info!(target: "storage", "the removed end of the log is settled: this node again has every entry of it that another member had");
     }
 }
 
@@ -62,7 +62,7 @@ fn waiting(from: u64, silent: &[String]) -> String {
     }
     format!(
         "{cause}. It helps to elect no leader that may lack the entry, and waits for {}. Start these nodes. If they are \
-         lost for good, restart this node with --give-up-entry {from}",
+         lost for good, accept that its messages may be lost, and restart this node with --give-up-entry {from}",
         silent.join(" and ")
     )
 }
