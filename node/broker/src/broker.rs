@@ -141,7 +141,7 @@ impl Broker {
         &self.input
     }
 
-    /// Returns the budget for the output that waits for them.
+    /// Returns the budget for the output that waits for all clients.
     pub fn output(&self) -> &Arc<OutputBudget> {
         &self.output
     }

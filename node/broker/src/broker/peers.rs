@@ -21,9 +21,9 @@ const MAGIC: &[u8] = b"NATS";
 
 /// What became of another node's connection.
 pub enum Peer {
-    /// It has ended, for this reason.
+    /// The connection has ended, for this reason.
     Ended(String),
-    /// It is a side connection of this member.
+    /// The member with this id has opened a side connection.
     Side(RaftId, Connection),
 }
 
