@@ -10,8 +10,10 @@ mod body;
 mod compat;
 mod error_codes;
 mod faults;
+mod groups;
 mod headers;
 mod inspect;
+mod jobs;
 mod keys;
 mod listing;
 mod message_headers;
@@ -56,6 +58,8 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         .merge(search::routes())
         .merge(keys::routes())
         .merge(listing::routes())
+        .merge(groups::routes())
+        .merge(jobs::routes())
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())

@@ -11,7 +11,7 @@ use wiber_api::service::{
     HISTORY_LIMIT, HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError,
 };
 use wiber_client::{
-    Client, Consistency, Detailed, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
+    Client, Consistency, Detailed, Group, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
     ReadPage, Refusal, Restart, Subscribe, Subscription, SubscriptionEvent,
 };
 
@@ -217,6 +217,14 @@ impl Messages {
     ) -> Result<(Member, impl Future<Output = ()> + Send + use<>), LineError> {
         let member = self.client.join(topic, group, options)?;
         Ok((member, self.cluster.recreated()))
+    }
+
+    /// Returns the handle of a consumer group, or an error if no node is running.
+    pub(crate) fn group(&self, topic: &str, group: &str) -> Result<Group, ServiceError> {
+        Ok(self
+            .running_client()?
+            .group(topic, group)
+            .deadline(CHANGE_TIMEOUT))
     }
 
     /// Returns the client, or an error if no node is running.

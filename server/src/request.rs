@@ -4,6 +4,7 @@
 mod error;
 mod error_kind;
 mod extract;
+mod message;
 mod params;
 
 use std::{path::PathBuf, sync::Arc};
@@ -19,6 +20,7 @@ pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
+    message::{BatchMessage, StoredResult},
     params::{FromParams, NoParams, Params, from_params},
 };
 

@@ -24,10 +24,7 @@ use axum::{
 };
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
-use tokio::{
-    sync::{Semaphore, mpsc},
-    time::timeout,
-};
+use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 
@@ -39,6 +36,8 @@ use crate::{
 
 /// Maximum size of a message from a browser. A larger message closes the connection.
 const MAX_INCOMING_BYTES: usize = 16 << 10;
+/// The same for a member of a group, whose acknowledgement can carry results.
+const MAX_MEMBER_BYTES: usize = 256 << 10;
 
 /// The state that the WebSocket routes share.
 #[derive(Clone)]
@@ -56,7 +55,7 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
                 .summary(Section::Sockets, "Follow records")
                 .details(
                     "Delivers records as they are committed. A member of a group answers with \
-                     `{\"ack\":7}` or `{\"nack\":7}`.",
+                     `{\"ack\":7}`, and likewise with `nack`, `extend` or `reject`. A receipt can stand for the offset.",
                 )
                 .frames::<records::Frame>(),
         )
@@ -143,7 +142,7 @@ impl Sockets {
         &self,
         upgrade: Upgrade,
         frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
-        input: mpsc::Sender<Utf8Bytes>,
+        input: pump::Input,
     ) -> Result<Response, ApiError> {
         self.open(upgrade, frames.map(Message::Text), Some(input))
     }
@@ -152,7 +151,7 @@ impl Sockets {
         &self,
         upgrade: Upgrade,
         frames: impl Stream<Item = Message> + Send + 'static,
-        input: Option<mpsc::Sender<Utf8Bytes>>,
+        input: Option<pump::Input>,
     ) -> Result<Response, ApiError> {
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             ApiError::new(
@@ -164,9 +163,12 @@ impl Sockets {
         // browser gets the answer to its upgrade.
         let (tracked, closing) = (self.tasks.token(), self.closing.clone());
         let Upgrade { upgrade, revoked } = upgrade;
-        let upgrade = upgrade
-            .max_message_size(MAX_INCOMING_BYTES)
-            .max_frame_size(MAX_INCOMING_BYTES);
+        let max_bytes = if input.is_some() {
+            MAX_MEMBER_BYTES
+        } else {
+            MAX_INCOMING_BYTES
+        };
+        let upgrade = upgrade.max_message_size(max_bytes).max_frame_size(max_bytes);
         Ok(upgrade.on_upgrade(async move |socket| {
             pump::pump(socket, frames, input, closing, revoked).await;
             drop((slot, tracked));

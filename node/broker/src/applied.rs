@@ -1,4 +1,6 @@
 //! Wakes those who wait for applied entries.
 
 pub(crate) mod deliveries;
+pub(crate) mod seats;
+pub(crate) mod summary;
 pub(crate) mod watermark;

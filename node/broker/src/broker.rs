@@ -27,7 +27,7 @@ use wiber_storage::LogOptions;
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
-    delivery::consumer_groups::Coordinators,
+    delivery::{compat::Coordinators, pulls::Turns},
     observe::{counters::Counters, trace::Trace},
     platform::machine::Machine,
     replica::{Replica, ReplicaCell},
@@ -37,7 +37,7 @@ use crate::{
 };
 
 pub use self::{
-    groups::{GroupRefusal, Joining},
+    groups::{GroupRefusal, Groups, Joined, Joining},
     peers::Peer,
     start::Start,
     submit::{Pending, Route, Write},
@@ -73,8 +73,9 @@ pub struct Broker {
     refused: Arc<Mutex<Option<String>>>,
     board: Arc<StatusBoard>,
     stamper: Arc<Stamper>,
-    /// The coordinators of the consumer groups that have members on this node.
+    /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
+    pull_turns: Turns,
     input: MemoryBudget,
     output: Arc<OutputBudget>,
     max_message_bytes: usize,
@@ -129,6 +130,11 @@ impl Broker {
         // The waits cannot fail, because the sender lives as long as the replica.
         drop(service.wait_for(|out| out.reason().is_none()).await);
         drop(service.wait_for(|out| out.reason().is_some()).await);
+    }
+
+    /// Returns the functions for consumer groups.
+    pub fn groups(&self) -> Groups<'_> {
+        Groups(self)
     }
 
     /// Returns the maker of this node's records.

@@ -28,7 +28,10 @@ pub mod write;
 
 pub use self::{
     applied::deliveries::{Deliveries, Mailbox},
-    broker::{Broker, GroupRefusal, Joining, NO_LEADER, NOT_LOADED, Peer, Pending, Route, Start, Write},
+    broker::{
+        Broker, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED, Peer, Pending, Route, Start,
+        Write,
+    },
     cluster::{
         membership::operator::{ChangeError, Operator},
         new_cluster,

@@ -12,16 +12,11 @@ use std::{
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::{sync::watch, time::Instant};
-use wiber_protocol::{
-    config::NodeSpec,
-    ids::RaftId,
-    line::{GroupLine, NodesLine},
-    membership::Member,
-};
+use wiber_protocol::{config::NodeSpec, ids::RaftId, line::NodesLine, membership::Member};
 use wiber_state::State;
 
 use crate::{
-    applied::{deliveries::Deliveries, watermark::Watermarks},
+    applied::{deliveries::Deliveries, seats::Seats, summary::Summary, watermark::Watermarks},
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
     history::Histories,
     index::Index,
@@ -42,8 +37,8 @@ pub struct Replica {
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) watermarks: Arc<Watermarks>,
     pub(crate) deliveries: Arc<Deliveries>,
-    /// A recent summary of each replicated NATS consumer, with the offset of its first undelivered message.
-    pub(crate) nats_consumers: Mutex<Vec<(GroupLine, u64)>>,
+    pub(crate) seats: Arc<Seats>,
+    pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) publisher: Publisher,
     pub(crate) links: Arc<Links>,
@@ -152,8 +147,8 @@ impl Replica {
     }
 
     /// Returns why the cluster refuses a request that needs a newer log format.
-    pub fn format_refusal(&self) -> String {
-        self.log_format.refusal()
+    pub fn format_refusal(&self, format: u32) -> String {
+        self.log_format.refusal(format)
     }
 
     /// Returns whether local reads may begin, see [`Self::await_caught_up`].

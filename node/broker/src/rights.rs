@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     config::UserEntry,
-    line::{Command, HEADER_REPLY_TO, PublishCommand},
+    line::{Command, HEADER_REPLY_TO, PublishCommand, WorkCommand, WorkRequest},
     pattern::{MisplacedRest, Pattern},
     topic_op::TopicOp,
 };
@@ -69,6 +69,21 @@ impl Topics {
 
     fn cover(&self, pattern: &str) -> bool {
         self.0.iter().any(|granted| granted.covers(pattern))
+    }
+}
+
+/// Returns whether a request can make a group skip, repeat or reorder records. Any member may set the timeouts.
+fn needs_manage(request: &WorkRequest) -> bool {
+    match request {
+        WorkRequest::Set { changes, .. } => {
+            changes.keys.is_some() || changes.order.is_some() || changes.on_exhausted.is_some()
+        }
+        WorkRequest::SeekSince(_) | WorkRequest::Settle { .. } => true,
+        WorkRequest::Drain
+        | WorkRequest::Work { .. }
+        | WorkRequest::Pull { .. }
+        | WorkRequest::Answer { .. }
+        | WorkRequest::Finish { .. } => false,
     }
 }
 
@@ -137,9 +152,13 @@ impl User {
             Command::Sub { topic } | Command::History { topic, .. } | Command::Origin { topic } => {
                 read(topic)
             }
-            Command::Ack { topic, .. } | Command::Nack { topic, .. } => {
-                require(self.subscribe.contain(topic), "subscribe", topic)
+            Command::Work(work) if needs_manage(&work.request) => {
+                require(self.manage.contain(work.topic), "manage", work.topic)
             }
+            Command::Work(WorkCommand { topic, .. })
+            | Command::Delayed { topic, .. }
+            | Command::Ack { topic, .. }
+            | Command::Nack { topic, .. } => require(self.subscribe.contain(topic), "subscribe", topic),
             Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
                 require(self.manage.contain(topic), "manage", topic)
             }

@@ -18,12 +18,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
     ids::RaftId,
     membership::Member,
     record::{Batch, Record},
     rpc::PublishOutcome,
     stream_op::{ConsumerOp, StreamOp},
     topic_op::TopicOp,
+    work_op::WorkAction,
 };
 use wiber_state::Command;
 
@@ -57,6 +59,16 @@ pub fn weight(record: &Record) -> usize {
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
         Command::Stream(_) => 512,
+        Command::Work(op) => match &op.action {
+            WorkAction::Answer { .. } | WorkAction::Drain { .. } | WorkAction::Abandon { .. } => 2,
+            WorkAction::Settle { letters, .. } => 4 * letters.len().max(1),
+            WorkAction::Pull { max, .. } => usize::try_from(*max).unwrap_or(BATCH_RECORDS).max(16),
+            WorkAction::Define { .. } | WorkAction::Join(_) | WorkAction::Leave { .. } => 16,
+        },
+        Command::Group(GroupOp {
+            action: GroupAction::Ack { offsets },
+            ..
+        }) if offsets.iter().any(|range| range.start() < range.end()) => 16,
         Command::Release => 4,
         _ if visits_keys => 32,
         _ if extras.delay.is_some() => 4,
@@ -155,8 +167,9 @@ struct PendingBatch {
     bytes: usize,
     /// The sum of their [`weight`]s.
     weight: usize,
-    /// The original positions of the records that were taken out because they need log format 2, in rising order.
-    refused: Vec<usize>,
+    /// The records that were taken out because they need a newer log format: the position of each when it was taken, and
+    /// its outcome.
+    refused: Vec<(usize, PublishOutcome)>,
 }
 
 impl PendingBatch {
@@ -218,8 +231,8 @@ impl PendingBatch {
         {
             return self.finish(&PublishResult::Unknown);
         }
-        for position in self.refused {
-            outcomes.insert(position, PublishOutcome::NeedsFormat2);
+        for (position, outcome) in self.refused.into_iter().rev() {
+            outcomes.insert(position, outcome);
         }
         let mut outcomes = outcomes.into_iter();
         for (count, submission) in self.submissions {
@@ -344,7 +357,7 @@ mod tests {
         let (submission, mut result) = Submission::new(1, [false, true, false, false].map(record).into());
         let mut batch = PendingBatch::default();
         batch.add(submission);
-        let batch = batch.without_format_2().expect("two plain records");
+        let batch = batch.within_format(1).expect("two plain records");
         assert_eq!(batch.records, [false, false].map(record));
         let [first, last] = [1, 2].map(|offset| PublishOutcome::Duplicate { offset });
         batch.finish_each(vec![first, last], PublishResult::Committed);

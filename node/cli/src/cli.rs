@@ -26,6 +26,7 @@ use crate::{
     switch_format::SwitchFormatOptions,
     topics::{TopicsOptions, cancel::CancelOptions},
     up::UpOptions,
+    work::WorkOptions,
 };
 
 /// Command-line client for a Wiber cluster.
@@ -34,7 +35,7 @@ use crate::{
     name = "wiber",
     version,
     after_help = "Exit code: 0 if the command succeeded; 1 if it failed; 2 if the command line or the configuration is \
-                      wrong; 130 if Ctrl-C interrupted it. up, sub, reply and --watch run until Ctrl-C and then exit with 0. \
+                      wrong; 130 if Ctrl-C interrupted it. up, sub, work, reply and --watch run until Ctrl-C and then exit with 0. \
                       For details and examples see the --help of each command."
 )]
 pub(crate) struct Args {
@@ -60,7 +61,9 @@ pub(crate) enum Command {
     Status(StatusOptions),
     /// List the topics, or create, show, configure, purge or delete one
     Topics(TopicsOptions),
-    /// List consumer groups, delete one, or change its position
+    /// Run a command for each job of a topic
+    Work(WorkOptions),
+    /// List consumer groups; create, change, move or delete one; redrive its dead letters
     Groups(GroupsOptions),
     /// List the members of the cluster, or add, remove or replace one
     Members(MembersOptions),
@@ -110,19 +113,23 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
 
 /// Reads `wiber topics show` without a topic as the listing of the topic `show`, and likewise for the other actions.
 fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
-    if error.kind() != ErrorKind::MissingRequiredArgument || words.get(1)? != "topics" {
+    if error.kind() != ErrorKind::MissingRequiredArgument
+        || !["topics", "groups"].map(OsString::from).contains(words.get(1)?)
+    {
         return None;
     }
     let root = Args::command();
-    let topics = root.find_subcommand("topics")?;
-    let name = words.remove(
-        words
-            .iter()
-            .position(|word| topics.find_subcommand(word).is_some())?,
-    );
+    let command = root.find_subcommand(&words[1])?;
+    // These two actions of `groups` have never been read as topics.
+    let is_action = |word: &OsString| {
+        command.find_subcommand(word).is_some()
+            && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))
+    };
+    let name = words.remove(words.iter().position(is_action)?);
     let hint = format!(
-        "listing the topic `{0}`; to {0} a topic, add its name",
-        name.display()
+        "listing the topic `{0}`; to {0} a {1}, add its name",
+        name.display(),
+        command.get_name().trim_end_matches('s')
     );
     words.extend(["--".into(), name]);
     Args::try_parse_from(words)

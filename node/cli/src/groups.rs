@@ -1,27 +1,28 @@
-//! `wiber groups`: lists the consumer groups, deletes a group, or moves its position.
+//! `wiber groups`: lists the consumer groups, or acts on one.
 
-use std::{process::ExitCode, time::Duration};
+mod change;
+pub(crate) mod settings;
 
-use clap::{Args, Subcommand};
+use std::process::ExitCode;
+
+use clap::Args;
 use wiber_client::{Client, GroupLine};
 
+use self::change::Change;
 use crate::{
     exit, exit_codes,
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
-    output::print,
     runtime, topic, units,
 };
-
-/// Timeout for deleting a group, or for moving its position.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Args)]
 #[command(
     disable_help_subcommand = true,
     after_help = concat!(
         "Examples:\n  wiber groups\n  wiber groups 'orders.>' --json\n  wiber groups seek orders billing 1\n  \
+         wiber groups set orders billing --order key\n  wiber groups redrive orders billing --all\n  \
          wiber groups delete orders billing\n\n",
         exit_codes!("if the groups were listed or changed", "if not")
     )
@@ -33,36 +34,10 @@ pub(crate) struct GroupsOptions {
     #[arg(value_parser = topic::pattern)]
     pattern: Option<String>,
     /// Print JSON
-    #[arg(long)]
+    #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
     nodes: NodesOptions,
-}
-
-#[derive(Clone, Debug, Subcommand)]
-enum Change {
-    /// Delete a group and its position
-    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
-    Delete {
-        /// The topic
-        #[arg(value_parser = topic::topic_name)]
-        topic: String,
-        /// The group
-        #[arg(value_parser = topic::group)]
-        group: String,
-    },
-    /// Move a group's position to an offset, backwards or forwards
-    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
-    Seek {
-        /// The topic
-        #[arg(value_parser = topic::topic_name)]
-        topic: String,
-        /// The group
-        #[arg(value_parser = topic::group)]
-        group: String,
-        /// The offset of the next record to deliver (the first offset is 1). An offset beyond the end means the next new record
-        offset: u64,
-    },
 }
 
 const GROUPS: Listing<GroupLine> = Listing {
@@ -101,6 +76,9 @@ fn row(group: &GroupLine) -> Vec<Cell> {
 }
 
 pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
+    if let Some(Err(text)) = options.change.as_ref().map(Change::check) {
+        return exit::refuse(text);
+    }
     let nodes = match options.nodes.resolve() {
         Ok(nodes) => nodes,
         Err(error) => return exit::refuse(format!("{error:#}")),
@@ -108,7 +86,7 @@ pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
     let work = async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.change {
-            Some(change) => apply(change, &client).await,
+            Some(change) => change.apply(&client, options.json).await,
             None => show(options, &client).await,
         }
     };
@@ -116,39 +94,6 @@ pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => exit::fail(format!("{error:#}")),
     }
-}
-
-async fn apply(change: &Change, client: &Client) -> anyhow::Result<()> {
-    let done = match change {
-        Change::Delete { topic, group } => {
-            client.delete_group(topic, group, CHANGE_TIMEOUT).await?;
-            format!("deleted {group} of {topic}\n")
-        }
-        Change::Seek { topic, group, offset } => {
-            client.seek_group(topic, group, *offset, CHANGE_TIMEOUT).await?;
-            let offset = position_after_seek(*offset, topic, group, client).await;
-            format!("moved {group} of {topic} to offset {offset}\n")
-        }
-    };
-    print(&done).map(|_| ())
-}
-
-/// Returns the offset to which a seek to `requested` has moved the group. Beyond the topic's end, this is the offset of
-/// the next new record.
-///
-/// The reply to a seek does not contain the offset, so it is read from the group's current position. If the group has
-/// already moved past `requested`, the function returns `requested`.
-async fn position_after_seek(requested: u64, topic: &str, group: &str, client: &Client) -> u64 {
-    let groups = client.groups(Some(topic)).await.unwrap_or_default();
-    let is_it = |line: &&GroupLine| line.topic == topic && line.group == group;
-    // Use only the leader's answer, because another node may not have applied the seek yet. Only the leader reports the
-    // number of members.
-    let next = groups
-        .iter()
-        .find(is_it)
-        .filter(|line| line.members.is_some())
-        .map_or(requested, |line| line.next_offset);
-    requested.max(1).min(next)
 }
 
 async fn show(options: &GroupsOptions, client: &Client) -> anyhow::Result<()> {

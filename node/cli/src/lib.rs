@@ -41,6 +41,7 @@ mod units;
 mod up;
 mod watch;
 mod when;
+mod work;
 
 use std::process::ExitCode;
 
@@ -66,6 +67,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::SwitchFormat(options) => switch_format::run(&options),
         cli::Command::Request(options) => request::run(&options),
         cli::Command::Reply(options) => reply::run(&options),
+        cli::Command::Work(options) => work::run(&options),
         cli::Command::Backup(options) => backup::run(&options),
         cli::Command::Restore(options) => restore::run(&options),
         cli::Command::Certs(options) => certs::run(&options),

@@ -13,7 +13,10 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     process::Command,
 };
-use wiber_client::{AckError, Client, GroupOptions, Member, MemberEvent, RecordLine, ReplyError};
+use wiber_client::{
+    AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, Member, MemberEvent, RecordDetails,
+    RecordLine, ReplyError,
+};
 use wiber_protocol::{config::NodeSpec, record::MAX_BODY_BYTES};
 
 use crate::{
@@ -35,7 +38,7 @@ pub(crate) struct ReplyOptions {
     #[arg(required_unless_present_any = ["command", "echo"])]
     message: Vec<String>,
     /// Reply with the output of this shell command. The command reads the request from stdin; `WIBER_TOPIC` and `WIBER_ID` in its
-    /// environment hold the topic and the request's id. Requests are handled one at a time. If the command fails, the request is
+    /// environment hold the topic and the request's id. Requests are handled one at a time, for up to an hour each. If the command fails, the request is
     /// not answered and will be delivered again
     #[arg(long, value_name = "COMMAND", conflicts_with = "message")]
     command: Option<String>,
@@ -72,17 +75,19 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
         .join(&options.topic, &options.group, group)
         .map_err(|error| anyhow!(topic::in_words(error)))?;
     let mut connection = ConnectionReport::default();
-    while let Some(event) = end.unless(member.next()).await {
-        match event {
-            Some(MemberEvent::Record(request)) => {
-                if end
-                    .unless(settle(options, &client, &member, &request))
-                    .await
-                    .is_none()
-                {
-                    break;
+    while let Some(event) = end.unless(member.next_detailed()).await {
+        let event = match event {
+            Some(Detailed::Record(request)) => {
+                match end.unless(settle(options, &client, &member, &request)).await {
+                    Some(()) => continue,
+                    None => break,
                 }
             }
+            Some(Detailed::Other(event)) => Some(event),
+            Some(Detailed::Live) | None => None,
+        };
+        match event {
+            Some(MemberEvent::Record(_)) => unreachable!("`Detailed::Other` contains no record"),
             Some(MemberEvent::Joined { node }) => connection.connected(&format!("connected to {node}")),
             Some(MemberEvent::Disconnected { reason }) => match member.restart() {
                 Some(restart) => warn(&format!("{restart}; joining the group again")),
@@ -100,7 +105,8 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
 
 /// Stores the reply to a request, and then acknowledges the request. After a failure, the group delivers the request
 /// again. A record that is not a request is acknowledged without a reply.
-async fn settle(options: &ReplyOptions, client: &Client, member: &Member, request: &RecordLine) {
+async fn settle(options: &ReplyOptions, client: &Client, member: &Member, request: &RecordDetails) {
+    let lease = member.handle().lease(request);
     let settled = async {
         let body = answer(options, request)
             .await
@@ -116,9 +122,21 @@ async fn settle(options: &ReplyOptions, client: &Client, member: &Member, reques
             Err(error) => Err(format!("cannot acknowledge the request: {error}")),
         }
     };
-    if let Err(why) = settled.await {
-        warn(&why);
-        member.nack(request).await;
+    let settled = match &lease {
+        Some(lease) => lease.during_at_most(DEFAULT_MAX_RUN, settled).await,
+        None => settled.await,
+    };
+    let Err(why) = settled else { return };
+    warn(&why);
+    let Some(receipt) = lease.map(Lease::end) else {
+        return member.nack(request).await;
+    };
+    if let Err(error) = client
+        .group(&options.topic, &options.group)
+        .nack(&receipt, None, Some(&why))
+        .await
+    {
+        warn(&format!("cannot give back offset {}: {error}", request.offset));
     }
 }
 

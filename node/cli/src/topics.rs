@@ -3,6 +3,7 @@
 mod action;
 pub(crate) mod cancel;
 mod change;
+mod delayed;
 mod settings;
 mod show;
 

@@ -84,6 +84,22 @@ impl Inner {
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
+        let judge = &judge;
+        let attempt = |node, is_open| {
+            self.attempt(node, cluster, command.clone(), until, move |answer: &Answer| {
+                judge(answer, is_open)
+            })
+        };
+        self.retry_with(repeat, until, attempt).await
+    }
+
+    /// Like [`Self::retry_until`], with a function that makes an attempt at one node.
+    pub(crate) async fn retry_with<T, F: Future<Output = Outcome<T>>>(
+        &self,
+        repeat: Repeat,
+        until: Instant,
+        try_node: impl Fn(usize, bool) -> F,
+    ) -> Result<T, GaveUp> {
         let mut backoff = self.backoff();
         let mut reasons = Reasons::default();
         let mut is_open = false;
@@ -93,8 +109,7 @@ impl Inner {
                 break;
             }
             let mut next = self.after(node);
-            let judge = |answer: &Answer| judge(answer, is_open);
-            match self.attempt(node, cluster, command.clone(), until, judge).await {
+            match try_node(node, is_open).await {
                 Outcome::Done(result) => {
                     self.prefer(node);
                     return Ok(result);

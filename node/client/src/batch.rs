@@ -72,16 +72,34 @@ impl Client {
 }
 
 fn encode(messages: &[Publish], ids: &[String]) -> Result<Bytes, BatchError> {
-    let (mut command, mut bytes, count) = (Vec::new(), 0, messages.len());
-    Command::Batch { count }
-        .write(&mut command)
-        .map_err(|_| rejected(BAD_COUNT))?;
-    for (at, (message, id)) in messages.iter().zip(ids).enumerate() {
+    let mut command = Vec::new();
+    Command::Batch {
+        count: messages.len(),
+    }
+    .write(&mut command)
+    .map_err(|_| rejected(BAD_COUNT))?;
+    with_messages(
+        command,
+        messages.iter().zip(ids.iter().map(|id| Some(id.as_str()))),
+    )
+}
+
+/// Appends the messages of a batch to its first line.
+pub(crate) fn with_messages<'a>(
+    mut command: Vec<u8>,
+    messages: impl Iterator<Item = (&'a Publish, Option<&'a str>)>,
+) -> Result<Bytes, BatchError> {
+    let mut bytes = 0;
+    for (at, (message, id)) in messages.enumerate() {
         if message.options.delay.is_some() {
             return Err(BatchError::at(at, rejected(LineError::DELAY_IN_BATCH)));
         }
-        command.extend_from_slice(&message.command(id).map_err(|error| BatchError::at(at, error))?);
-        bytes += message.size_bytes() + id.len();
+        command.extend_from_slice(
+            &message
+                .command_with(id)
+                .map_err(|error| BatchError::at(at, error))?,
+        );
+        bytes += message.size_bytes() + id.map_or(0, str::len);
         if bytes > MAX_BATCH_BYTES {
             return Err(rejected(LineError::BATCH_TOO_LARGE).into());
         }
@@ -90,7 +108,11 @@ fn encode(messages: &[Publish], ids: &[String]) -> Result<Bytes, BatchError> {
 }
 
 impl Inner {
-    fn judge_batch(&self, ids: &[String], answer: &Answer) -> Outcome<Result<Vec<Published>, BatchError>> {
+    pub(crate) fn judge_batch(
+        &self,
+        ids: &[String],
+        answer: &Answer,
+    ) -> Outcome<Result<Vec<Published>, BatchError>> {
         if answer.parts.len() != ids.len() {
             return match Reply::parse(&answer.reply) {
                 Some(Reply::Refused { .. }) => {

@@ -1,23 +1,28 @@
 //! Consumer groups: each record is delivered to one member, and redelivered if that member does not acknowledge it.
 //!
-//! The cluster's leader coordinates all groups. A member connects to the leader, follows redirects, and joins again
-//! after a failover. When its connection ends, its unacknowledged records are delivered again. So a record may be
+//! A member connects to any node, follows redirects, and joins again when that node
+//! is lost. When its connection ends, its unacknowledged records are delivered again. So a record may be
 //! delivered more than once, and the code that processes records must tolerate this or check [`RecordLine::delivery`].
 
 mod ack;
 mod deliveries;
+mod lease;
 mod member;
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wiber_protocol::line::{
-    Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordLine, SubscribeCommand, SubscribeStart,
+    Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, RecordLine, SubscribeCommand,
+    SubscribeStart,
 };
 
-pub use self::ack::{AckError, DEFAULT_ACK_DEADLINE};
-use self::{deliveries::Deliveries, member::MemberTask};
+pub use self::{
+    ack::{AckError, DEFAULT_ACK_DEADLINE},
+    lease::Lease,
+};
+use self::{deliveries::Deliveries, lease::Leases, member::MemberTask};
 use crate::{Client, Detailed, Restart, origin::Origin};
 
 /// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
@@ -117,9 +122,9 @@ impl GroupOptions {
 /// An event of a [`Member`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberEvent {
-    /// The member joined the group. `node` is the leader, which delivers the records from now on.
+    /// The member joined the group. `node` delivers the records from now on.
     Joined {
-        /// The leader's id.
+        /// The node's id.
         node: String,
     },
     /// A record to process and then to acknowledge. [`RecordLine::delivery`] is the delivery attempt, counted from 1.
@@ -237,9 +242,17 @@ pub struct MemberHandle {
     /// Passes the offsets of rejected records to the member's task.
     nacks: mpsc::Sender<u64>,
     deliveries: Deliveries,
+    leases: Leases,
 }
 
 impl MemberHandle {
+    /// Notes that the program works on `record`, so that it can extend the deadline. Returns `None` if the record has no
+    /// receipt, because the cluster is not in log format 3 yet.
+    pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
+        self.leases
+            .take(self.client.group(&self.topic, &self.group), record)
+    }
+
     /// Acknowledges the record, with retries for up to [`DEFAULT_ACK_DEADLINE`]. The acknowledgement counts even if the
     /// group has delivered the record to another member meanwhile.
     ///
@@ -292,14 +305,28 @@ impl Client {
     /// # Errors
     /// If an argument is invalid: a wrong name, a pattern instead of a topic, or an option out of its range.
     pub fn join(&self, topic: &str, group: &str, options: GroupOptions) -> Result<Member, LineError> {
+        self.join_as(topic, group, options, None)
+    }
+
+    /// Like [`Self::join`]. With `drain`, joins an existing group as a worker, which takes no further records once the token
+    /// is cancelled.
+    pub(crate) fn join_as(
+        &self,
+        topic: &str,
+        group: &str,
+        options: GroupOptions,
+        drain: Option<CancellationToken>,
+    ) -> Result<Member, LineError> {
         options.command(topic, group).write(&mut Vec::new())?;
         // The channel has room for all records that may be unacknowledged at once.
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
-        let deliveries = Deliveries::default();
+        let (deliveries, leases) = (Deliveries::default(), Leases::default());
         let task = MemberTask {
             origin: Origin::new(false),
             deliveries: deliveries.clone(),
+            leases: leases.clone(),
+            drain,
             was_member: false,
             client: Arc::clone(&self.inner),
             topic: topic.to_owned(),
@@ -317,6 +344,7 @@ impl Client {
                 group: group.to_owned(),
                 nacks,
                 deliveries,
+                leases,
             },
             _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
         })

@@ -1,4 +1,4 @@
-//! Async client library for a Wiber cluster: publish, read, subscribe, consumer groups and requests.
+//! Async client library for a Wiber cluster: publish, read, subscribe, consumer groups, workers and requests.
 //!
 //! The library handles failover, so the caller does not need to know which node is the leader:
 //!
@@ -34,8 +34,8 @@
 //!
 //! A node answers the commands of one connection in order, so a slow command delays those behind it. A [`Client`]
 //! therefore keeps up to three connections to each node: one for publishes and other changes, one for strong reads,
-//! which may wait for a majority, and one for local reads. Each is opened when first needed. Each subscription and each
-//! member of a consumer group has a connection of its own.
+//! which may wait for a majority, and one for local reads. Each is opened when first needed. Each subscription, each
+//! member of a consumer group and each waiting pull has a connection of its own.
 
 #![warn(missing_docs)]
 
@@ -63,9 +63,11 @@ mod request;
 #[cfg(feature = "tls")]
 mod secure;
 mod sender;
+mod spare;
 mod subscribe;
 mod topic_change;
 mod wire;
+mod work;
 
 use std::sync::{
     Arc, Mutex,
@@ -80,10 +82,11 @@ pub use wiber_protocol::{
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     line::{
         Consistency, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine, RecordLineError,
-        SubscribeStart, TopicDetails, TopicLine,
+        SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     record::Delay,
     topic_op::{Discard, Setting, TopicOp, TopicSettings},
+    work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
 };
 #[cfg(feature = "tls")]
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
@@ -93,7 +96,7 @@ pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     detailed::{Detailed, DetailedPage},
-    group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Member, MemberEvent, MemberHandle},
+    group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},
     listing::TopicPages,
     options::ClientOptions,
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
@@ -106,6 +109,7 @@ pub use crate::{
     request::{ReplyError, RequestError, ServeError},
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},
+    work::{DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, WorkError, Worker, WorkerEvent},
 };
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped

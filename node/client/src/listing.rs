@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 use wiber_protocol::line::{
-    Command, Consistency, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine,
+    Command, Consistency, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine, WorkReply,
 };
 
-use crate::{Client, ReadError, link::Answer, read::Judged, reasons::Reason};
+use crate::{
+    Client, DelayedRecord, ReadError, Refusal, link::Answer, read::Judged, reasons::Reason,
+    refusal::is_from_old_node,
+};
 
 /// The list of topics, page by page; made by [`Client::topic_pages`].
 #[derive(Debug)]
@@ -126,10 +129,30 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns the consumer groups of all topics that match `pattern`, or all groups without a pattern. A cluster has
-    /// at most 1,000 groups.
+    /// Returns up to `limit` messages of a topic that wait for their time, sorted by id and behind the id `after`. A page
+    /// has at most [`MAX_LISTED`].
     ///
-    /// Only the leader knows the number of members. If the leader cannot be reached, the list comes from another node,
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn delayed(
+        &self,
+        topic: &str,
+        after: Option<&str>,
+        limit: u64,
+    ) -> Result<Vec<DelayedRecord>, ReadError> {
+        let command = line(&Command::Delayed { topic, after, limit })?;
+        let judge = |Answer { reply, .. }| match WorkReply::parse(&reply) {
+            Some(WorkReply::DelayedRecords(records)) => Ok(Ok(records)),
+            _ if is_from_old_node(&reply) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
+            _ => other(reply),
+        };
+        self.inner.ask_in_turn(&command, Consistency::Strong, judge).await
+    }
+
+    /// Returns the consumer groups of all topics that match `pattern`, or all groups without a pattern. A cluster has
+    /// at most 100,000 groups.
+    ///
+    /// Only the leader reports the number of members. If the leader cannot be reached, the list comes from another node,
     /// and [`GroupLine::members`] is `None`.
     ///
     /// # Errors

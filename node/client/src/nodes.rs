@@ -6,13 +6,14 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
-use crate::{dialer::Dialer, link::Link};
+use crate::{dialer::Dialer, link::Link, spare::Spare};
 
 /// A node and the connections to it.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
+    pub(crate) spare: Spare,
     strong_reads: Link,
     local_reads: Link,
     /// Whether the client uses the node. A node that is used again keeps its connections and its position.
@@ -50,6 +51,7 @@ impl Nodes {
             nodes.push(Arc::new(Node {
                 spec: spec.clone(),
                 publishes: Link::open(spec, dialer),
+                spare: Spare::default(),
                 strong_reads: Link::open(spec, dialer),
                 local_reads: Link::open(spec, dialer),
                 is_used: watch::Sender::new(true),

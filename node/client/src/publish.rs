@@ -45,7 +45,7 @@ pub const DEFAULT_PUBLISH_DEADLINE: Duration = Duration::from_secs(10);
 pub struct Publish {
     pub(crate) topic: String,
     body: Bytes,
-    id: Option<String>,
+    pub(crate) id: Option<String>,
     headers: Vec<(String, String)>,
     expect: Option<u64>,
     pub(crate) options: PublishOptions,
@@ -120,6 +120,11 @@ impl Publish {
 
     /// Encodes the `PUBLISH` command: its line and the body.
     pub(crate) fn command(&self, id: &str) -> Result<Bytes, PublishError> {
+        self.command_with(Some(id))
+    }
+
+    /// Like [`Self::command`]. Without an id, the node chooses one.
+    pub(crate) fn command_with(&self, id: Option<&str>) -> Result<Bytes, PublishError> {
         if self.body.len() > MAX_BODY_BYTES {
             let max_bytes = MAX_BODY_BYTES as u64;
             return Err(PublishError::TooLarge { max_bytes });
@@ -127,7 +132,7 @@ impl Publish {
         let line = Command::Publish(PublishCommand {
             topic: &self.topic,
             body_bytes: self.body.len() as u64,
-            id: Some(id),
+            id,
             headers: self.headers.clone(),
             expect: self.expect,
             options: self.options.clone(),

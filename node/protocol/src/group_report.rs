@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 pub use crate::group_op::{nats_consumer, nats_group};
-use crate::line::GroupLine;
+use crate::{line::GroupLine, work::GroupConfig};
 
 /// Maximum number of groups in a report. The groups with the smallest lag are left out.
 pub const MAX_REPORTED_GROUPS: usize = 100;
@@ -50,15 +50,35 @@ pub struct GroupReport {
     pub undelivered_from: u64,
     /// The records that were delivered and are not acknowledged.
     pub pending: Vec<PendingRecords>,
-    /// Only in the leader's report about a single group.
+    /// Only in the report about a single group.
     pub members: Vec<GroupMember>,
-    /// The newest events in the leader's term, oldest first. Only in the leader's report about a single group.
+    /// The newest events, oldest first. Only in the report about a single group.
     pub events: Vec<GroupEvent>,
     pub dead_topic: String,
     /// The newest stored dead letters, oldest first. The gateway adds them. `null` if they were not read.
     pub dead: Option<Vec<DeadLetter>>,
-    /// Only for a NATS consumer, which has no members, events or dead-letter topic.
+    /// The settings of a group in log format 3.
+    #[serde(default)]
+    pub config: Option<GroupConfig>,
+    /// The keys that wait for a person to redrive or drop their dead letters. At most 100 are listed.
+    #[serde(default)]
+    pub parked: Vec<ParkedKey>,
+    /// The offsets of the dead-letter topic that were redriven or dropped. Only the newest 1,024 ranges are listed.
+    #[serde(default)]
+    pub settled: Vec<OffsetRange>,
+    /// Only for a NATS consumer, which has no members or events. It has a dead-letter topic only on request.
     pub nats: Option<NatsConsumer>,
+}
+
+/// A key whose record has become a dead letter in a group with `on_exhausted: hold`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ParkedKey {
+    pub key: String,
+    /// The offset of the original record.
+    pub offset: u64,
+    /// The offset of the copy in the dead-letter topic.
+    pub dead_offset: u64,
 }
 
 /// The details of a NATS consumer.
@@ -76,7 +96,7 @@ pub struct NatsConsumer {
 }
 
 /// Consecutive offsets, both ends included.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OffsetRange {
     pub first: u64,
@@ -102,7 +122,7 @@ pub struct PendingRecords {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupMember {
-    /// The leader numbers the members in the order in which they join.
+    /// The members are numbered in the order in which they join.
     pub number: u64,
     pub address: Option<String>,
     pub joined_ms: i64,
@@ -112,7 +132,7 @@ pub struct GroupMember {
 }
 
 /// An event in a consumer group.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupEvent {
     /// Rises with each event.
@@ -160,7 +180,7 @@ pub struct DeadLetter {
     pub dead_offset: u64,
     pub at_ms: i64,
     pub deliveries: u32,
-    /// `ack_timeout`, `nack`, `member_left` or `not_acknowledged`.
+    /// `ack_timeout`, `nack`, `reject`, `member_left` or `not_acknowledged`.
     pub reason: String,
 }
 

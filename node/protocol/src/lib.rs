@@ -11,6 +11,7 @@ pub mod config;
 pub mod denial;
 pub mod entry;
 pub mod event;
+pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
@@ -31,6 +32,8 @@ pub mod stream_op;
 pub mod text;
 pub mod topic_op;
 pub mod upkeep;
+pub mod work;
+pub mod work_op;
 
 /// The version of Wiber. Releases with the same version differ in their commit.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

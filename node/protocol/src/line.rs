@@ -22,12 +22,13 @@ mod record_line;
 mod reply;
 mod splitter;
 mod topic_details;
+mod work_reply;
 
 pub use command::{
     Command, CommandError, LineError, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand,
-    ReadSelect, ReadStart, SubscribeCommand, SubscribeStart, TopicCommand, check_group, check_headers,
-    check_id, check_key, check_message, check_pattern, check_setting, check_topic, decode_header,
-    parse_seconds,
+    ReadSelect, ReadStart, SubscribeCommand, SubscribeStart, TopicCommand, WorkCommand, WorkRequest,
+    check_group, check_headers, check_id, check_key, check_message, check_pattern, check_setting,
+    check_topic, decode_header, parse_seconds,
 };
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};
@@ -40,6 +41,7 @@ pub use record_line::{CLOCK_TYPE, HandedOut, RecordLine, RecordLineError, Record
 pub use reply::{Ended, Reply};
 pub use splitter::{Line, LineSplitter};
 pub use topic_details::TopicDetails;
+pub use work_reply::{WorkRefusal, WorkReply};
 
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id.

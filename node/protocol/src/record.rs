@@ -31,6 +31,7 @@ use self::form::{Names, put_record, read_record};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
+    stream_op::{ConsumerOp, StreamOp, WorkRules},
 };
 
 const VERSION: u8 = 1;
@@ -114,6 +115,20 @@ impl Record {
             None => PER_BLOCK + "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>(),
         };
         PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
+    }
+
+    /// Returns the oldest log format that can store the record.
+    pub fn log_format(&self) -> u32 {
+        let Some(extras) = &self.extras else { return 1 };
+        let has_rules = matches!(
+            extras.stream_op.as_deref(),
+            Some(StreamOp::Consumer(_, ConsumerOp::Define { definition, .. })) if definition.rules != WorkRules::default()
+        );
+        if has_rules || extras.work_op.is_some() {
+            3
+        } else {
+            2
+        }
     }
 
     /// Returns false if the record only changes a consumer group or a topic. Such a record has no offset, and readers

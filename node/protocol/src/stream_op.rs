@@ -56,8 +56,22 @@ pub struct ConsumerDefinition {
     pub inactive_ms: Option<u64>,
     /// Whether messages go to a subscription instead of waiting for requests.
     pub is_push: bool,
+    pub rules: WorkRules,
     /// The configuration as clients see it, in JSON. Applying the log never reads it.
     pub config: String,
+}
+
+/// The settings of a consumer that need log format 3, unless all have their defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WorkRules {
+    /// Whether at most one record of a key is pending.
+    pub by_key: bool,
+    /// Whether an exhausted or rejected record is copied to the dead-letter topic.
+    pub has_dead_letters: bool,
+    /// Whether a dead letter keeps its key locked.
+    pub holds: bool,
+    /// The delay after each nack that names none. The last one repeats.
+    pub backoff_ms: Vec<u64>,
 }
 
 /// The first messages of a new consumer.

@@ -8,6 +8,7 @@ mod commands;
 mod message;
 mod subjects;
 mod submitting;
+mod work;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -19,6 +20,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 use wiber_broker::{budget::input::MemoryPermit, clock::Moment, rights::Rights};
 use wiber_protocol::{
     line::{Line, LineSplitter, MAX_LINE_BYTES, Reply},
@@ -91,6 +93,7 @@ async fn serve(
     clients: Arc<Clients>,
 ) {
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
+    let input_ended = CancellationToken::new();
     let reader = Reader {
         clients: clients.clone(),
         rights: rights.clone(),
@@ -106,7 +109,14 @@ async fn serve(
         read_bytes: IDLE_READ_BYTES,
         large_input: None,
     };
-    let mut responder = std::pin::pin!(responder::run(write, queue, clients, rights, address));
+    let mut responder = std::pin::pin!(responder::run(
+        write,
+        queue,
+        clients,
+        rights,
+        address,
+        input_ended.clone()
+    ));
     tokio::select! {
         biased;
         // The client can no longer receive answers, so no further command is read.
@@ -117,6 +127,7 @@ async fn serve(
     }
     // The client sends no more commands. The responder sends the pending answers and then ends the client's
     // subscriptions.
+    input_ended.cancel();
     responder.await;
 }
 

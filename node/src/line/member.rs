@@ -3,34 +3,31 @@
 //! The node keeps at most one small page of records in memory for each member. A member whose client has stopped
 //! reading gets no further records.
 
+mod compat;
+
 use std::sync::Arc;
 
 use wiber_broker::{
     Replica,
-    delivery::consumer_groups::{Assignment, DeliveredRecord, MemberHandle, MembershipEnd, Receipt},
+    delivery::{Feed, MembershipEnd, News},
     observe::counters::count_many,
     read::fetch::FetchError,
 };
 use wiber_protocol::{
     event::EventKind,
     ids::LogId,
-    line::{Ended, HandedOut, Reply},
+    line::{Ended, Reply},
 };
-use wiber_state::{
-    Committed, Query, Start,
-    mutant::{self, Mutant},
-};
+use wiber_state::Committed;
 
 use super::{
     Clients,
-    responder::{Delivery, Pages},
+    responder::{Delivery, OnSend, Pages},
     subscription::Form,
 };
 
 /// Maximum size of a page, in bytes of record bodies.
 const PAGE_BYTES: usize = 64 << 10;
-/// Maximum number of records to read from the log at once, including records for other members.
-const SPAN_OFFSETS: u64 = 64;
 
 /// A member of a consumer group, on the connection of its client.
 pub(super) struct Member {
@@ -45,21 +42,13 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Delivers assigned records until the membership ends, the connection is closed or the log cannot be read.
-    pub(super) async fn run(self, mut handle: MemberHandle) {
+    /// Delivers the member's records until the membership ends, the connection is closed or the log cannot be read.
+    pub(super) async fn run(self, mut feed: Feed) {
         loop {
-            let processed = match handle.next().await {
-                Ok(assignment) => self.process(assignment, &handle).await,
-                Err(end) => {
-                    let reason = match end {
-                        MembershipEnd::NotLeader => Ended::NotLeader,
-                        MembershipEnd::NoSuchGroup => Ended::NoSuchGroup,
-                    };
-                    let pattern = &self.key.0;
-                    self.deliver(Some(line(Reply::Ended { pattern, reason })), true, None)
-                        .await;
-                    return;
-                }
+            let processed = match feed.news().await {
+                Ok(News::Skipped(first, last)) => self.skipped(first, last).await,
+                Ok(News::Jobs) => self.send_jobs(&mut feed).await,
+                Err(end) => self.end(end).await,
             };
             if processed.is_none() {
                 return;
@@ -67,95 +56,69 @@ impl Member {
         }
     }
 
-    /// Delivers the records of an assignment. Returns `None` if the connection is closed or the log cannot be read.
-    async fn process(&self, assignment: Assignment, handle: &MemberHandle) -> Option<()> {
-        if let Some((first, last)) = assignment.skipped {
-            let skipped = Reply::Skipped {
-                topic: &self.key.0,
-                group: &self.group,
-                first,
-                last,
-            };
-            self.deliver(Some(line(skipped)), false, None).await?;
-        }
-        let mut rest = &assignment.delivered[..];
-        while let Some(first) = rest.first() {
-            let span = rest.partition_point(|delivered| delivered.offset < first.offset + SPAN_OFFSETS);
-            let query = Query {
-                end: rest[span - 1].offset + 1,
-                ..Query::new(&self.key.0, Start::AtLeast(first.offset))
-            };
-            let room = self.deliveries.room().await;
-            let (page, next) = match self.replica.query(&query, PAGE_BYTES).await {
-                Ok((page, _)) if page.is_empty() => (page, query.end),
-                Ok((page, unread)) => (page, unread.next_offset()),
-                Err(FetchError::Incomplete) => continue,
-                Err(error) => {
-                    let (topic, offset) = (&self.key.0, first.offset);
-                    tracing::error!(target: "storage", "cannot read {topic} at offset {offset}: {error}");
-                    self.deliver(None, true, None).await;
-                    return None;
-                }
-            };
-            let (passed, later) = rest.split_at(rest.partition_point(|delivered| delivered.offset < next));
-            let deleted: Vec<u64> = passed
-                .iter()
-                .map(|delivered| delivered.offset)
-                .filter(|offset| {
-                    page.binary_search_by_key(offset, |committed| committed.offset)
-                        .is_err()
-                })
-                .collect();
-            drop(room);
-            self.write(page, passed, handle.receipt(passed)).await?;
-            for offset in deleted {
-                handle.report_deleted(offset).await;
+    /// Sends one page. Like the other steps, returns `None` if the task must end.
+    async fn send_jobs(&self, feed: &mut Feed) -> Option<()> {
+        let room = self.deliveries.room().await;
+        let (jobs, sending) = match feed.read(PAGE_BYTES).await {
+            Ok(page) => page,
+            Err(FetchError::Incomplete) => return Some(()),
+            Err(error) => {
+                feed.dismiss();
+                return self.fail(&error).await;
             }
-            rest = later;
-        }
-        Some(())
-    }
-
-    /// Returns the delivery of each record in `page`, or `None` for a record that is not assigned to this member now.
-    fn wanted(&self, page: &[Committed], delivered: &[DeliveredRecord]) -> Vec<Option<DeliveredRecord>> {
-        let state = self.replica.state();
-        let group = state.groups.get(&self.key.0, &self.group);
-        let of = |committed: &Committed| {
-            let at = delivered
-                .binary_search_by_key(&committed.offset, |delivered| delivered.offset)
-                .ok()?;
-            let is_current = |delivered: &DeliveredRecord| {
-                group.is_some_and(|group| group.deliveries(delivered.offset) == delivered.delivery)
-                    || mutant::is_broken(Mutant::HandOutUnchecked)
-            };
-            Some(delivered[at]).filter(is_current)
         };
-        page.iter().map(of).collect()
+        let Some((first, last)) = jobs.first().zip(jobs.last()) else {
+            return Some(());
+        };
+        let (places, count, mut lines) = (
+            [first, last].map(|job| Place::of(&job.committed)),
+            jobs.len(),
+            Vec::new(),
+        );
+        for job in jobs {
+            job.write(&self.group, &mut lines);
+        }
+        drop(room);
+        self.send(lines, count, places, Box::new(move || sending.confirm()))
+            .await
     }
 
-    /// Delivers the records of a page that belong to this member.
-    async fn write(
+    async fn skipped(&self, first: u64, last: u64) -> Option<()> {
+        let skipped = Reply::Skipped {
+            topic: &self.key.0,
+            group: &self.group,
+            first,
+            last,
+        };
+        self.deliver(Some(line(skipped)), false, None).await
+    }
+
+    async fn end(&self, end: MembershipEnd) -> Option<()> {
+        let reason = match end {
+            MembershipEnd::NotLeader => Ended::NotLeader,
+            MembershipEnd::NoSuchGroup => Ended::NoSuchGroup,
+        };
+        let pattern = &self.key.0;
+        self.deliver(Some(line(Reply::Ended { pattern, reason })), true, None)
+            .await
+            .and(None)
+    }
+
+    /// Closes the connection after a read error.
+    async fn fail(&self, error: &FetchError) -> Option<()> {
+        tracing::error!(target: "storage", "cannot read {} for the group {}: {error}", self.key.0, self.group);
+        self.deliver(None, true, None).await.and(None)
+    }
+
+    /// Sends the lines of `count` records.
+    async fn send(
         &self,
-        page: Vec<Committed>,
-        delivered: &[DeliveredRecord],
-        receipt: Receipt,
+        lines: Vec<u8>,
+        count: usize,
+        [first, last]: [Place; 2],
+        on_send: OnSend,
     ) -> Option<()> {
-        let (mut lines, mut count, mut last) = (Vec::new(), 0, None);
-        for (committed, wanted) in page.iter().zip(self.wanted(&page, delivered)) {
-            let Some(wanted) = wanted else { continue };
-            let how = HandedOut {
-                group: Some((&self.group, wanted.delivery)),
-                late: false,
-            };
-            committed.view().write_record_with(how, &mut lines);
-            count += 1;
-            last = Some(committed);
-        }
-        let Some(last) = last else { return Some(()) };
-        // Only the lines may wait for the client.
-        let [first, last] = [&page[0], last].map(Place::of);
-        drop(page);
-        self.deliver(Some(lines), false, Some(receipt)).await?;
+        self.deliver(Some(lines), false, Some(on_send)).await?;
         count_many(&self.clients.broker.counters().delivered, count);
         let trace = self.clients.broker.trace();
         if trace.allow_step(
@@ -178,13 +141,13 @@ impl Member {
     }
 
     /// Sends lines to the responder of the connection. Returns `None` if the connection is closed.
-    async fn deliver(&self, page: Option<Vec<u8>>, last: bool, receipt: Option<Receipt>) -> Option<()> {
+    async fn deliver(&self, page: Option<Vec<u8>>, last: bool, on_send: Option<OnSend>) -> Option<()> {
         let delivery = Delivery {
             key: self.key.clone(),
             number: self.number,
             page,
             last,
-            receipt,
+            on_send,
         };
         self.deliveries.send(delivery).await
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp};
+use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp, work_op::WorkOp};
 use wiber_state::Command;
 
 #[derive(Debug, Default)]
@@ -24,6 +24,10 @@ pub(super) struct Named {
 pub(super) enum Request {
     Publish,
     Group(GroupOp),
+    /// An answer by receipt.
+    Work(WorkOp),
+    /// The acknowledgement of a finish, which gets no answer of its own, with the group and the number of its messages.
+    Finish(String, usize),
     CreateTopic,
     SetTopic,
     PurgeTopic,
@@ -52,12 +56,19 @@ impl Named {
             ends: Vec::with_capacity(records.len()),
             special: Vec::new(),
         };
-        for record in records {
+        for (at, record) in records.iter().enumerate() {
             named.ids.push_str(&record.id);
             named.ends.push(named.ids.len());
             let count = named.ends.len();
             let request = match Command::of(record) {
                 Command::Group(op) => Some(Request::Group(op.clone())),
+                Command::Work(op) if record.extras().with_next => {
+                    let tied = records[at..]
+                        .iter()
+                        .take_while(|record| record.extras().with_next);
+                    Some(Request::Finish(op.group.clone(), tied.count()))
+                }
+                Command::Work(op) => Some(Request::Work(op.clone())),
                 Command::Topic(op) => Some(op.into()),
                 _ => record.binary_safe.then_some(Request::Publish),
             };

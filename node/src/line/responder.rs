@@ -9,20 +9,22 @@ mod reads;
 mod steps;
 mod subjects;
 mod topics;
+mod work;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
+use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     NOT_LOADED, Replica,
     budget::output::{Account, Charge, Room},
-    delivery::consumer_groups::Membership,
     platform::pauses::share_thread,
     read::own_writes::OwnWrites,
     rights::Rights,
 };
 use wiber_protocol::line::Reply;
 
+use self::groups::Membership;
 use super::{Clients, connection, subscription::Form};
 use crate::socket::Output;
 
@@ -58,6 +60,7 @@ pub(super) async fn run(
     clients: Arc<Clients>,
     rights: Rights,
     address: Option<SocketAddr>,
+    input_ended: CancellationToken,
 ) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let account = Account::open(clients.broker.output());
@@ -67,6 +70,7 @@ pub(super) async fn run(
         clients,
         rights,
         address,
+        input_ended,
         pages: Pages {
             queue: pages,
             account: account.clone(),
@@ -92,6 +96,8 @@ struct Responder {
     rights: Rights,
     /// The client's address, if it has one.
     address: Option<SocketAddr>,
+    /// Cancelled when the client sends no more commands.
+    input_ended: CancellationToken,
     pages: Pages,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
@@ -121,9 +127,11 @@ pub(super) struct Delivery {
     pub page: Option<Vec<u8>>,
     /// Whether the subscription ends with this page.
     pub last: bool,
-    /// Present if the page has records of a consumer group.
-    pub receipt: Option<wiber_broker::delivery::consumer_groups::Receipt>,
+    pub on_send: Option<OnSend>,
 }
+
+/// Runs when a page of a consumer group goes to the client. From then on, its delivery attempts are spent.
+pub(super) type OnSend = Box<dyn FnOnce() + Send + Sync>;
 
 /// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
 #[derive(Clone)]
@@ -180,7 +188,7 @@ impl Responder {
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Sub { topic }) => self.sub(topic).await?,
                 Some(Step::Subscribe(mut subscribe)) => match subscribe.member.take() {
-                    Some(member) => self.join(subscribe, member).await?,
+                    Some(member) => self.subscribe_group(subscribe, member).await?,
                     None => self.subscribe(subscribe).await?,
                 },
                 Some(Step::Unsub { pattern }) => self.unsub(&pattern),
@@ -195,6 +203,8 @@ impl Responder {
                 }) => {
                     self.topics(pattern.as_deref(), after.as_deref(), limit).await?;
                 }
+                Some(Step::Work(key, request)) => Box::pin(self.work(key, *request, &mut deliveries)).await?,
+                Some(Step::Delayed { topic, after, limit }) => self.delayed(&topic, &after, limit).await?,
                 Some(Step::Nodes) => self.nodes(),
                 Some(Step::Origin { topic }) => self.origin(&topic),
                 Some(Step::Quit) => {
@@ -221,8 +231,8 @@ impl Responder {
             self.check_running(&delivery.key.0)?;
             self.out
                 .extend_from_slice(delivery.page.as_ref().ok_or(Disconnected)?);
-            if let Some(receipt) = &delivery.receipt {
-                receipt.confirm();
+            if let Some(on_send) = delivery.on_send {
+                on_send();
             }
             if delivery.last {
                 self.subscriptions.remove(&delivery.key);

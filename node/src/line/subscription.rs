@@ -170,7 +170,7 @@ impl Subscription {
             number: self.number,
             page,
             last,
-            receipt: None,
+            on_send: None,
         };
         self.deliveries.send(delivery).await
     }

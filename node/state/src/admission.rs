@@ -48,8 +48,8 @@ impl State {
     /// that a retry of a stored message counts as a duplicate.
     pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
         let extras = record.extras();
-        if self.lacks_format_for(record) {
-            return Some(PublishOutcome::NeedsFormat2);
+        if let Some(refusal) = self.format_refusal(record) {
+            return Some(refusal);
         }
         if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {
             return Some(PublishOutcome::TopicBusy);
@@ -64,7 +64,7 @@ impl State {
                 .then_some(PublishOutcome::NotDelayed);
         }
         if let Command::DeadLetter { topic, group, offset } = Command::of(record)
-            && let Some(outcome) = self.groups.dead_letter_refusal(topic, group, offset)
+            && let Some(outcome) = self.burial_refusal(topic, group, offset)
         {
             return Some(outcome);
         }

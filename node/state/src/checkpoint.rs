@@ -1,7 +1,12 @@
 //! A checkpoint: the small parts of the replicated state after a certain log entry. The large parts are saved as changes
 //! ([`super::Delta`]).
 
-use super::{extent::TopicEnd, forgotten::Forgotten, groups::Groups, streams::Streams, sweeps::Sweeps};
+use std::sync::Arc;
+
+use super::{
+    Consumer, Key, extent::TopicEnd, forgotten::Forgotten, journal::Changes, old_groups::Groups,
+    streams::Streams, sweeps::Sweeps,
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
@@ -32,9 +37,12 @@ pub struct Checkpoint {
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
     pub copied_bytes: u64,
+    /// Empty in log format 3.
     pub groups: Groups,
     pub producers: Forgotten,
     pub streams: Streams,
+    /// The NATS consumers in log format 2. In format 3, the deltas have all consumers.
+    pub consumers: Changes<Key, Arc<Consumer>>,
     /// `None` before log format 3.
     pub sweeps: Option<Sweeps>,
 }
@@ -81,7 +89,7 @@ impl Checkpoint {
         self.groups.put(out);
         self.producers.encode(out);
         if version >= VERSION_WITH_STREAMS {
-            self.streams.put(out);
+            self.streams.put(&self.consumers, out);
         }
         if let Some(sweeps) = &self.sweeps {
             sweeps.put(out);
@@ -142,7 +150,7 @@ impl Checkpoint {
         checkpoint.groups = Groups::read(reader)?;
         checkpoint.producers = Forgotten::read(reader)?;
         if version >= VERSION_WITH_STREAMS {
-            checkpoint.streams = Streams::read(reader)?;
+            checkpoint.streams = Streams::read(reader, &mut checkpoint.consumers)?;
         }
         if version == VERSION_WITH_SWEEPS {
             checkpoint.sweeps = Some(Sweeps::read(reader)?);

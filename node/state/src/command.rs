@@ -7,6 +7,7 @@ use wiber_protocol::{
     record::Record,
     stream_op::StreamOp,
     topic_op::TopicOp,
+    work_op::WorkOp,
 };
 
 /// The meaning of a record. The first three kinds are messages: they get an offset, and readers receive them.
@@ -27,6 +28,7 @@ pub enum Command<'a> {
     Topic(&'a TopicOp),
     /// A change of a stream or of one of its consumers.
     Stream(&'a StreamOp),
+    Work(&'a WorkOp),
 }
 
 impl<'a> Command<'a> {
@@ -44,6 +46,7 @@ impl<'a> Command<'a> {
                 },
                 _ => Self::Group(op),
             },
+            _ if let Some(op) = &extras.work_op => Self::Work(op),
             _ if extras.releases.is_some() => Self::Release,
             _ => Self::Publish,
         }

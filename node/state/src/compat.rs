@@ -9,12 +9,13 @@ use wiber_protocol::{
     codec::{DecodeError, Reader},
     entry::Cut,
     record::Record,
+    rpc::PublishOutcome,
     topic_op::CONVERSATION_PREFIX,
     upkeep::ClusterLimits,
 };
 
 use super::{
-    Age, Checkpoint, Delta, RunRange, SegmentMeta, Snapshot, State, Topic,
+    Age, Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RunRange, SegmentMeta, Snapshot, State, Topic,
     delta::put_topic,
     extent::{SegmentTopic, TopicEnd},
     topic::Since,
@@ -27,6 +28,7 @@ const EXPIRIES_PER_ENTRY: usize = 2_048;
 
 /// The same before log format 3.
 const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
+const EARLIER_MAX_CONSUMERS: usize = 1_000;
 
 impl State {
     /// Returns whether the log may contain forms that the first release cannot read.
@@ -65,9 +67,31 @@ impl State {
         }
     }
 
-    /// Returns whether the log's format lacks what `record` needs: format 1 has only plain messages and consumer groups.
-    pub(super) fn lacks_format_for(&self, record: &Record) -> bool {
-        record.extras.is_some() && !self.is_format_2()
+    /// Refuses a record that the log's format cannot store: format 1 has only plain messages and consumer groups.
+    pub(super) fn format_refusal(&self, record: &Record) -> Option<PublishOutcome> {
+        match record.log_format() {
+            needed if needed <= self.log_format() => None,
+            2 => Some(PublishOutcome::NeedsFormat2),
+            _ => Some(PublishOutcome::NeedsFormat3),
+        }
+    }
+
+    /// Returns the maximum number of NATS consumers, which in log format 3 includes the groups.
+    pub fn max_consumers(&self) -> usize {
+        if self.is_format_3 {
+            MAX_CONSUMERS
+        } else {
+            EARLIER_MAX_CONSUMERS
+        }
+    }
+
+    /// Returns the maximum number of groups.
+    pub fn max_groups(&self) -> usize {
+        if self.is_format_3 {
+            MAX_CONSUMERS
+        } else {
+            MAX_GROUPS
+        }
     }
 
     /// Returns what identifies a topic that begins at `log_index`. In format 1, no topic begins twice.

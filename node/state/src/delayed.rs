@@ -1,7 +1,7 @@
 //! The delayed records. They are in the log but have no offset. When one is due, the leader publishes a copy
 //! (`timers.rs`), which removes it from this list. So a second copy from another leader is refused.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{journal::Journaled, topic::Work, weight::weight};
 use wiber_protocol::record::Origin;
@@ -59,6 +59,15 @@ impl Delayed {
 
     pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&Waiting> {
         self.by_name.get(&(topic.clone(), id.into()))
+    }
+
+    /// Returns the ids and the records of a topic, sorted by id, behind the id `after`.
+    pub fn of_topic(&self, topic: &str, after: &str) -> impl Iterator<Item = (&str, &Waiting)> {
+        let start: Name = (topic.into(), after.into());
+        let later = self.by_name.range((Bound::Excluded(&start), Bound::Unbounded));
+        later
+            .take_while(move |(name, _)| name.0 == start.0)
+            .map(|(name, waiting)| (&*name.1, waiting))
     }
 
     /// Returns the due time, the origin and the size of the records, in the order of delivery from `start` on.

@@ -2,9 +2,11 @@
 //! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
 //!
 //! ```text
-//! delta = expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [2 · consumers] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
+//!
+//! Only log format 3 has consumers here. The byte 2 announces them, where the flag of `expired` would be.
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -15,11 +17,13 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Ages, ChunkPlace, Due, Topic, Waiting,
+    Age, Ages, ChunkPlace, Consumer, Due, Key, Topic, Waiting, consumers,
     delayed::Name,
     journal::{Changes, Journaled},
     topic::Since,
 };
+
+const WITH_CONSUMERS: u8 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
@@ -28,6 +32,7 @@ pub struct Delta {
     pub(super) ages: Vec<Age>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
     pub(super) delayed: Changes<Name, Waiting>,
+    pub(super) consumers: Changes<Key, Arc<Consumer>>,
     pub(super) topics: Bytes,
 }
 
@@ -43,10 +48,20 @@ pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
 impl Delta {
     /// Returns the approximate memory use in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        self.topics.len() + size_of_val(&*self.chunks) + size_of_val(&*self.delayed)
+        let consumers = self
+            .consumers
+            .iter()
+            .filter_map(|(_, consumer)| consumer.as_deref());
+        let consumers =
+            usize::try_from(consumers.map(Consumer::encoded_bytes).sum::<u64>()).unwrap_or(usize::MAX);
+        self.topics.len() + size_of_val(&*self.chunks) + size_of_val(&*self.delayed) + consumers
     }
 
     pub fn put(&self, out: &mut BytesMut) {
+        if !self.consumers.is_empty() {
+            out.put_u8(WITH_CONSUMERS);
+            consumers::put_changes(out, &self.consumers);
+        }
         put_option(out, self.expired);
         put_varint(out, self.ages.len() as u64);
         for number in self
@@ -72,8 +87,15 @@ impl Delta {
     }
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let (consumers, expired) = match reader.u8("expired index")? {
+            0 => (Vec::new(), None),
+            1 => (Vec::new(), Some(reader.varint("expired index")?)),
+            WITH_CONSUMERS => (consumers::read_changes(reader)?, reader.option("expired index")?),
+            other => return Err(DecodeError::unknown("expired index", other)),
+        };
         Ok(Self {
-            expired: reader.option("expired index")?,
+            consumers,
+            expired,
             ages: reader.list("ages", |reader| {
                 Ok(Age {
                     last_index: reader.varint("age index")?,
@@ -141,6 +163,7 @@ pub(super) struct Sum {
     pub ages: Ages,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<Name, Waiting>,
+    pub consumers: Journaled<Key, Arc<Consumer>>,
     cut: Option<u64>,
     readers: Vec<Reader>,
     /// The name of the next topic of each delta, and the delta's position.
@@ -161,6 +184,7 @@ impl Sum {
             ages,
             chunks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.chunks)),
             delayed: Journaled::replay(deltas.iter().flat_map(|delta| &delta.delayed)),
+            consumers: Journaled::replay(deltas.iter().flat_map(|delta| &delta.consumers)),
             cut,
             readers: deltas
                 .iter()
@@ -215,6 +239,7 @@ impl Sum {
             ages: self.ages.all(),
             chunks: self.chunks.whole(),
             delayed: self.delayed.whole(),
+            consumers: self.consumers.whole(),
             topics: topics.freeze(),
         })
     }

@@ -375,6 +375,13 @@ impl SealedSegment {
             + self.delta.size_bytes()
             + self.after.groups.size_bytes()
             + self.after.streams.size_bytes()
+            + self
+                .after
+                .consumers
+                .iter()
+                .flat_map(|(_, consumer)| consumer)
+                .map(|consumer| usize::try_from(consumer.encoded_bytes()).unwrap_or(0))
+                .sum::<usize>()
             + self.after.producers.size_bytes()
     }
 }

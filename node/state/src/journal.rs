@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 /// The new value of each changed key. `None` means that the key was removed.
-pub(super) type Changes<K, V> = Vec<(K, Option<V>)>;
+pub(crate) type Changes<K, V> = Vec<(K, Option<V>)>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Journaled<K, V> {
@@ -58,6 +58,17 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
         let (key, value) = self.map.remove_entry(key)?;
         self.changed.insert(key, None);
         Some(value)
+    }
+
+    /// Changes a value in place. Returns `None` if the key is missing.
+    pub(super) fn edit<T>(&mut self, key: &K, change: impl FnOnce(&mut V) -> T) -> Option<T> {
+        let value = self.map.get_mut(key)?;
+        let noted = self.changed.entry(key.clone()).or_default();
+        // A shared value would have to be copied.
+        *noted = None;
+        let result = change(value);
+        *noted = Some(value.clone());
+        Some(result)
     }
 
     pub(super) fn changed(&self) -> usize {

@@ -10,6 +10,7 @@ mod chunks;
 mod command;
 mod committed;
 mod compat;
+mod consumers;
 mod dedup;
 mod delayed;
 mod delta;
@@ -17,13 +18,13 @@ mod extent;
 mod filter;
 mod find;
 mod forgotten;
-mod groups;
 mod index_segment;
 mod jobs;
 mod journal;
 mod listing;
 mod matching;
 pub mod mutant;
+mod old_groups;
 mod places;
 mod recent;
 mod records;
@@ -59,6 +60,10 @@ pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
 pub use committed::{Committed, expand, expand_each};
+pub use consumers::{
+    Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS, MAX_MEMBERS,
+    Plan, Selector, Wanted, dead_letter_topic,
+};
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::Delta;
@@ -66,18 +71,15 @@ pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use find::Found;
 pub use forgotten::Forgotten;
-pub use groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use index_segment::{EntryNote, Position, SealedSegment, StateLimits, Tables};
 pub use jobs::Job;
 pub use listing::Rate;
 pub use matching::{MAX_CANDIDATES, Matched, Matching};
+pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;
-pub use streams::{
-    Consumer, Delivery, Grant, MAX_CONSUMERS, MAX_STREAM_SUBJECTS, MAX_STREAMS, Plan, Selector, Stream,
-    Streams,
-};
+pub use streams::{MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream, Streams};
 pub use survey::{Survey, Usage};
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};
@@ -86,6 +88,7 @@ pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
 
 use delta::Sum;
 use index_segment::GrowingSegment;
+use journal::Journaled;
 use topic::Since;
 
 /// An index segment is also sealed after this many changes, so that sealing takes only milliseconds. See
@@ -120,10 +123,12 @@ impl Change {
 pub struct Applied {
     /// The outcome of each record of the batch, in order. Empty for entries without records.
     pub outcomes: Vec<PublishOutcome>,
-    /// The topics that were changed by a request or lost expired records.
+    /// The topics that were changed by a request, lost expired records, or have a consumer that may have more to deliver.
     pub trimmed: Vec<Arc<str>>,
     /// The messages that consumers of streams have chosen to deliver.
     pub deliveries: Vec<Delivery>,
+    /// The tokens of the members that have new records, or whose membership has ended.
+    pub woken: Vec<u64>,
 }
 
 /// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
@@ -158,7 +163,11 @@ pub struct State {
     pub record_count: u64,
     pub dedup: DedupWindow,
     pub topics: Topics,
+    /// The consumer groups before log format 3.
     pub groups: Groups,
+    pub consumers: Consumers,
+    /// The topics whose consumers the current entry has changed.
+    stirred: Vec<Arc<str>>,
     pub streams: Streams,
     pub delayed: Delayed,
     pub chunks: Chunks,
@@ -194,13 +203,20 @@ impl State {
             deltas,
         } = snapshot;
         let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
+        let is_format_3 = checkpoint.sweeps.is_some();
+        let consumers = if is_format_3 {
+            std::mem::take(&mut sum.consumers)
+        } else {
+            Journaled::replay(checkpoint.consumers.iter())
+        };
         let mut state = Self {
             applied: checkpoint.applied,
             membership: checkpoint.membership,
             cut: checkpoint.cut,
             cut_entry: checkpoint.cut_entry,
             format_2: checkpoint.format_2,
-            is_format_3: checkpoint.sweeps.is_some(),
+            is_format_3,
+            consumers: Consumers::new(consumers),
             sweeps: checkpoint.sweeps.unwrap_or_default(),
             copied_bytes: checkpoint.copied_bytes,
             lamport: checkpoint.lamport,
@@ -285,7 +301,10 @@ impl State {
         let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
         let changes = if self.is_format_3 {
             // Each part counts by the time that sealing needs for it.
-            topics * 4 + delayed * 2 + self.growing.rows / 2 + self.growing.ids / 8
+            topics * 4
+                + (delayed + self.consumers.changed()) * 2
+                + self.growing.rows / 2
+                + self.growing.ids / 8
         } else {
             topics + delayed
         };
@@ -326,6 +345,9 @@ impl State {
                 ages: age.into_iter().collect(),
                 chunks: self.chunks.by_last_index.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
+                consumers: Some(self.consumers.take_changes())
+                    .filter(|_| self.is_format_3)
+                    .unwrap_or_default(),
                 topics,
             },
             tables: grown.tables(runs.into_iter()),
@@ -370,6 +392,11 @@ impl State {
             },
             groups: self.groups.clone(),
             streams: self.streams.clone(),
+            consumers: if self.is_format_3 {
+                Vec::new()
+            } else {
+                self.consumers.whole()
+            },
             sweeps: self.is_format_3.then(|| {
                 if mutant::is_broken(Mutant::SweepsNotInCheckpoint) {
                     Sweeps::default()

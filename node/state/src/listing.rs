@@ -28,7 +28,7 @@ impl State {
         details
     }
 
-    /// Returns the line of a group, without the number of its members.
+    /// Returns the line of a group before log format 3, without the number of its members.
     pub fn group_line(&self, topic: &str, name: &str, group: &GroupState) -> GroupLine {
         GroupLine {
             topic: topic.to_owned(),
@@ -44,7 +44,7 @@ impl State {
         }
     }
 
-    /// Returns the lines of the groups whose topics are requested.
+    /// Returns the lines of these groups whose topics are requested.
     pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
         let all = self.groups.iter().filter(|(topic, ..)| is_requested(topic));
         all.map(|(topic, name, group)| self.group_line(topic, name, group))

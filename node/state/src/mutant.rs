@@ -49,6 +49,18 @@ pub enum Mutant {
     CleaningSkipsRecord,
     /// The records of an atomic batch are stored or refused one by one.
     BatchNotAtomic,
+    /// A group with order by key delivers the records of locked keys.
+    KeyNotLocked,
+    /// A key that becomes free goes on with its newest record instead of its oldest.
+    KeyOvertaken,
+    /// A checkpoint omits the locks of keys, so their passed records are lost after a restart.
+    LocksNotInCheckpoint,
+    /// An expired receipt is accepted.
+    FinishNotFenced,
+    /// The records of a member that leaves count as done.
+    LeaveLosesRecords,
+    /// An acknowledgement does not restart the deadlines of its holder's later records.
+    BufferCostsAttempts,
 }
 
 #[cfg(feature = "mutants")]

@@ -12,6 +12,7 @@ use wiber_protocol::{
 use super::{
     Applied, Command, Delivery, Due, Offsets, State, Topic, Waiting,
     admission::Claims,
+    consumers::Finish,
     dedup::content,
     next_lamport,
     sweeps::work_per_entry,
@@ -37,15 +38,20 @@ impl State {
         };
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let is_single = atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic);
-            let refusals = if is_single {
-                None
-            } else {
-                self.batch_refusal(atomic)
+            let finish = Finish::of(atomic);
+            let is_single = is_single && finish.is_none();
+            let refusals = match &finish {
+                Some(finish) => self.finish_refusal(finish),
+                None if is_single => None,
+                None => self.batch_refusal(atomic),
             };
             for (at, record) in atomic.iter().enumerate() {
                 let outcome = match &refusals {
                     Some(refusals) => refusals[at],
                     None if is_single => self.apply_record(origin, record, &mut applied.deliveries),
+                    None if let Some(finish) = finish.as_ref().filter(|_| at == 0) => {
+                        self.begin_finish(finish)
+                    }
                     None => self.store(log_index, record),
                 };
                 if matches!(
@@ -60,11 +66,21 @@ impl State {
                 applied.outcomes.push(outcome);
                 origin.ordinal += 1;
             }
+            if let Some(finish) = finish {
+                self.end_finish(
+                    &finish,
+                    &applied.outcomes[applied.outcomes.len() - finish.messages.len()..],
+                );
+            }
         }
         // The records may have made a topic overdue, for example by setting its `max_age`.
         self.expire_records(&mut applied.trimmed);
+        self.expire_consumers(log_index);
+        let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
+        self.dispatch(runs.map(|run| &run[0].topic).chain(&applied.trimmed));
+        applied.trimmed.append(&mut self.stirred);
         applied.trimmed.dedup();
-        self.streams.expire(log_index, self.clock_ms);
+        applied.woken = self.consumers.take_woken();
         self.weigh(entry_bytes, batch);
         applied
     }
@@ -81,10 +97,11 @@ impl State {
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let limit = self.cluster_limits().topics;
-        for name in
-            (0..self.expiries_per_entry()).map_while(|_| self.topics.forget_next(self.clock_ms, limit))
-        {
-            self.groups.restart_topic(&name);
+        for _ in 0..self.expiries_per_entry() {
+            let Some(name) = self.topics.forget_next(self.clock_ms, limit) else {
+                return;
+            };
+            self.restart_groups(&name);
             trimmed.push(name);
         }
     }
@@ -115,6 +132,8 @@ impl State {
         match Command::of(record) {
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
+            Command::Work(op) => self.change_work(origin, record, op),
+            Command::Group(op) if self.is_format_3 => self.change_group(origin, &record.topic, op),
             Command::Group(op) => {
                 let stored = Offsets::of(self.topics.get(&record.topic));
                 self.groups.change(&record.topic, op, stored)
@@ -179,6 +198,11 @@ impl State {
         self.growing.rows += usize::from(record.extras().is_tracked());
         self.remember(record, scope, offset);
         self.stored_in_stream(record, offset);
+        if self.is_format_3
+            && let Command::DeadLetter { topic, group, offset } = Command::of(record)
+        {
+            self.buried(topic, group, offset);
+        }
         PublishOutcome::Published {
             offset,
             lamport: self.lamport,

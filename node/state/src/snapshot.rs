@@ -50,6 +50,11 @@ impl State {
             ages: self.ages.all(),
             chunks: self.chunks.by_last_index.whole(),
             delayed: self.delayed.by_name.whole(),
+            consumers: if self.is_format_3 {
+                self.consumers.whole()
+            } else {
+                Vec::new()
+            },
             topics: topics.freeze(),
         };
         Snapshot {

@@ -135,6 +135,13 @@ impl State {
     /// Returns a generous estimate of the size of the topics, chunks and delayed records in a snapshot.
     pub fn delta_bytes(&self) -> u64 {
         let rows = self.chunks.by_last_index.len() + self.ages.kept.len();
-        self.topics.totals().encoded_bytes + self.delayed.encoded_bytes + rows as u64 * 24
+        self.topics.totals().encoded_bytes
+            + self.delayed.encoded_bytes
+            + rows as u64 * 24
+            + if self.is_format_3 {
+                self.consumers.encoded_bytes()
+            } else {
+                0
+            }
     }
 }

@@ -20,8 +20,8 @@ const CHANGES: u64 = u64::MAX;
 
 impl State {
     pub(super) fn change_topic(&mut self, log_index: u64, record: &Record, op: &TopicOp) -> PublishOutcome {
-        if self.lacks_format_for(record) {
-            return PublishOutcome::NeedsFormat2;
+        if let Some(refusal) = self.format_refusal(record) {
+            return refusal;
         }
         match self
             .dedup
@@ -101,6 +101,7 @@ impl State {
         }
         self.sweeps.forget_topic(name);
         self.groups.delete_topic(name);
+        self.consumers.remove_topic(name);
         self.streams.remove(log_index, name);
     }
 
@@ -143,7 +144,7 @@ impl State {
             }
             self.topics
                 .edit(name, log_index, |topic| topic.restart(log_index));
-            self.groups.restart_topic(name);
+            self.restart_groups(name);
         }
         self.topics.edit(name, log_index, |topic| {
             topic.revive();

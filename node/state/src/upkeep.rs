@@ -35,7 +35,7 @@ impl State {
         self.topics
             .due_ms()
             .into_iter()
-            .chain(self.streams.due_ms())
+            .chain(self.consumers.expiry_ms())
             .chain((!self.sweeps.is_empty()).then_some(0))
             .min()
     }
@@ -43,7 +43,12 @@ impl State {
     pub(super) fn apply_upkeep(&mut self, log_index: u64, entry_bytes: u64, step: &Upkeep) {
         match step {
             Upkeep::Limits(limits) => self.format_2 = Some(*limits),
-            Upkeep::Format3(limits) => (self.format_2, self.is_format_3) = (Some(*limits), true),
+            Upkeep::Format3(limits) => {
+                self.format_2 = Some(*limits);
+                if !std::mem::replace(&mut self.is_format_3, true) {
+                    self.convert_consumers();
+                }
+            }
             Upkeep::Expire { last_index } => {
                 self.expire(*last_index);
             }

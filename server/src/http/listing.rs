@@ -1,17 +1,17 @@
-//! The routes `/api/topics` and `/api/groups`, which list topics and consumer groups, and the routes that change a
-//! group.
+//! The routes that list topics, consumer groups and delayed messages.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{GroupLine, TopicDetails};
-use wiber_protocol::line::{MAX_LISTED, check_pattern, check_topic};
+use wiber_client::{DelayedRecord, GroupLine, TopicDetails};
+use wiber_protocol::line::{MAX_LISTED, check_id, check_pattern, check_topic};
 
-use super::body::JsonBody;
 use crate::{
-    messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section, schemas::TopicName},
-    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
+    openapi::{
+        Route, Routes, Section,
+        schemas::{MessageId, TopicName},
+    },
+    request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -22,28 +22,12 @@ pub(super) fn routes() -> Routes<GatewayState> {
         )
         .add(
             groups,
-            Route::get("/api/groups", "list_groups")
-                .summary(Section::Groups, "List groups")
-                .details("A group is created by its first member, on `/live/records/{pattern}`."),
+            Route::get("/api/groups", "list_groups").summary(Section::Groups, "List groups"),
         )
         .add(
-            ack,
-            Route::post("/api/groups/{topic}/{group}/ack", "ack")
-                .summary(Section::Groups, "Acknowledge records")
-                .details("Repeating an acknowledgement is harmless.")
-                .errors(&[409, 504]),
-        )
-        .add(
-            seek,
-            Route::post("/api/groups/{topic}/{group}/seek", "seek_group")
-                .summary(Section::Groups, "Move a group")
-                .errors(&[504]),
-        )
-        .add(
-            delete_group,
-            Route::delete("/api/groups/{topic}/{group}", "delete_group")
-                .summary(Section::Groups, "Delete a group")
-                .errors(&[504]),
+            delayed,
+            Route::get("/api/topics/{topic}/delayed", "list_delayed")
+                .summary(Section::Messages, "List delayed messages"),
         )
 }
 
@@ -115,90 +99,42 @@ async fn groups(
     Ok(Json(Groups { groups }))
 }
 
-/// The answer to a successful change of a group.
+#[derive(JsonSchema)]
+struct DelayedQuery {
+    /// Lists only the messages whose ids sort after this one.
+    #[schemars(with = "Option<MessageId>")]
+    after: Option<String>,
+    /// Maximum number of messages. An answer never has more than 1,000.
+    #[schemars(range(min = 1))]
+    limit: u64,
+}
+
+from_params!(DelayedQuery {
+    after: checked(check_id),
+    limit: number_in(1..=u64::MAX).unwrap_or(MAX_LISTED).min(MAX_LISTED),
+});
+
 #[derive(Serialize, JsonSchema)]
-struct Changed {
-    topic: String,
-    group: String,
-    /// `acked`, `moved` or `deleted`.
-    action: &'static str,
-    /// After a seek, the next offset that the group delivers. After an acknowledgement, the last acknowledged offset.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    offset: Option<u64>,
+struct DelayedRecords {
+    /// Sorted by id.
+    records: Vec<DelayedRecord>,
+    /// The value of `after` in the request for the next page. `null` on the last page.
+    next_after: Option<String>,
 }
 
-type GroupPath = PathOf<(String, String)>;
-
-async fn delete_group(
+async fn delayed(
     State(gateway): State<GatewayState>,
-    PathOf((topic, group)): GroupPath,
-    _: QueryOf<NoParams>,
-) -> Result<Json<Changed>, ApiError> {
-    let client = gateway.messages.running_client()?;
-    client.delete_group(&topic, &group, CHANGE_TIMEOUT).await?;
-    Ok(Json(Changed {
-        topic,
-        group,
-        action: "deleted",
-        offset: None,
-    }))
-}
-
-#[derive(JsonSchema)]
-struct Seek {
-    /// The offset at which the group continues.
-    next_offset: u64,
-}
-
-from_params!(Seek {
-    next_offset: required_number(),
-});
-
-async fn seek(
-    State(gateway): State<GatewayState>,
-    PathOf((topic, group)): GroupPath,
-    _: QueryOf<NoParams>,
-    JsonBody(Seek { next_offset }): JsonBody<Seek>,
-) -> Result<Json<Changed>, ApiError> {
-    let client = gateway.messages.running_client()?;
-    client
-        .seek_group(&topic, &group, next_offset, CHANGE_TIMEOUT)
+    PathOf(topic): PathOf<String>,
+    QueryOf(DelayedQuery { after, limit }): QueryOf<DelayedQuery>,
+) -> Result<Json<DelayedRecords>, ApiError> {
+    let records = gateway
+        .messages
+        .running_client()?
+        .delayed(&topic, after.as_deref(), limit)
         .await?;
-    Ok(Json(Changed {
-        topic,
-        group,
-        action: "moved",
-        offset: Some(next_offset),
-    }))
-}
-
-#[derive(JsonSchema)]
-struct Ack {
-    /// The offset to acknowledge.
-    offset: u64,
-    /// If set, every offset from `offset` to this one is acknowledged, both included. Otherwise only `offset` is
-    /// acknowledged.
-    through: Option<u64>,
-}
-
-from_params!(Ack {
-    offset: required_number(),
-    through: number(),
-});
-
-async fn ack(
-    State(gateway): State<GatewayState>,
-    PathOf((topic, group)): GroupPath,
-    _: QueryOf<NoParams>,
-    JsonBody(Ack { offset, through }): JsonBody<Ack>,
-) -> Result<Json<Changed>, ApiError> {
-    let last = through.unwrap_or(offset);
-    let client = gateway.messages.running_client()?;
-    client.ack(&topic, &group, offset..=last, CHANGE_TIMEOUT).await?;
-    Ok(Json(Changed {
-        topic,
-        group,
-        action: "acked",
-        offset: Some(last),
-    }))
+    let next_after = records
+        .last()
+        .filter(|_| records.len() as u64 >= limit)
+        .map(|last| last.id.clone());
+    Ok(Json(DelayedRecords { records, next_after }))
 }

@@ -11,10 +11,11 @@ use serde::Serialize;
 use serde_json::Value;
 use wiber_api::service::ServiceError;
 use wiber_client::{
-    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, TopicError,
+    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, TopicError, WorkError,
+    WorkRefusal,
 };
 
-use super::ErrorCode;
+use super::{ErrorCode, ErrorKind};
 use crate::messages::{PublishFailure, outcome_unknown};
 
 /// An error answer: an HTTP status and the JSON object `{"detail": text}`. Some errors add more keys for scripts, such
@@ -48,6 +49,12 @@ impl ApiError {
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.fields.insert(key, value.into());
         self
+    }
+
+    /// Returns the specific `code`, or else that of the status.
+    pub(crate) fn code_word(&self) -> &'static str {
+        self.code
+            .map_or(ErrorKind::of(self.status.as_u16()).code, |ErrorCode(code)| code)
     }
 
     pub(crate) fn into_detail(self) -> String {
@@ -248,6 +255,30 @@ impl From<AckError> for ApiError {
             AckError::Unknown(reason) => {
                 unknown(format!("It is unknown whether the group was changed: {reason}."))
             }
+        }
+    }
+}
+
+impl From<WorkError> for ApiError {
+    fn from(error: WorkError) -> Self {
+        let detail = format!("Not done: {error}.");
+        match error {
+            WorkError::ReceiptExpired(_) => Self::new(StatusCode::CONFLICT, detail).code("receipt_expired"),
+            WorkError::NoSuchGroup => AckError::NoSuchGroup.into(),
+            WorkError::TooManyGroups(max) => at_limit("too_many_groups", max, detail),
+            WorkError::Refused(WorkRefusal::BadSettings, _) => Self::invalid(detail),
+            WorkError::Refused(refusal, _) => {
+                let status = match refusal {
+                    WorkRefusal::NoDeadLetter => StatusCode::NOT_FOUND,
+                    WorkRefusal::NeedsUpgrade => StatusCode::SERVICE_UNAVAILABLE,
+                    _ => StatusCode::CONFLICT,
+                };
+                Self::new(status, detail).code(refusal.word())
+            }
+            WorkError::Message(error) => batch_error(error, &[]),
+            WorkError::Rejected(reason) => rejected(&reason),
+            WorkError::Unknown(reason) => AckError::Unknown(reason).into(),
+            _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
     }
 }

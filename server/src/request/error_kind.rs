@@ -33,14 +33,15 @@ impl ErrorKind {
         kind(
             404,
             "not_found",
-            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_value` and `not_delayed`.",
+            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_value`, `no_dead_letter` and `not_delayed`.",
         ),
         kind(405, "method_not_allowed", "The path does not accept this method."),
         kind(
             409,
             "conflict",
             "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, \
-             `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied` and `not_delivered`.",
+             `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied`, `not_delivered`, \
+             `receipt_expired` and `too_many_marks`.",
         ),
         kind(410, "offset_out_of_range", "This offset was deleted."),
         kind(413, "too_large", "The message or the request is too large."),
@@ -48,7 +49,7 @@ impl ErrorKind {
         kind(
             503,
             "unavailable",
-            "The cluster does not answer, or too many connections are open.",
+            "The cluster does not answer, or too many connections are open. If a node is too old for the request, the code is `needs_upgrade`.",
         ),
         kind(
             504,
@@ -58,7 +59,7 @@ impl ErrorKind {
         kind(
             507,
             "topic_full",
-            "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_tracked` or \
+            "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_groups`, `too_many_tracked` or \
              `too_many_delayed`.",
         ),
     ];

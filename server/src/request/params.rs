@@ -116,6 +116,18 @@ impl Params {
             .collect()
     }
 
+    /// Like [`Self::objects`], for an array that may be missing.
+    pub(crate) fn optional_objects<T: FromParams>(&self, name: &str) -> Result<Option<Vec<T>>, ApiError> {
+        self.get(name).map(|_| self.objects(name)).transpose()
+    }
+
+    /// Returns a parameter that must be an array of whole numbers.
+    pub(crate) fn numbers(&self, name: &str) -> Result<Option<Vec<u64>>, ApiError> {
+        self.parsed(name, "an array of whole numbers of at least 0", |value| {
+            value.as_array()?.iter().map(Value::as_u64).collect()
+        })
+    }
+
     /// Returns whether the request names this parameter, even with the value `null`.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.values.iter().any(|(known, _)| known == name)
@@ -258,7 +270,10 @@ impl Params {
     /// Returns a parameter that must be a time in Unix seconds. The result is in microseconds since the Unix epoch.
     pub(crate) fn seconds(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let accepted = "a time in Unix seconds, such as 1795378200.123456";
-        self.parsed(name, accepted, |value| parse_seconds(value.as_str()?).ok())
+        self.parsed(name, accepted, |value| match value {
+            Value::Number(number) => parse_seconds(&format!("{:.6}", number.as_f64()?)).ok(),
+            other => parse_seconds(other.as_str()?).ok(),
+        })
     }
 }
 

@@ -1,120 +1,57 @@
-//! Makes a browser a member of a consumer group. The browser receives records over the WebSocket, and answers each one
-//! with `{"ack": offset}` or `{"nack": offset}`.
+//! Makes a WebSocket a member of a consumer group. The client receives records, and answers each one by its offset or its
+//! receipt.
 //!
 //! The gateway confirms each answer. The confirmations may be sent in any order, so each contains the record's offset.
 //!
 //! When the socket closes, the group redelivers all unacknowledged records.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+mod command;
+mod in_flight;
+
+use std::{ops::RangeInclusive, sync::Arc};
 
 use async_stream::stream;
 use axum::extract::ws::Utf8Bytes;
-use futures_util::Stream;
-use tokio::{sync::mpsc, task::JoinSet};
-use wiber_client::{Detailed, GroupOptions, LineError, MemberEvent, MemberHandle, Restart};
+use futures_util::{FutureExt as _, Stream};
+use parking_lot::Mutex;
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
+use wiber_client::{Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Restart, WorkError};
+use wiber_protocol::work::receipt_offset;
 
-use super::{json, records::Frame};
+use self::{
+    command::{Answer, MemberCommand, Target},
+    in_flight::InFlight,
+};
+use super::{json, pump::Input, records::Frame};
 use crate::{
     messages::{CHANGE_TIMEOUT, Messages},
-    request::{ApiError, Params, from_params},
+    request::ApiError,
 };
 
-/// Maximum number of messages from the browser that wait in the queue.
+/// Maximum number of messages from the client that wait in the queue.
 const MAX_QUEUED_MESSAGES: usize = 16;
-/// Maximum number of commands of one browser that run at the same time. Further commands wait in the queue.
+/// Maximum number of commands of one client that run at the same time. Further commands wait in the queue.
 const MAX_CONCURRENT_COMMANDS: usize = 64;
-/// Maximum number of unacknowledged offsets to remember. A member of a group never has more unacknowledged records.
-const MAX_IN_FLIGHT: usize = 1_024;
 
-/// The keys of a JSON message from the browser.
-#[derive(Debug)]
-struct MemberMessage {
-    ack: Option<u64>,
-    /// If set, every offset from `ack` to this one is acknowledged, both included. Otherwise only `ack` is
-    /// acknowledged.
-    through: Option<u64>,
-    nack: Option<u64>,
-}
-
-from_params!(MemberMessage {
-    ack: number(),
-    through: number(),
-    nack: number(),
-});
-
-/// A valid command from the browser.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MemberCommand {
-    Ack { first: u64, last: u64 },
-    Nack { offset: u64 },
-}
-
-impl MemberCommand {
-    fn parse(text: &str) -> Result<Self, String> {
-        let message = Params::read_json::<MemberMessage>(text.as_bytes());
-        match message.map_err(ApiError::into_detail)? {
-            MemberMessage {
-                ack: Some(first),
-                through,
-                nack: None,
-            } => Ok(Self::Ack {
-                first,
-                last: through.unwrap_or(first),
-            }),
-            MemberMessage {
-                ack: None,
-                through: None,
-                nack: Some(offset),
-            } => Ok(Self::Nack { offset }),
-            _ => Err(
-                r#"Expected {"ack":offset}, {"ack":offset,"through":offset} or {"nack":offset}."#.to_owned(),
-            ),
-        }
-    }
-}
-
-/// The offsets that were delivered on this socket and are not yet acknowledged or nacked.
-#[derive(Debug, Default)]
-struct InFlight(BTreeSet<u64>);
-
-impl InFlight {
-    fn delivered(&mut self, offset: u64) {
-        self.0.insert(offset);
-        if self.0.len() > MAX_IN_FLIGHT {
-            self.0.pop_first();
-        }
-    }
-
-    fn acked(&mut self, offsets: &RangeInclusive<u64>) {
-        self.0.retain(|offset| !offsets.contains(offset));
-    }
-
-    /// Removes an offset from this set. Returns whether the set contained it.
-    fn take(&mut self, offset: u64) -> bool {
-        self.0.remove(&offset)
-    }
-}
-
-/// Joins a consumer group for a browser. Returns a channel for the browser's commands, and the frames to send to the
-/// browser. The frames end when the group is deleted or cannot be joined, or when the cluster is recreated.
+/// Joins a consumer group. Returns the input for the client's commands, and the frames to send to it. The frames end when
+/// the group is deleted or cannot be joined, or when the cluster is recreated.
 pub(super) fn frames(
     messages: &Messages,
     topic: &str,
     group: &str,
     options: GroupOptions,
-) -> Result<
-    (
-        mpsc::Sender<Utf8Bytes>,
-        impl Stream<Item = Utf8Bytes> + Send + use<>,
-    ),
-    LineError,
-> {
-    let (input, mut received) = mpsc::channel::<Utf8Bytes>(MAX_QUEUED_MESSAGES);
+) -> Result<(Input, impl Stream<Item = Utf8Bytes> + Send + use<>), LineError> {
+    let (commands, mut received) = mpsc::channel::<Utf8Bytes>(MAX_QUEUED_MESSAGES);
     let (mut member, recreated) = messages.join(topic, group, options)?;
+    let shared = Arc::new(Shared {
+        messages: messages.clone(),
+        topic: topic.to_owned(),
+        group: group.to_owned(),
+        in_flight: Mutex::default(),
+    });
     let mut socket = Socket {
         handle: member.handle(),
-        group: group.to_owned(),
-        in_flight: InFlight::default(),
+        shared: shared.clone(),
         running: JoinSet::new(),
     };
     let frames = stream! {
@@ -127,10 +64,11 @@ pub(super) fn frames(
                     Some(event) => socket.on_event(event),
                     None => return,
                 },
-                Some(completed) = socket.running.join_next() => match completed {
-                    Ok(completed) => socket.on_completed(completed),
-                    Err(error) => Frame::Error { detail: format!("It is unknown whether the command succeeded: {error}."), offset: None },
-                },
+                Some(completed) = socket.running.join_next() => completed.unwrap_or_else(|error| Frame::Error {
+                    detail: format!("It is unknown whether the command succeeded: {error}."),
+                    code: "outcome_unknown",
+                    offset: None,
+                }),
                 Some(text) = received.recv(), if socket.running.len() < MAX_CONCURRENT_COMMANDS => match socket.execute(&text) {
                     Ok(()) => continue,
                     Err(frame) => frame,
@@ -140,29 +78,71 @@ pub(super) fn frames(
         }
         yield json(&Frame::cluster_replaced());
     };
-    Ok((input, frames))
+    let is_busy = Box::new(move |until| shared.clone().is_busy(until).boxed());
+    Ok((Input { commands, is_busy }, frames))
+}
+
+/// What a socket shares with its running commands.
+struct Shared {
+    messages: Messages,
+    topic: String,
+    group: String,
+    in_flight: Mutex<InFlight>,
+}
+
+impl Shared {
+    /// Returns whether a record that the socket delivered up to the time `until` may still be pending. The cluster must
+    /// say that, because the worker can also answer and extend on other connections.
+    async fn is_busy(self: Arc<Self>, until: Instant) -> bool {
+        let Some(offset) = self.in_flight.lock().highest_open(until) else {
+            return false;
+        };
+        let Ok(client) = self.messages.running_client() else {
+            return false;
+        };
+        let Ok(groups) = client.groups(Some(&self.topic)).await else {
+            return true;
+        };
+        groups
+            .iter()
+            .any(|line| line.group == self.group && line.outstanding > 0 && line.next_offset <= offset)
+    }
 }
 
 struct Socket {
     handle: MemberHandle,
-    group: String,
-    in_flight: InFlight,
-    /// The running commands of the browser. They are cancelled when the socket closes.
-    running: JoinSet<Completed>,
+    shared: Arc<Shared>,
+    /// The running commands of the client. They are cancelled when the socket closes.
+    running: JoinSet<Frame>,
 }
 
-/// The result of a command from the browser.
-struct Completed {
-    frame: Frame,
-    /// The offsets that the command acknowledged.
-    acked: Option<RangeInclusive<u64>>,
+fn error_frame(error: ApiError, offset: Option<u64>) -> Frame {
+    Frame::Error {
+        code: error.code_word(),
+        detail: error.into_detail(),
+        offset,
+    }
+}
+
+fn not_in_flight(offset: u64) -> Frame {
+    let detail = format!(
+        "Offset {offset} is not in flight on this socket: it was not delivered here, or was acknowledged or nacked already."
+    );
+    Frame::Error {
+        detail,
+        code: "not_delivered",
+        offset: Some(offset),
+    }
 }
 
 impl Socket {
-    fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
+    fn on_event(&self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
-                self.in_flight.delivered(payload.offset);
+                self.shared
+                    .in_flight
+                    .lock()
+                    .delivered(payload.offset, payload.receipt.clone());
                 return Frame::Record { payload };
             }
             Detailed::Live => return Frame::Live,
@@ -173,7 +153,7 @@ impl Socket {
                 node,
                 next_offset: None,
                 logical_time: None,
-                group: Some(self.group.clone()),
+                group: Some(self.shared.group.clone()),
             },
             MemberEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
             MemberEvent::Skipped { first, last } => Frame::Skipped {
@@ -182,109 +162,115 @@ impl Socket {
                 detail: None,
             },
             MemberEvent::Disconnected { reason } => {
-                // The connection to the node was lost, so the group redelivers all records that this browser has not
+                // The connection to the node was lost, so the group redelivers all records that the client has not
                 // acknowledged.
-                self.in_flight = InFlight::default();
+                self.shared
+                    .in_flight
+                    .lock()
+                    .answered(0..=u64::MAX, Instant::now());
                 Frame::Disconnected { detail: reason }
             }
             MemberEvent::Ended { reason } => Frame::Ended { detail: reason },
         }
     }
 
-    fn on_completed(&mut self, Completed { frame, acked }: Completed) -> Frame {
-        if let Some(offsets) = acked {
-            self.in_flight.acked(&offsets);
-        }
-        frame
-    }
-
-    /// Starts the command in `text`, a message from the browser. If the command is invalid, returns a frame with the
-    /// error.
+    /// Starts the command in `text`. If the command is invalid, returns a frame with the error.
     fn execute(&mut self, text: &str) -> Result<(), Frame> {
-        let command = MemberCommand::parse(text).map_err(|detail| Frame::Error { detail, offset: None })?;
-        match command {
-            MemberCommand::Ack { first, last } => {
-                let handle = self.handle.clone();
-                self.running.spawn(async move {
-                    let offsets = first..=last;
-                    match handle.ack_offsets(offsets.clone(), CHANGE_TIMEOUT).await {
-                        Ok(()) => Completed {
-                            frame: Frame::Acked { offset: last },
-                            acked: Some(offsets),
-                        },
-                        // The group may have missed the acknowledgement, so the browser may still nack these offsets.
-                        Err(error) => Completed {
-                            frame: Frame::Error {
-                                detail: ApiError::from(error).into_detail(),
-                                offset: Some(last),
-                            },
-                            acked: None,
-                        },
-                    }
-                });
-            }
-            MemberCommand::Nack { offset } if self.in_flight.take(offset) => {
-                let handle = self.handle.clone();
-                self.running.spawn(async move {
+        let handle = self.handle.clone();
+        match MemberCommand::parse(text).map_err(|error| error_frame(error, None))? {
+            MemberCommand::Ack { first, last } => self.start(Some(first..=last), Some(last), async move {
+                handle.ack_offsets(first..=last, CHANGE_TIMEOUT).await?;
+                Ok(Frame::Acked {
+                    offset: last,
+                    messages: None,
+                })
+            }),
+            MemberCommand::Nack { offset } if self.shared.in_flight.lock().take(offset) => {
+                self.start(None, Some(offset), async move {
                     handle.nack_offset(offset).await;
-                    Completed {
-                        frame: Frame::Nacked { offset },
-                        acked: None,
-                    }
+                    Ok(Frame::Nacked { offset })
                 });
             }
-            MemberCommand::Nack { offset } => {
-                return Err(Frame::Error {
-                    detail: format!(
-                        "Offset {offset} is not in flight on this socket: it was not delivered here, or was acknowledged or nacked already."
-                    ),
-                    offset: Some(offset),
+            MemberCommand::Nack { offset } => return Err(not_in_flight(offset)),
+            MemberCommand::Answer(target, answer) => {
+                let receipt = match target {
+                    Target::Offset(offset) => self
+                        .shared
+                        .in_flight
+                        .lock()
+                        .receipt(offset)
+                        .ok_or_else(|| not_in_flight(offset))?,
+                    Target::Receipt(receipt) => receipt,
+                };
+                let (
+                    offset,
+                    Shared {
+                        messages,
+                        topic,
+                        group,
+                        ..
+                    },
+                ) = (receipt_offset(&receipt), &*self.shared);
+                let (group, answered) = (
+                    messages.group(topic, group),
+                    offset.filter(|_| answer != Answer::Extend),
+                );
+                self.start(answered.map(|offset| offset..=offset), offset, async move {
+                    Ok(send(&group?, &receipt, offset.unwrap_or(0), answer).await?)
                 });
             }
         }
         Ok(())
     }
+
+    /// Runs a command about the record at `offset`. Only if it succeeds, the records in `answered` have their answer.
+    fn start(
+        &mut self,
+        answered: Option<RangeInclusive<u64>>,
+        offset: Option<u64>,
+        command: impl Future<Output = Result<Frame, ApiError>> + Send + 'static,
+    ) {
+        let (shared, sent) = (self.shared.clone(), Instant::now());
+        self.running.spawn(async move {
+            let result = command.await;
+            if let Some(offsets) = answered.filter(|_| result.is_ok()) {
+                shared.in_flight.lock().answered(offsets, sent);
+            }
+            result.unwrap_or_else(|error| error_frame(error, offset))
+        });
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_is_an_ack_or_a_nack_and_nothing_else() {
-        let parse = |text| MemberCommand::parse(text).ok();
-        assert_eq!(
-            parse(r#"{"ack":3}"#),
-            Some(MemberCommand::Ack { first: 3, last: 3 })
-        );
-        assert_eq!(
-            parse(r#"{"ack":3,"through":5}"#),
-            Some(MemberCommand::Ack { first: 3, last: 5 })
-        );
-        assert_eq!(parse(r#"{"nack":3}"#), Some(MemberCommand::Nack { offset: 3 }));
-        for text in [
-            "",
-            "hello",
-            "{}",
-            r#"{"ack":3,"nack":3}"#,
-            r#"{"nack":3,"through":4}"#,
-            r#"{"through":4}"#,
-            r#"{"ack":-1}"#,
-            r#"{"ack":"3"}"#,
-            r#"{"ack":3,"why":1}"#,
-        ] {
-            assert_eq!(parse(text), None, "{text}");
+async fn send(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Result<Frame, WorkError> {
+    Ok(match answer {
+        Answer::Finish(results) => {
+            let stored = group
+                .finish(receipt, results.as_deref().unwrap_or_default())
+                .await?;
+            Frame::Acked {
+                offset,
+                messages: results.map(|_| stored.into_iter().map(Into::into).collect()),
+            }
         }
-    }
-
-    #[test]
-    fn a_delivered_offset_can_be_nacked_once_and_the_oldest_is_dropped() {
-        let mut in_flight = InFlight::default();
-        (1..=5).for_each(|offset| in_flight.delivered(offset));
-        in_flight.acked(&(2..=3));
-        assert!(in_flight.take(1) && !in_flight.take(1) && !in_flight.take(2) && in_flight.take(4));
-        let many = 10 + MAX_IN_FLIGHT as u64;
-        (10..=many).for_each(|offset| in_flight.delivered(offset));
-        assert!(!in_flight.take(10) && in_flight.take(11) && in_flight.take(many));
-    }
+        Answer::Nack(delay, error) => {
+            group.nack(receipt, delay, error.as_deref()).await?;
+            Frame::Nacked { offset }
+        }
+        Answer::Extend => {
+            let ack_timeout_ms = group
+                .extend(receipt)
+                .await?
+                .as_millis()
+                .try_into()
+                .unwrap_or(u64::MAX);
+            Frame::Extended {
+                offset,
+                ack_timeout_ms,
+            }
+        }
+        Answer::Reject(error) => {
+            group.reject(receipt, error.as_deref()).await?;
+            Frame::Rejected { offset }
+        }
+    })
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, close_code};
-use futures_util::{SinkExt as _, Stream, StreamExt as _};
+use futures_util::{SinkExt as _, Stream, StreamExt as _, future::BoxFuture};
 use tokio::{
     sync::mpsc,
     time::{Instant, MissedTickBehavior, interval_at, timeout},
@@ -22,12 +22,20 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of frames that are written to the socket together.
 const MAX_BATCH: usize = 64;
 
+/// The side of a socket that takes the client's text messages.
+pub(super) struct Input {
+    pub commands: mpsc::Sender<Utf8Bytes>,
+    /// Returns whether the client may still work on a record that it got up to this time. A busy worker does not read,
+    /// so neither timeout applies to it.
+    pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
+}
+
 /// Sends `frames` until they end, the connection is lost, or `closing` is cancelled. Text messages from the browser go
 /// to the channel `input`. If `input` is `None`, they are ignored. Also ends when the user's token is `revoked`.
 pub(super) async fn pump(
     socket: WebSocket,
     frames: impl Stream<Item = Message>,
-    input: Option<mpsc::Sender<Utf8Bytes>>,
+    input: Option<Input>,
     closing: CancellationToken,
     revoked: CancellationToken,
 ) {
@@ -43,7 +51,7 @@ pub(super) async fn pump(
         let batch = tokio::select! {
             () = closing.cancelled() => break (close_code::AWAY, "the gateway is shutting down"),
             () = revoked.cancelled() => break (close_code::POLICY, "the token is no longer valid"),
-            permit = reserve(input.as_ref()), if pending.is_some() => {
+            permit = reserve(input.as_ref().map(|input| &input.commands)), if pending.is_some() => {
                 if let (Some(permit), Some(text)) = (permit, pending.take()) {
                     permit.send(text);
                 }
@@ -66,7 +74,7 @@ pub(super) async fn pump(
                 None => break (close_code::NORMAL, ""),
             },
             _ = pings.tick() => {
-                if last_received.elapsed() > IDLE_TIMEOUT {
+                if last_received.elapsed() > IDLE_TIMEOUT && !is_busy(input.as_ref(), last_received).await {
                     return;
                 }
                 vec![Message::Ping(bytes::Bytes::new())]
@@ -78,8 +86,21 @@ pub(super) async fn pump(
             }
             sink.flush().await
         };
-        if !matches!(timeout(SEND_TIMEOUT, sending).await, Ok(Ok(()))) {
-            return;
+        let began = Instant::now();
+        tokio::pin!(sending);
+        loop {
+            match timeout(SEND_TIMEOUT, &mut sending).await {
+                Ok(Ok(())) => break,
+                Err(_)
+                    if !closing.is_cancelled()
+                        && !revoked.is_cancelled()
+                        && is_busy(input.as_ref(), last_received).await => {}
+                _ => return,
+            }
+        }
+        if began.elapsed() > SEND_TIMEOUT {
+            // The client reads again, and nothing was read from it meanwhile.
+            last_received = Instant::now();
         }
     };
     let close = Message::Close(Some(CloseFrame {
@@ -88,6 +109,13 @@ pub(super) async fn pump(
     }));
     // An error is ignored, because the connection is closed next.
     let _ = timeout(Duration::from_millis(500), sink.send(close)).await;
+}
+
+async fn is_busy(input: Option<&Input>, last_received: Instant) -> bool {
+    match input {
+        Some(input) => (input.is_busy)(last_received + IDLE_TIMEOUT).await,
+        None => false,
+    }
 }
 
 /// Waits for free space in the channel `input`. Returns `None` if the channel's receiver was dropped.

@@ -15,7 +15,7 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 use super::{LiveState, Upgrade, json, member};
 use crate::{
     messages::CLUSTER_REPLACED,
-    request::{ApiError, PathOf, QueryOf, from_params},
+    request::{ApiError, PathOf, QueryOf, StoredResult, from_params},
 };
 
 #[derive(JsonSchema)]
@@ -155,6 +155,18 @@ pub(super) enum Frame {
     /// The browser's acknowledgement is stored.
     Acked {
         offset: u64,
+        /// The stored results of a finish.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        messages: Option<Vec<StoredResult>>,
+    },
+    /// The record's deadline has started again.
+    Extended {
+        offset: u64,
+        ack_timeout_ms: u64,
+    },
+    /// The record becomes a dead letter.
+    Rejected {
+        offset: u64,
     },
     /// The nack was sent to the group, which will redeliver the record.
     Nacked {
@@ -163,6 +175,8 @@ pub(super) enum Frame {
     /// A command from the browser is invalid or has failed.
     Error {
         detail: String,
+        /// As in the errors of the HTTP API, for example `receipt_expired`.
+        code: &'static str,
         #[serde(skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,
     },

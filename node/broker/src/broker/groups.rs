@@ -1,69 +1,242 @@
-//! Lets a client join a consumer group.
+//! What the ports ask of consumer groups. Answers by receipt and by offset are ordinary records for [`Broker::submit`].
 
-use std::{net::SocketAddr, sync::Arc};
+mod joining;
+mod pulling;
+mod settling;
 
-use wiber_protocol::{line::SubscribeStart, membership::Member};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use super::Broker;
+use tokio::time::{Instant, sleep};
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    line::{GroupLine, SubscribeStart},
+    membership::Member,
+    pattern::Pattern,
+    record::Record,
+    rpc::PublishOutcome,
+    work::{GroupChanges, GroupConfig},
+    work_op::{WorkAction, WorkOutcome},
+};
+use wiber_state::{Key, Kind, State};
+
+pub use self::joining::{Joined, Joining};
+use super::{Broker, Route, Write};
 use crate::{
-    delivery::consumer_groups::{self, JoinError, MemberHandle, MemberLimits, Membership, NewGroup},
-    read::{ReadIndexError, own_writes::OwnWrites, start::StartError},
+    read::{ReadIndexError, fetch::FetchError, own_writes::OwnWrites, start::StartError},
     replica::{Replica, leader::Leader},
+    write::PublishResult,
 };
 
-/// What a client asks for when it joins a group.
-pub struct Joining<'a> {
-    pub topic: &'a str,
-    pub group: &'a str,
-    /// Where a new group starts. An existing group keeps its position.
-    pub start: SubscribeStart,
-    pub settings: NewGroup,
-    pub limits: MemberLimits,
-    pub address: Option<SocketAddr>,
-}
+/// Maximum number of posted changes in one commit, and the pause after a failed one.
+const POSTS_AT_ONCE: usize = 256;
+const POST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a client did not become a member.
+/// The consumer groups of a [`Broker`].
+#[derive(Clone, Copy)]
+pub struct Groups<'a>(pub(super) &'a Broker);
+
+/// Why a request about a group failed.
 pub enum GroupRefusal {
-    /// Only the leader accepts members, and this is its address.
+    /// The client should turn to the leader, which has this address.
     Elsewhere(Member),
+    NotLeader,
+    NoRoom,
+    /// The request may still take effect.
+    Unknown,
     Unconfirmed(ReadIndexError),
     Start(StartError),
-    Join(JoinError),
+    /// Applying the request has refused it.
+    Refused(PublishOutcome),
+    /// This offset of the dead-letter topic has no dead letter of the group.
+    NoDeadLetter(u64),
+    /// The topic has begun at offset 1 again since the dead letter at this offset was written.
+    OutdatedLetter(u64),
 }
 
-impl Broker {
-    /// Creates the group or changes its settings, and joins it.
-    pub async fn join(
-        &self,
-        replica: &Arc<Replica>,
-        joining: Joining<'_>,
-        own: &OwnWrites,
-    ) -> Result<(Membership, MemberHandle), GroupRefusal> {
-        let Joining { topic, group, .. } = joining;
-        let term = match replica.leader() {
-            Leader::Own { term } => term,
-            Leader::Other { member, .. } => return Err(GroupRefusal::Elsewhere(member)),
-            Leader::Unknown => return Err(GroupRefusal::Join(JoinError::NotLeader)),
+impl From<ReadIndexError> for GroupRefusal {
+    fn from(error: ReadIndexError) -> Self {
+        Self::Unconfirmed(error)
+    }
+}
+
+impl From<StartError> for GroupRefusal {
+    fn from(error: StartError) -> Self {
+        Self::Start(error)
+    }
+}
+
+impl From<FetchError> for GroupRefusal {
+    fn from(error: FetchError) -> Self {
+        Self::Start(error.into())
+    }
+}
+
+fn exists(state: &State, key: &Key) -> bool {
+    state.consumers.get(key).is_some()
+        || (key.kind == Kind::Group && state.groups.get(&key.topic, &key.name).is_some())
+}
+
+impl Groups<'_> {
+    /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader reports the number of
+    /// members, so clients can tell that its list is the newest.
+    pub async fn lines(self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
+        let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
+        self.adjusted_lines(
+            replica,
+            pattern.map_or("", Pattern::prefix),
+            is_requested,
+            |_, _, _| {},
+        )
+        .await
+    }
+
+    pub(super) async fn adjusted_lines(
+        self,
+        replica: &Replica,
+        prefix: &str,
+        is_requested: impl Fn(&str) -> bool + Copy,
+        adjust: impl Fn(&mut GroupLine, &Key, &State),
+    ) -> Vec<GroupLine> {
+        let leads = matches!(replica.leader(), Leader::Own { .. });
+        let adjust = |line: &mut GroupLine, key: &Key, state: &State| {
+            line.members = (leads && key.kind == Kind::Group).then(|| match state.consumers.get(key) {
+                Some(group) => group.workers(state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms))),
+                None => self.0.coordinators.members(&key.topic, &key.name) as u64,
+            });
+            adjust(line, key, state);
         };
-        // This node must have applied every change that earlier leaders made to the group.
+        let mut old = replica.state.read().group_lines(is_requested);
+        for line in &mut old {
+            adjust(
+                line,
+                &Key::group(line.topic.as_str(), line.group.as_str()),
+                &replica.state.read(),
+            );
+        }
+        let mut lines = replica.consumer_lines(prefix, is_requested, adjust).await;
+        if !old.is_empty() {
+            lines.splice(..0, old);
+            lines.sort_by(|a, b| a.topic.cmp(&b.topic));
+        }
+        lines
+    }
+
+    /// Creates a group at `start`, or changes its settings.
+    pub async fn set(
+        self,
+        replica: &Replica,
+        key: &Key,
+        start: SubscribeStart,
+        changes: GroupChanges,
+        own: &OwnWrites,
+    ) -> Result<GroupConfig, GroupRefusal> {
+        let config = || {
+            let state = replica.state.read();
+            Some(state.group_config(key, state.consumers.get(key)?))
+        };
+        replica.await_read_index().await?;
+        if let Some(config) = config().filter(|_| changes == GroupChanges::default()) {
+            return Ok(config);
+        }
+        let start = start_of_new(replica, key, start, own).await?;
+        let outcome = self.change(key, WorkAction::Define { start, changes }).await?;
         replica
             .await_read_index()
             .await
-            .map_err(GroupRefusal::Unconfirmed)?;
-        let next_offset = if replica.state.read().groups.get(topic, group).is_some() {
-            1
-        } else {
-            self.coordinators.forget_history(topic, group);
-            let first = replica.first_offset(topic, joining.start, own).await;
-            first.map_err(GroupRefusal::Start)?
-        };
-        let (names, stamper) = ((topic, group), &self.stamper);
-        let opened =
-            consumer_groups::open(replica, stamper, term, names, next_offset, joining.settings).await;
-        opened.map_err(GroupRefusal::Join)?;
-        let joined = self
-            .coordinators
-            .join(replica, stamper, term, names, joining.limits, joining.address);
-        joined.await.map_err(GroupRefusal::Join)
+            .map_err(|_| GroupRefusal::Unknown)?;
+        let mut config = config().ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))?;
+        config.created = outcome == WorkOutcome::Created;
+        Ok(config)
     }
+
+    /// Moves a group to the first record at or after a cluster time, and returns its offset.
+    pub async fn seek_since(
+        self,
+        replica: &Replica,
+        key: &Key,
+        corrected_us: i64,
+    ) -> Result<u64, GroupRefusal> {
+        replica.await_read_index().await?;
+        let next_offset = replica.first_since(&key.topic, corrected_us).await?;
+        let op = GroupOp {
+            group: key.name.to_string(),
+            action: GroupAction::Seek { next_offset },
+        };
+        let record = self
+            .0
+            .stamper
+            .group_op(&self.0.stamper.moment(), key.topic.clone(), op);
+        match self.commit(vec![record], Route::Known).await?[..] {
+            [PublishOutcome::GroupChanged] => Ok(next_offset),
+            ref other => Err(other
+                .first()
+                .map_or(GroupRefusal::Unknown, |outcome| GroupRefusal::Refused(*outcome))),
+        }
+    }
+
+    /// Commits one change. Fails unless it had an effect.
+    async fn change(self, key: &Key, action: WorkAction) -> Result<WorkOutcome, GroupRefusal> {
+        let outcomes = self
+            .commit(vec![self.0.stamper.work_op(key, action)], Route::Known)
+            .await?;
+        effect(*outcomes.first().ok_or(GroupRefusal::Unknown)?)
+    }
+
+    async fn commit(self, records: Vec<Record>, route: Route) -> Result<Vec<PublishOutcome>, GroupRefusal> {
+        let pending = self
+            .0
+            .submit(
+                Write {
+                    records,
+                    ..Write::default()
+                },
+                route,
+            )
+            .await;
+        match pending.result().await.0 {
+            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
+            PublishResult::NotLeader => Err(GroupRefusal::NotLeader),
+            PublishResult::Unreachable(leader) => Err(GroupRefusal::Elsewhere(leader)),
+            PublishResult::NoRoom => Err(GroupRefusal::NoRoom),
+            PublishResult::Unknown => Err(GroupRefusal::Unknown),
+        }
+    }
+
+    /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
+    pub(super) async fn commit_posts(self) -> Infallible {
+        let replica: Arc<Replica> = self.0.loaded().await;
+        loop {
+            let posts = replica.seats.next_posts(POSTS_AT_ONCE).await;
+            let records = posts
+                .iter()
+                .map(|(key, action)| self.0.stamper.work_op(key, action.clone()));
+            let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
+            match self.commit(records.collect(), route).await {
+                Ok(_) => replica.seats.committed(posts.len()),
+                Err(_) => sleep(POST_PAUSE).await,
+            }
+        }
+    }
+}
+
+fn effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> {
+    match outcome {
+        PublishOutcome::Work(done @ (WorkOutcome::Done(_) | WorkOutcome::Created | WorkOutcome::Full(_))) => {
+            Ok(done)
+        }
+        refusal => Err(GroupRefusal::Refused(refusal)),
+    }
+}
+
+/// Returns the first offset of a new group, or `None` if the group exists.
+async fn start_of_new(
+    replica: &Replica,
+    key: &Key,
+    start: SubscribeStart,
+    own: &OwnWrites,
+) -> Result<Option<u64>, StartError> {
+    if exists(&replica.state.read(), key) {
+        return Ok(None);
+    }
+    replica.first_offset(&key.topic, start, own).await.map(Some)
 }

@@ -19,6 +19,7 @@ use crate::{
         time,
         time::Clocks,
     },
+    delivery::{burial, summaries, watch},
     platform::runtime,
     read::catch_up,
     replica::Replica,
@@ -51,6 +52,7 @@ impl Broker {
             reason = failed.recv() => Err(anyhow::anyhow!(reason.unwrap_or_default())),
             reason = self.local.lamport.failed() => Err(anyhow::anyhow!(reason)),
             reason = self.local.rejection() => Err(anyhow::anyhow!(reason)),
+            never = self.groups().commit_posts() => match never {},
             result = self.take_part(fatal, ended) => match result {
                 Ok(never) => match never {},
                 Err(error) => Err(error),
@@ -142,7 +144,13 @@ impl Broker {
         spawn_until(ended, crate::upkeep::log_format::run(replica()));
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
         spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
-        spawn_until(ended, crate::delivery::consumer_summaries::run(replica()));
+        spawn_until(ended, summaries::run(replica()));
+        spawn_until(ended, burial::run(replica(), self.stamper.clone()));
+        spawn_until(
+            ended,
+            watch::remove_lost(replica(), self.stamper.node().to_owned()),
+        );
+        spawn_until(ended, watch::dismiss_if_behind(replica()));
     }
 
     pub(super) fn other_clusters(&self, replica: &Arc<Replica>) -> OtherClusters {

@@ -7,49 +7,30 @@ use wiber_protocol::{
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
 };
-use wiber_state::Topic;
+use wiber_state::{Consumer, Key, State, Topic};
 
 use super::Broker;
-use crate::{
-    delivery::consumer_groups::dead_letter_topic,
-    read::topics::NAMES_PER_LOCK,
-    replica::{Replica, leader::Leader},
-};
+use crate::{read::topics::NAMES_PER_LOCK, replica::Replica};
 
 /// Maximum number of records that a report reads for their times. Further times stay unknown.
 const MAX_TIMES: usize = 16;
 
 impl Broker {
-    /// Returns the consumer groups of the requested topics. Only the leader knows the number of members.
-    pub fn group_lines(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
-        let leads = matches!(replica.leader(), Leader::Own { .. });
-        let mut lines = replica.state.read().group_lines(is_requested);
-        for line in lines.iter_mut().filter(|_| leads) {
-            line.members = Some(self.coordinators.members(&line.topic, &line.group) as u64);
-        }
-        lines
-    }
-
     /// Ranks and searches all topics.
     pub async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
-        let mut groups = self.group_lines(replica, |_| true);
-        for line in &mut groups {
-            // Dead letters that were deleted need no attention.
-            let dead_topic = dead_letter_topic(&line.topic, &line.group);
-            let stored = replica
-                .state
-                .read()
-                .topics
-                .get(&dead_topic)
-                .map_or(0, Topic::records);
-            line.dead_letters = line.dead_letters.min(stored);
-        }
-        let consumers = replica.consumer_lines(|_| true).into_iter();
-        // Nobody can purge the dead letters of a NATS consumer, so the overview would list it as trouble for ever.
-        groups.extend(consumers.map(|line| GroupLine {
-            dead_letters: 0,
-            ..line
-        }));
+        let in_trouble = |line: &mut GroupLine, key: &Key, state: &State| {
+            // Dead letters that were deleted, redriven or dropped need no attention. A NATS consumer may store none.
+            let unsettled = state
+                .consumers
+                .get(key)
+                .map_or(line.dead_letters, Consumer::unsettled);
+            let stored = || state.topics.get(&key.dead_topic()).map_or(0, Topic::records);
+            line.dead_letters = if unsettled > 0 { unsettled.min(stored()) } else { 0 };
+        };
+        let groups = self
+            .groups()
+            .adjusted_lines(replica, "", |_| true, in_trouble)
+            .await;
         let (mut scan, mut after) = (Scan::new(query, groups), None);
         while let Some(last) = scan_some(replica, &mut scan, after.as_deref()) {
             after = Some(last);
@@ -63,16 +44,21 @@ impl Broker {
 
     /// Describes the groups of a topic. With `group`, describes only that one, with its members and events.
     pub async fn topic_groups(&self, replica: &Replica, topic: &str, group: Option<&str>) -> TopicGroups {
-        let mut lines = replica.state.read().group_lines(|name| name == topic);
-        lines.extend(replica.consumer_lines(|name| name == topic));
+        let mut lines = self
+            .groups()
+            .adjusted_lines(replica, topic, |name| name == topic, |_, _, _| {})
+            .await;
         let group_count = lines.len() as u64;
         lines.retain(|line| group.is_none_or(|name| name == line.group));
         keep_most_lagging(&mut lines);
         let mut groups = Vec::new();
         for line in lines {
-            if let Some(report) = replica.consumer_report(topic, &line.group) {
-                groups.push(report);
-            } else if let Some(mut report) = self.coordinators.report(replica, topic, &line.group).await {
+            let name = line.group.clone();
+            let report = match replica.consumer_report(line) {
+                None => self.coordinators.report(replica, topic, &name).await,
+                report => report,
+            };
+            if let Some(mut report) = report {
                 if group.is_none() {
                     (report.members, report.events) = (Vec::new(), Vec::new());
                 }

@@ -152,6 +152,7 @@ impl Broker {
             input: MemoryBudget::new(),
             stamper: Arc::new(stamper),
             coordinators: Arc::default(),
+            pull_turns: crate::delivery::pulls::Turns::default(),
             configured,
             form_without: start.form_without,
             join_only: start.join_only,

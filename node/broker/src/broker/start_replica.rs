@@ -12,7 +12,7 @@ use wiber_storage::LostTail;
 
 use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
-    applied::{deliveries::Deliveries, watermark::Watermarks},
+    applied::{deliveries::Deliveries, seats::Seats, watermark::Watermarks},
     clock::{RunningTime, leader_clock::LeaderClock},
     cluster::{membership::moves, repair::lost_tail},
     history::{Histories, deleted::DeletedEntries},
@@ -129,13 +129,14 @@ impl Broker {
         } = self.open_files(fatal.clone()).await?;
         self.local.lamport.observe(opened.state.lamport);
         let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
-        let (watermarks, deliveries): (Arc<Watermarks>, Arc<Deliveries>) = Default::default();
+        let (watermarks, deliveries, seats) = <(Arc<Watermarks>, Arc<Deliveries>, Arc<Seats>)>::default();
         let rates = Arc::new(Rates::new(self.local.clock.clone()));
         let machine = StateMachine {
             state: state.clone(),
             index: index.clone(),
             watermarks: watermarks.clone(),
             deliveries: deliveries.clone(),
+            seats: seats.clone(),
             rates: rates.clone(),
             lamport: self.local.lamport.clone(),
             trace: self.local.trace.clone(),
@@ -194,7 +195,8 @@ impl Broker {
             state,
             watermarks,
             deliveries,
-            nats_consumers: Mutex::default(),
+            seats,
+            summary: Mutex::default(),
             rates,
             publisher,
             links: self.links.clone(),

@@ -11,8 +11,9 @@ use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
     stream_op::StreamOp,
+    work_op::Verdict,
 };
-use wiber_state::Command;
+use wiber_state::{Command, Key};
 
 use super::{Broker, LEADER_PAUSE};
 use crate::{
@@ -60,6 +61,8 @@ struct Deletions {
     changes: Vec<(usize, Arc<str>)>,
     /// The stream of each rollup.
     rollups: Vec<Arc<str>>,
+    /// The group and the offset of each rejected record.
+    rejected: Vec<(Key, u64)>,
 }
 
 impl Broker {
@@ -117,7 +120,12 @@ impl Broker {
     async fn queue(&self, replica: &Replica, leader: Leader, submission: Submission) {
         match leader {
             Leader::Own { term } => {
-                let acks = acks_by_group(&submission.records);
+                let has_coordinators = replica.log_format.current() < 3;
+                let acks = if has_coordinators {
+                    acks_by_group(&submission.records)
+                } else {
+                    BTreeMap::new()
+                };
                 replica.publisher.lead(Submission { term, ..submission }).await;
                 for ((topic, group), offsets) in acks {
                     self.coordinators.expect_acks(term, (&topic, &group), offsets);
@@ -140,7 +148,7 @@ impl Broker {
 }
 
 impl Pending {
-    /// Waits for the commit, and for the end of the deletions that the records ask for. Also returns how long the
+    /// Waits for the commit, and for the deletions and dead letters that the records ask for. Also returns how long the
     /// commit took.
     pub async fn result(self) -> (PublishResult, Duration) {
         let result = timeout_at(self.submitted_at + COMMIT_TIMEOUT, self.result).await;
@@ -157,11 +165,14 @@ impl Pending {
 
 impl Deletions {
     fn of(replica: &Arc<Replica>, records: &[Record]) -> Option<Box<Self>> {
-        let (mut changes, mut rollups) = (Vec::new(), Vec::new());
+        let (mut changes, mut rollups, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
         for (at, record) in records.iter().enumerate() {
             let message = record.extras().stream_message.as_ref();
             match Command::of(record) {
                 Command::Stream(StreamOp::Consumer(..)) => {}
+                Command::Work(op) if let Some((receipt, Verdict::Reject { .. })) = op.answer() => {
+                    rejected.push((Key::listed(record.topic.clone(), &op.group), receipt.offset));
+                }
                 Command::Stream(_) | Command::Topic(_) => changes.push((at, record.topic.clone())),
                 _ if message.is_some_and(|message| message.rollup.is_some()) => {
                     rollups.push(record.topic.clone());
@@ -169,12 +180,13 @@ impl Deletions {
                 _ => {}
             }
         }
-        let has_any = !changes.is_empty() || !rollups.is_empty();
+        let has_any = !changes.is_empty() || !rollups.is_empty() || !rejected.is_empty();
         has_any.then(|| {
             Box::new(Self {
                 replica: replica.clone(),
                 changes,
                 rollups,
+                rejected,
             })
         })
     }
@@ -185,6 +197,9 @@ impl Deletions {
         }
         if !self.rollups.is_empty() {
             self.replica.await_rollups(&self.rollups).await;
+        }
+        if !self.rejected.is_empty() {
+            self.replica.await_burials(&self.rejected).await;
         }
     }
 }

@@ -26,7 +26,7 @@ use super::{
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
-    applied::{deliveries::Deliveries, watermark::Watermarks},
+    applied::{deliveries::Deliveries, seats::Seats, watermark::Watermarks},
     clock::Lamport,
     index::Index,
     observe::{
@@ -44,6 +44,7 @@ pub(crate) struct StateMachine {
     pub index: Arc<Index>,
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
+    pub seats: Arc<Seats>,
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
@@ -119,6 +120,7 @@ impl StateMachine {
                 |topic| self.state.read().topics.high_watermark(topic),
             );
         }
+        self.seats.applied(at, &applied.woken);
         self.watermarks.advance(at.index);
         Ok(applied)
     }
@@ -249,6 +251,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let state = state.await??;
         let old = std::mem::replace(&mut *self.state.write(), state);
         runtime::spawn(runtime::blocking(move || drop(old)));
+        self.seats.dismiss_all();
         self.watermarks.reset(applied.map_or(0, |at| at.index));
         Ok(())
     }

@@ -69,7 +69,7 @@ impl Replica {
             }
             let without_key = topic.count_untracked(from.max(selector.newest_below)..u64::MAX);
             (
-                if selector.matches(selector.stream) {
+                if selector.matches_without_key() {
                     without_key
                 } else {
                     0
@@ -103,7 +103,7 @@ impl Replica {
         }
         let mut last = self
             .in_topic(selector.stream, Topic::newest_untracked)
-            .filter(|_| selector.matches(selector.stream));
+            .filter(|_| selector.matches_without_key());
         self.visit_subjects(selector, |_, versions| last = last.max(Some(versions.newest)))
             .await;
         last

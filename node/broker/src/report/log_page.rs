@@ -82,6 +82,7 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                 None => Some("advances the replicated clock".to_owned()),
                 Some(record) => match Command::of(&record) {
                     Command::Group(op) => Some(format!("updates the group {}", op.group)),
+                    Command::Work(op) => Some(format!("updates the group {}", op.group)),
                     Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),
                     Command::Publish | Command::Release | Command::DeadLetter { .. } => {
                         summary.id = Some(record.id);

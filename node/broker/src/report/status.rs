@@ -204,7 +204,7 @@ impl StatusBoard {
             copied_bytes: state.copied_bytes,
         });
         status.groups = groups_by_lag(replica, state);
-        status.group_count = status.groups.len() as u64;
+        status.group_count = (state.groups.len() + state.consumers.len()) as u64;
         status.groups.truncate(STATUS_GROUPS);
     }
 

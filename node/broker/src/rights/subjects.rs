@@ -4,7 +4,7 @@
 //! all of them. Then the user is *limited* to the named ones. On the client port, the subject of a record is its key.
 
 use wiber_protocol::{
-    line::{Command, HEADER_REPLY_TO, PublishCommand},
+    line::{Command, HEADER_REPLY_TO, PublishCommand, WorkCommand},
     pattern::Pattern,
     topic_op::TopicOp,
 };
@@ -70,7 +70,10 @@ impl<'a> SubjectUse<'a> {
                     Self::manage(change.topic, None)
                 }
             },
-            Command::Ack { topic, .. } => Self::read(topic, None),
+            Command::Work(work) if super::needs_manage(&work.request) => Self::manage(work.topic, None),
+            Command::Ack { topic, .. }
+            | Command::Delayed { topic, .. }
+            | Command::Work(WorkCommand { topic, .. }) => Self::read(topic, None),
             Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
                 Self::manage(topic, None)
             }

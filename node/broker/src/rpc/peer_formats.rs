@@ -21,6 +21,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest form of frames that each node reads, see [`wiber_protocol::rpc::FRAMES`].
 type Frames = BTreeMap<RaftId, u32>;
 
+/// Returns the newest log format of a node that reads this form of frames.
+pub(crate) fn newest_format_of(frames: u32) -> u32 {
+    match frames {
+        FORMAT_3_FRAMES.. => 3,
+        FORMAT_2_FRAMES.. => 2,
+        _ => 1,
+    }
+}
+
 /// What other nodes last said about their versions.
 #[derive(Default)]
 pub(crate) struct PeerFormats(watch::Sender<Frames>);
@@ -37,11 +46,7 @@ impl PeerFormats {
 
     /// Returns the newest log format that `peer` reads, or `None` if this node has never heard from it.
     pub(crate) fn newest_format(&self, peer: RaftId) -> Option<u32> {
-        self.0.borrow().get(&peer).map(|frames| match *frames {
-            FORMAT_3_FRAMES.. => 3,
-            FORMAT_2_FRAMES.. => 2,
-            _ => 1,
-        })
+        self.0.borrow().get(&peer).copied().map(newest_format_of)
     }
 
     /// Loads the file at `path`, and then saves every change to it. Runs forever.

@@ -12,7 +12,7 @@ use wiber_protocol::{
     rpc::{FORMAT_2_FRAMES, Request, Response},
 };
 use wiber_state::{
-    State, Topic,
+    Key, State, Topic,
     mutant::{self, Mutant},
 };
 
@@ -34,8 +34,9 @@ fn consuming_bytes(state: &State) -> u64 {
         .streams
         .iter()
         .filter(|(_, stream)| stream.definition.is_work_queue);
-    let of_queues = queues.map(|(name, stream)| {
-        let names = name.len() + stream.consumers.keys().map(|name| name.len()).max().unwrap_or(0);
+    let of_queues = queues.map(|(name, _)| {
+        let consumers = state.consumers.of_topic(Key::nats(name.clone(), ""));
+        let names = name.len() + consumers.map(|(key, _)| key.name.len()).max().unwrap_or(0);
         let messages = state.topics.get(name).map_or(0, Topic::records);
         messages * (CONSUMING_BYTES + 2 * names as u64)
     });

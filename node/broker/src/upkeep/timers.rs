@@ -14,8 +14,9 @@ use std::{
 use wiber_protocol::{
     entry::EntryKind,
     record::{Batch, Extras, Origin, Record},
+    work::DelayedRecord,
 };
-use wiber_state::{Due, State};
+use wiber_state::{Due, State, Waiting};
 use wiber_storage::is_damage;
 
 use crate::{
@@ -39,7 +40,10 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut applied = replica.watermarks.applied();
     loop {
         let has_timers = |state: &State| {
-            state.due_ms().is_some() || state.delayed.count() > 0 || state.dedup.due_ms().is_some()
+            state.due_ms().is_some()
+                || state.consumers.wake_ms().is_some()
+                || state.delayed.count() > 0
+                || state.dedup.due_ms().is_some()
         };
         applied.mark_unchanged();
         if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
@@ -104,7 +108,8 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     let is_applied = matches!(replica.raft.commit(proposal, term).await, Decision::Applied(_));
     let state = replica.state.read();
     let has_more = has_records && !due_records(&state, clock_ms, cluster_us).is_empty();
-    Ok(is_applied && (has_more || state.due_ms().is_some_and(|due_ms| due_ms <= clock_ms)))
+    let mut due_ms = state.due_ms().into_iter().chain(state.consumers.wake_ms());
+    Ok(is_applied && (has_more || due_ms.any(|due_ms| due_ms <= clock_ms)))
 }
 
 /// Like [`copies`], but leaves out the records whose log entries stay damaged, so that they hold up no other timer.
@@ -128,7 +133,7 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
     Ok(records)
 }
 
-fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {
+fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
     // Otherwise the first publish after a quiet time would have to forget all ids at once.
     if state.is_format_2() && state.dedup.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
         return true;
@@ -138,13 +143,15 @@ fn needs_tick(state: &State, clock_ms: u64, with_delayed: bool) -> bool {
         .in_order((Due::ClockMs(0), Origin::default()))
         .next()
     {
-        Some((Due::ClockMs(ms), ..)) if with_delayed => Some(ms),
+        Some((Due::ClockMs(ms), ..)) if has_space => Some(ms),
         _ => None,
     };
     state
         .due_ms()
         .into_iter()
         .chain(delayed_ms)
+        // On a full disk no worker can acknowledge, so no delivery may time out.
+        .chain(state.consumers.wake_ms().filter(|_| has_space))
         .min()
         .is_some_and(|due_ms| {
             let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
@@ -173,6 +180,30 @@ pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>)
 }
 
 impl Replica {
+    /// Lists the delayed records of a topic by id, behind the id `after`.
+    pub fn delayed_records(&self, topic: &str, after: &str, limit: usize) -> Vec<DelayedRecord> {
+        let (now_ms, state) = (
+            self.cluster_clock.moment().corrected_us / 1_000,
+            self.state.read(),
+        );
+        let clock_ms = self.deliveries.clock_ms(state.clock_ms);
+        let describe = |(id, waiting): (&str, &Waiting)| {
+            let mut record = DelayedRecord::default();
+            (record.id, record.bytes) = (id.to_owned(), waiting.bytes);
+            record.due_ms = match waiting.due {
+                Due::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
+                Due::ClusterUs(us) => us / 1_000,
+            };
+            record
+        };
+        state
+            .delayed
+            .of_topic(topic, after)
+            .take(limit)
+            .map(describe)
+            .collect()
+    }
+
     /// Reads a record that waits for its time.
     pub async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
         let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);

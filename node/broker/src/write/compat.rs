@@ -2,6 +2,7 @@
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
+    rpc::PublishOutcome,
     upkeep::Upkeep,
 };
 
@@ -13,16 +14,20 @@ use super::{
 use crate::raft::Proposal;
 
 impl PendingBatch {
-    /// Takes out the records that need log format 2, including the last record of each atomic batch. Their outcome will
-    /// be [`PublishOutcome::NeedsFormat2`]. If no record is left, answers the submitters and returns `None`.
-    pub(super) fn without_format_2(mut self) -> Option<Self> {
-        let (mut position, mut is_in_atomic_batch) = (0, false);
+    /// Takes out the records that need a newer log format than `format`, with the rest of their atomic batches. If no record
+    /// is left, answers the submitters and returns `None`.
+    pub(super) fn within_format(mut self, format: u32) -> Option<Self> {
+        let (mut kept, mut of_atomic_batch) = (0, None);
         self.records.retain(|record| {
-            let is_refused = is_in_atomic_batch || record.extras.is_some();
-            is_in_atomic_batch = record.extras().with_next;
-            self.refused.extend(is_refused.then_some(position));
-            position += 1;
-            !is_refused
+            let refusal = of_atomic_batch.or(match record.log_format() {
+                needed if needed <= format => None,
+                2 => Some(PublishOutcome::NeedsFormat2),
+                _ => Some(PublishOutcome::NeedsFormat3),
+            });
+            of_atomic_batch = refusal.filter(|_| record.extras().with_next);
+            self.refused.extend(refusal.map(|outcome| (kept, outcome)));
+            kept += usize::from(refusal.is_none());
+            refusal.is_none()
         });
         if self.records.is_empty() {
             self.finish_each(Vec::new(), PublishResult::Committed);
@@ -38,13 +43,15 @@ impl Batcher {
     pub(super) async fn fit_format(
         &self,
         term: u64,
-        batch: PendingBatch,
+        mut batch: PendingBatch,
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        let is_wanted = || self.raft.votes_in(term) && !batch.is_abandoned();
-        while format.is_new() && !format.has_applied(term) && is_wanted() {
+        while format.is_new() && !format.has_applied(term) && self.is_wanted(term, &batch) {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
+        if format.current() < 3 && batch.records.iter().any(|record| record.log_format() == 3) {
+            batch = self.switch_for(term, 3, batch, 2).await?;
         }
         let needs_sweep = || {
             let state = format.state.read();
@@ -65,11 +72,25 @@ impl Batcher {
         if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
             return Some(batch);
         }
-        while is_wanted() {
-            match format.switch(term, wanted).await {
+        self.switch_for(term, wanted, batch, format.current()).await
+    }
+
+    fn is_wanted(&self, term: u64, batch: &PendingBatch) -> bool {
+        self.raft.votes_in(term) && !batch.is_abandoned()
+    }
+
+    /// Switches to the format `wanted`. If a member prevents that, returns the part of the batch within `otherwise`.
+    async fn switch_for(
+        &self,
+        term: u64,
+        wanted: u32,
+        batch: PendingBatch,
+        otherwise: u32,
+    ) -> Option<PendingBatch> {
+        while self.is_wanted(term, &batch) {
+            match self.log_format.switch(term, wanted).await {
                 Switch::Done => return Some(batch),
-                Switch::Blocked if format.is_format_2() => return Some(batch),
-                Switch::Blocked => return batch.without_format_2(),
+                Switch::Blocked => return batch.within_format(otherwise.max(self.log_format.current())),
                 Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
             }
         }

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use wiber_protocol::rpc::{FORMAT_2_FRAMES, ForwardReply, ForwardRequest, Request, Response};
+use wiber_protocol::rpc::{ForwardReply, ForwardRequest, Request, Response};
 
 use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
 use crate::{
     raft::Raft,
+    rpc::peer_formats::newest_format_of,
     rpc::{
         link::{Link, LinkError, Presence},
         links::Links,
@@ -90,12 +91,10 @@ impl Forwarder {
                 batch.finish(&PublishResult::Unreachable(member));
                 continue;
             };
-            if connected.frames() < FORMAT_2_FRAMES && !self.log_format.is_format_2() {
-                let Some(rest) = batch.without_format_2() else {
-                    continue;
-                };
-                batch = rest;
-            }
+            let readable = newest_format_of(connected.frames()).max(self.log_format.current());
+            let Some(mut batch) = batch.within_format(readable) else {
+                continue;
+            };
             let forward = ForwardRequest {
                 term,
                 records: batch.encode(0),

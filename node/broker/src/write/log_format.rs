@@ -108,13 +108,13 @@ impl LogFormat {
             .filter(|newest| self.current() < *newest && !self.is_new() && self.obstacle(*newest).is_none())
     }
 
-    /// Returns the reason for a client whose record had the outcome `NeedsFormat2`.
-    pub(crate) fn refusal(&self) -> String {
-        let obstacle = self.obstacle(2);
+    /// Returns the reason for a client whose record needs the log format `format`.
+    pub(crate) fn refusal(&self, format: u32) -> String {
+        let obstacle = self.obstacle(format);
         let obstacle = obstacle
             .as_deref()
             .unwrap_or("the leader does not know that every member reads it: upgrade and start all members");
-        format!("this request needs log format 2, but {obstacle}")
+        format!("this request needs log format {format}, but {obstacle}")
     }
 
     /// Returns why the node `id` must not become a member.

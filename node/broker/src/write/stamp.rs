@@ -15,8 +15,12 @@ use wiber_protocol::{
     record::{Extras, Record},
     stream_op::StreamOp,
     topic_op::TopicOp,
+    work_op::{Receipt, Verdict, WorkAction, WorkOp},
 };
-use wiber_state::mutant::{self, Mutant};
+use wiber_state::{
+    Key,
+    mutant::{self, Mutant},
+};
 
 use crate::clock::{ClusterClock, Lamport, Moment};
 
@@ -95,6 +99,35 @@ impl Stamper {
             extras: extras.boxed(),
             ..self.stamped(&self.moment(), stream.into())
         }
+    }
+
+    /// Creates the record of a change to a group in log format 3.
+    pub fn work_op(&self, key: &Key, action: WorkAction) -> Record {
+        let op = WorkOp {
+            group: key.listed_name(),
+            action,
+        };
+        let extras = Extras {
+            work_op: Some(Box::new(op)),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.stamped(&self.moment(), key.topic.clone())
+        }
+    }
+
+    /// Creates the first record of a finish. The job's results must follow it as an atomic batch.
+    pub fn finish(&self, key: &Key, receipt: Receipt) -> Record {
+        let mut record = self.work_op(
+            key,
+            WorkAction::Answer {
+                receipt,
+                verdict: Verdict::Ack,
+            },
+        );
+        record.extras.get_or_insert_default().with_next = true;
+        record
     }
 
     /// Gives a delayed record the times of its delivery, so that times keep rising along its topic.

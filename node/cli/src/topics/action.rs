@@ -1,11 +1,11 @@
-//! The command lines of `wiber topics create`, `set`, `show`, `purge` and `delete`.
+//! The command lines of `wiber topics create`, `set`, `show`, `delayed`, `purge` and `delete`.
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use wiber_client::TopicOp;
 
-use super::{TopicsOptions, change::Target, settings::SettingsOptions, show};
+use super::{TopicsOptions, change::Target, delayed, settings::SettingsOptions, show};
 use crate::{exit, exit_codes, topic};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -32,6 +32,13 @@ pub(super) enum Action {
     /// Show the counts and the settings of a topic
     #[command(after_help = exit_codes!("if the topic was shown", "if it does not exist or no node answered"))]
     Show {
+        /// The topic
+        #[arg(value_parser = topic::topic_name)]
+        topic: String,
+    },
+    /// List the messages of a topic that wait for their time
+    #[command(after_help = exit_codes!("if the messages were listed", "if no node answered"))]
+    Delayed {
         /// The topic
         #[arg(value_parser = topic::topic_name)]
         topic: String,
@@ -66,6 +73,7 @@ impl Action {
     pub(super) fn run(&self, options: &TopicsOptions) -> ExitCode {
         let (target, op) = match self.clone() {
             Self::Show { topic } => return show::run(&topic, options),
+            Self::Delayed { topic } => return delayed::run(&topic, options),
             Self::Purge {
                 yes: false, target, ..
             }

@@ -10,7 +10,7 @@ use wiber_protocol::line::RecordLine;
 
 use crate::dialer::ClusterId;
 
-/// Maximum number of remembered records, four times the window of a group. Beyond it, the offset that is farthest from the
+/// Maximum number of remembered records, four times what a member holds. Beyond it, the offset that is farthest from the
 /// newest delivery is forgotten and can no longer be acknowledged.
 const MAX_REMEMBERED: usize = 4_096;
 

@@ -1,16 +1,18 @@
-//! The background task of a consumer-group member. The task connects to the leader, and joins the group again after
+//! The background task of a consumer-group member. The task connects to a node, and joins the group again after
 //! each failure.
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::OptionFuture;
 use tokio::{sync::mpsc, time::sleep};
+use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     config::NodeSpec,
     denial,
-    line::{Command, Ended, RecordDetails, Reply, SubscribeStart},
+    line::{Command, Ended, RecordDetails, Reply, SubscribeStart, WorkCommand, WorkReply, WorkRequest},
 };
 
-use super::{GroupOptions, MemberEvent, deliveries::Deliveries};
+use super::{GroupOptions, MemberEvent, deliveries::Deliveries, lease::Leases};
 use crate::{
     Detailed, Inner, Restart,
     origin::Origin,
@@ -25,6 +27,9 @@ pub(super) struct MemberTask {
     pub(super) options: GroupOptions,
     pub(super) origin: Origin,
     pub(super) deliveries: Deliveries,
+    pub(super) leases: Leases,
+    /// Only for a worker. It is cancelled when the worker wants no further records.
+    pub(super) drain: Option<CancellationToken>,
     /// Whether the member has ever joined the group.
     pub(super) was_member: bool,
     pub(super) events: mpsc::Sender<(Detailed<MemberEvent>, Option<Restart>)>,
@@ -53,8 +58,10 @@ impl MemberTask {
         let mut node = self.client.preferred();
         let mut reasons = Reasons::default();
         loop {
-            if self.options.limit == Some(0) {
-                // The member has received its maximum number of records, so it does not join again.
+            if self.options.limit == Some(0)
+                || self.drain.as_ref().is_some_and(CancellationToken::is_cancelled)
+            {
+                // The member wants no further records, so it does not join again.
                 return self.idle().await;
             }
             let mut joined = false;
@@ -184,10 +191,20 @@ impl MemberTask {
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node).await?;
         self.check_origin(&mut wire, &spec.id).await?;
-        wire.say(&self.options.command(&self.topic, &self.group))?;
+        let mut drain = self.drain.clone();
+        let max_in_flight = self.options.in_flight() as u64;
+        wire.say(&match drain {
+            Some(_) => self.work_command(WorkRequest::Work { max_in_flight }),
+            None => self.options.command(&self.topic, &self.group),
+        })?;
         loop {
             let line = tokio::select! {
                 biased;
+                Some(()) = OptionFuture::from(drain.clone().map(CancellationToken::cancelled_owned)) => {
+                    drain = None;
+                    wire.say(&self.work_command(WorkRequest::Drain))?;
+                    continue;
+                }
                 line = wire.next() => line?,
                 Some(offset) = self.nacks.recv() => {
                     nack(&mut wire, &self.topic, &self.group, offset)?;
@@ -205,10 +222,21 @@ impl MemberTask {
                 if let Detailed::Record(record) = &event {
                     self.origin.note_record(record);
                     self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));
+                    if self.leases.renew(record) {
+                        continue;
+                    }
                 }
                 self.tell_by(&mut wire, event).await?;
             }
         }
+    }
+
+    fn work_command(&self, request: WorkRequest) -> Command<'_> {
+        Command::Work(WorkCommand {
+            topic: &self.topic,
+            group: &self.group,
+            request,
+        })
     }
 
     /// Handles a requested start that retention has deleted: the new group starts at `start`, the oldest remaining
@@ -250,15 +278,19 @@ impl MemberTask {
             // These lines answer a nack. The program needs no event for them.
             Some(Reply::Nacked { .. } | Reply::NotDelivered { .. }) if *joined => return Ok(None),
             Some(Reply::Skipped { first, last, .. }) => MemberEvent::Skipped { first, last },
-            Some(Reply::Ended {
-                reason: Ended::NoSuchGroup,
-                ..
-            }) => return Err(Disconnect::Ended("the group was deleted".to_owned())),
+            Some(
+                Reply::Ended {
+                    reason: Ended::NoSuchGroup,
+                    ..
+                }
+                | Reply::NoSuchGroup { .. },
+            ) => return Err(Disconnect::Ended("the group was deleted".to_owned())),
             Some(Reply::TooManyGroups { .. } | Reply::Refused { .. })
                 if !*joined && !denial::is_of_connection(line) =>
             {
                 return Err(Disconnect::Ended(line.to_owned()));
             }
+            None if WorkReply::parse(line).is_some() => return Ok(None),
             None if *joined => return Ok(Some(Detailed::Record(Box::new(self.record(line)?)))),
             _ => return Err(Reason::said(line).to_string().into()),
         };

@@ -6,11 +6,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use wiber_protocol::{
     denial,
-    line::{LineError, RecordLine},
+    line::{LineError, RecordDetails, RecordLine},
 };
 
 use super::ReplyError;
-use crate::{AckError, Client, GroupOptions, MemberEvent, MemberHandle, PublishError, Refusal};
+use crate::{
+    AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, MemberEvent, MemberHandle,
+    PublishError, Refusal,
+};
 
 /// Why [`Client::serve`] ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +36,14 @@ fn key_of(request: &RecordLine) -> (u64, String) {
     (request.offset, request.id.clone())
 }
 
+/// Computes an answer, and meanwhile extends the deadline of its request.
+async fn extended<T>(lease: Option<Lease>, answer: impl Future<Output = T>) -> T {
+    match lease {
+        Some(lease) => lease.during_at_most(DEFAULT_MAX_RUN, answer).await,
+        None => answer.await,
+    }
+}
+
 impl Client {
     /// Answers the requests on a topic as a member of a consumer group. The group delivers each request to one of its
     /// members.
@@ -42,7 +53,7 @@ impl Client {
     /// is called as well, and its reply is dropped.
     ///
     /// A request is acknowledged only after its reply is stored. If a member fails before that, another member answers
-    /// the request.
+    /// the request. While an answer is computed, its deadline is extended for up to [`DEFAULT_MAX_RUN`].
     ///
     /// Runs until an error. Unfinished answers are then cancelled, and their requests will be delivered again.
     ///
@@ -80,16 +91,18 @@ impl Client {
                 }
                 // Limit the concurrent answers here, too. After a reconnect, the node does not count the answers that
                 // are still being computed.
-                event = member.next(), if answers.len() < most => event,
+                event = member.next_detailed(), if answers.len() < most => event,
             };
             match event {
                 // The request was delivered again after a reconnect. Its answer is already being computed.
-                Some(MemberEvent::Record(request)) if !computing.insert(key_of(&request)) => {}
-                Some(MemberEvent::Record(request)) => {
-                    let body = answer((*request).clone());
-                    answers.push(self.answer_one(&handle, request, body));
+                Some(Detailed::Record(request)) if !computing.insert(key_of(&request)) => {}
+                Some(Detailed::Record(request)) => {
+                    let (lease, body) = (handle.lease(&request), answer(request.line.clone()));
+                    answers.push(self.answer_one(&handle, request, extended(lease, body)));
                 }
-                Some(MemberEvent::Ended { reason }) => return Err(ServeError::Ended(reason)),
+                Some(Detailed::Other(MemberEvent::Ended { reason })) => {
+                    return Err(ServeError::Ended(reason));
+                }
                 Some(_) => {}
                 None => return Err(ServeError::Ended("the group was deleted".to_owned())),
             }
@@ -99,7 +112,7 @@ impl Client {
     async fn answer_one<B: Into<Bytes>>(
         &self,
         handle: &MemberHandle,
-        request: Box<RecordLine>,
+        request: Box<RecordDetails>,
         body: impl Future<Output = Option<B>>,
     ) -> ((u64, String), Result<(), ServeError>) {
         (key_of(&request), self.try_answer(handle, &request, body).await)

@@ -58,6 +58,18 @@ pub enum Broken {
     CleaningSkipsRecord,
     /// The records of an atomic batch are stored or refused one by one.
     BatchNotAtomic,
+    /// A group with order by key delivers the records of locked keys.
+    KeyNotLocked,
+    /// A key that becomes free goes on with its newest record instead of its oldest.
+    KeyOvertaken,
+    /// A checkpoint omits the locks of keys.
+    LocksNotInCheckpoint,
+    /// An expired receipt is accepted.
+    FinishNotFenced,
+    /// The records of a member that leaves count as done.
+    LeaveLosesRecords,
+    /// An acknowledgement does not restart the deadlines of its holder's later records.
+    BufferCostsAttempts,
 }
 
 impl Broken {
@@ -80,9 +92,15 @@ impl Broken {
             | Self::HeartbeatsWhileBehind
             | Self::GrantToLaterPull
             | Self::NoRoomToConsume => (&[Fault::Reset], 1_500),
-            Self::AcksNotInCheckpoint | Self::ForgottenNotInCheckpoint | Self::GapsNotInCheckpoint => {
-                (&[Fault::Crash], 1_500)
-            }
+            Self::AcksNotInCheckpoint
+            | Self::ForgottenNotInCheckpoint
+            | Self::KeyNotLocked
+            | Self::KeyOvertaken
+            | Self::LocksNotInCheckpoint
+            | Self::FinishNotFenced
+            | Self::LeaveLosesRecords
+            | Self::BufferCostsAttempts
+            | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
             Self::DedupOff | Self::BoundTooSmall | Self::CleaningSkipsRecord | Self::BatchNotAtomic => {
                 (&[Fault::Noise], 1_500)
             }
@@ -94,6 +112,7 @@ impl Broken {
         );
         *settings = Settings {
             nats: None,
+            workers_after: None,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -114,6 +133,12 @@ impl Broken {
             Self::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
             Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
+            Self::KeyNotLocked
+            | Self::KeyOvertaken
+            | Self::LocksNotInCheckpoint
+            | Self::FinishNotFenced
+            | Self::LeaveLosesRecords
+            | Self::BufferCostsAttempts => settings.use_workers(Duration::ZERO),
             _ => {}
         }
     }
@@ -143,6 +168,12 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::GapsNotInCheckpoint) => Some(Mutant::GapsNotInCheckpoint),
         Some(Broken::CleaningSkipsRecord) => Some(Mutant::CleaningSkipsRecord),
         Some(Broken::BatchNotAtomic) => Some(Mutant::BatchNotAtomic),
+        Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),
+        Some(Broken::KeyOvertaken) => Some(Mutant::KeyOvertaken),
+        Some(Broken::LocksNotInCheckpoint) => Some(Mutant::LocksNotInCheckpoint),
+        Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
+        Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
+        Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
     });
 }

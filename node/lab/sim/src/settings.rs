@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub format_2_after: Option<Duration>,
     /// The log format in which the cluster begins.
     pub first_log_format: u32,
+    /// When workers begin, which replace most other clients. `None` if there are none.
+    pub workers_after: Option<Duration>,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -51,6 +53,8 @@ impl Settings {
             8..12 => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
             12..16 => settings.use_nats(Nats::StuckFollower(Cause::CutOff)),
             16..19 => settings.use_nats(Nats::FullWorkQueue),
+            19..31 => settings.use_workers(Duration::ZERO),
+            31..37 => settings.use_workers(Duration::from_secs(3)),
             _ => {}
         }
         settings
@@ -61,6 +65,13 @@ impl Settings {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
         self.has_latecomer &= nats != Nats::FullWorkQueue;
+    }
+
+    /// Workers that begin late find groups in log format 1.
+    pub(crate) fn use_workers(&mut self, after: Duration) {
+        (self.workers_after, self.format_2_after, self.interrupts_cleaning) = (Some(after), None, false);
+        self.window = WindowLimits::DEFAULT;
+        self.first_log_format = if after.is_zero() { 3 } else { 1 };
     }
 
     fn without_nats(seed: u64) -> Self {
@@ -82,6 +93,7 @@ impl Settings {
         };
         Self {
             nats: None,
+            workers_after: None,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

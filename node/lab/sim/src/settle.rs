@@ -24,7 +24,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         world.settings().format_2_after.is_some(),
         world.settings().nats.is_some(),
     );
-    if world.oracle().is_format_2() != (has_topics || has_nats) {
+    if world.oracle().is_format_2() != (has_topics || has_nats || world.settings().workers_after.is_some()) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
     if has_nats && let Err(reason) = clients.settle_nats().await {

@@ -23,3 +23,5 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, B
 
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
+/// The jobs of the workers, whose group has order by key.
+pub(crate) const JOBS: &str = "work.jobs";

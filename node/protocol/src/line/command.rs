@@ -12,6 +12,7 @@ mod settings;
 mod subscribe;
 mod topic;
 mod words;
+mod work;
 
 use std::fmt;
 
@@ -24,9 +25,10 @@ pub use self::{
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
+    work::{WorkCommand, WorkRequest},
 };
 use self::{
-    listing::{parse_groups, parse_topics, write_groups, write_topics},
+    listing::{parse_delayed, parse_groups, parse_topics, write_delayed, write_groups, write_topics},
     publish::{check_batch, parse_batch, parse_pub, write_pub},
     read::parse_history,
     words::{
@@ -61,7 +63,10 @@ const THROUGH_BEFORE: LineError = LineError::Usage("--through must not be before
 const USAGE_NACK: LineError = LineError::Usage("NACK <topic> <group> <offset>");
 const USAGE_TOPICS: LineError = LineError::Usage("TOPICS [<pattern>] [--after <topic>] [--limit <n>]");
 const USAGE_GROUPS: LineError = LineError::Usage("GROUPS [<pattern>]");
-const USAGE_GROUP: LineError = LineError::Usage("GROUP <topic> <group> (--delete | --seek <offset>)");
+const USAGE_GROUP: LineError = LineError::Usage(
+    "GROUP <topic> <group> (--delete | --seek <offset> | --since <time> | --set [<settings>])",
+);
+const USAGE_DELAYED: LineError = LineError::Usage("DELAYED <topic> [--after <id>] [--limit <n>]");
 
 /// The error for a line that is not a valid command. Its `Display` text is the reply line without the line end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,6 +181,14 @@ pub enum Command<'a> {
         group: &'a str,
         next_offset: u64,
     },
+    Work(WorkCommand<'a>),
+    /// Lists the delayed messages of a topic by id.
+    Delayed {
+        topic: &'a str,
+        /// The list continues after this id.
+        after: Option<&'a str>,
+        limit: u64,
+    },
     Quit,
 }
 
@@ -222,7 +235,13 @@ impl<'a> Command<'a> {
         Ok(match verb {
             "PUB" => parse_pub(rest)?,
             "PUBLISH" => Self::Publish(PublishCommand::parse(rest).map_err(CommandError::Publish)?),
-            "BATCH" => parse_batch(rest).map_err(CommandError::Batch)?,
+            "BATCH" => match WorkCommand::parse_finish(rest) {
+                Some(finish) => finish.map(Self::Work),
+                None => parse_batch(rest),
+            }
+            .map_err(CommandError::Batch)?,
+            _ if let Some(work) = WorkCommand::parse(verb, rest) => Self::Work(work?),
+            "DELAYED" => parse_delayed(rest)?,
             "TOPIC" => Self::Topic(TopicCommand::parse(rest)?),
             "CANCEL" => Self::Topic(TopicCommand::parse_cancel(rest)?),
             "SUB" => Self::Sub {
@@ -272,6 +291,8 @@ impl<'a> Command<'a> {
                 check_batch(*count).map(|()| push_words(out, &["BATCH", &count.to_string()]))?;
             }
             Self::Topic(change) => change.write(out)?,
+            Self::Work(work) => work.write(out)?,
+            Self::Delayed { topic, after, limit } => write_delayed(topic, *after, *limit, out)?,
             Self::Sub { topic } => check_topic(topic).map(|()| push_words(out, &["SUB", topic]))?,
             Self::History { topic, count } => {
                 check_topic(topic)?;

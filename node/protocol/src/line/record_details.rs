@@ -29,19 +29,52 @@ pub struct RecordDetails {
     /// The time to live that the publisher set, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Names this delivery to a consumer group. Missing before log format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub receipt: Option<String>,
+    /// The group's acknowledgement timeout. It comes with the receipt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ack_timeout_ms: Option<u64>,
 }
 
 impl RecordDetails {
     /// Parses a `RECORD` line without its line end.
     pub fn parse(line: &str) -> Result<Self, RecordLineError> {
-        // `flatten` buffers all fields before it reads them. Most records do not need that.
-        match line.strip_prefix(RECORD) {
-            Some(json) if json.contains(r#""key""#) || json.contains(r#""ttl_ms""#) => {
-                Ok(serde_json::from_str(json)?)
-            }
-            _ => RecordLine::parse(line).map(Self::from),
+        // Two passes are quicker than `flatten`, which buffers all fields. Most records need only one.
+        let has_rest = [r#""key""#, r#""ttl_ms""#, r#""receipt""#]
+            .iter()
+            .any(|name| line.contains(name));
+        let plain = RecordLine::parse(line)?;
+        if !has_rest {
+            return Ok(plain.into());
         }
+        let Rest {
+            key,
+            ends_key,
+            ttl_ms,
+            receipt,
+            ack_timeout_ms,
+        } = serde_json::from_str(&line[RECORD.len()..])?;
+        Ok(Self {
+            line: plain,
+            key,
+            ends_key,
+            ttl_ms,
+            receipt,
+            ack_timeout_ms,
+        })
     }
+}
+
+/// The fields that a [`RecordLine`] lacks.
+#[derive(Deserialize)]
+struct Rest {
+    key: Option<String>,
+    #[serde(default)]
+    ends_key: bool,
+    ttl_ms: Option<u64>,
+    receipt: Option<String>,
+    ack_timeout_ms: Option<u64>,
 }
 
 impl Deref for RecordDetails {

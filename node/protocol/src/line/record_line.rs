@@ -93,15 +93,27 @@ impl RecordView<'_> {
     /// Appends a `RECORD` line with details of its delivery.
     pub fn write_record_with(&self, how: HandedOut<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(RECORD.as_bytes());
-        self.write_json_with(how, out);
+        self.write_json_with(how, None, out);
+    }
+
+    /// Like [`Self::write_record_with`], with the receipt of the delivery and the group's acknowledgement timeout.
+    pub fn write_job(
+        &self,
+        how: HandedOut<'_>,
+        receipt: &dyn fmt::Display,
+        timeout_ms: u64,
+        out: &mut Vec<u8>,
+    ) {
+        out.extend_from_slice(RECORD.as_bytes());
+        self.write_json_with(how, Some((receipt, timeout_ms)), out);
     }
 
     /// Appends a line that has only the JSON document.
     pub fn write_json(&self, out: &mut Vec<u8>) {
-        self.write_json_with(HandedOut::default(), out);
+        self.write_json_with(HandedOut::default(), None, out);
     }
 
-    fn write_json_with(&self, how: HandedOut<'_>, out: &mut Vec<u8>) {
+    fn write_json_with(&self, how: HandedOut<'_>, job: Option<(&dyn fmt::Display, u64)>, out: &mut Vec<u8>) {
         let json = |text: &str| serde_json::Value::from(text);
         push_fmt(
             out,
@@ -142,6 +154,12 @@ impl RecordView<'_> {
         if let Some((group, deliveries)) = how.group {
             let group = json(group);
             push_fmt(out, format_args!(r#""group":{group},"delivery":{deliveries},"#));
+        }
+        if let Some((receipt, timeout_ms)) = job {
+            push_fmt(
+                out,
+                format_args!(r#""receipt":"{receipt}","ack_timeout_ms":{timeout_ms},"#),
+            );
         }
         if how.late {
             out.extend_from_slice(br#""late":true,"#);

@@ -3,7 +3,7 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
-//!        · [stream_message] · [stream_op]
+//!        · [stream_message] · [stream_op] · [work_op]
 //! ```
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +12,7 @@ use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
     stream_op::{StreamMessage, StreamOp},
     topic_op::TopicOp,
+    work_op::WorkOp,
 };
 
 /// Maximum length of a record's key, in bytes.
@@ -28,6 +29,7 @@ const RELEASES: u64 = 1 << 7;
 const TOPIC_OP: u64 = 1 << 8;
 const STREAM_MESSAGE: u64 = 1 << 9;
 const STREAM_OP: u64 = 1 << 10;
+const WORK_OP: u64 = 1 << 11;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub struct Extras {
     pub stream_message: Option<StreamMessage>,
     /// If set, the record is no message but a change to the stream of its topic.
     pub stream_op: Option<Box<StreamOp>>,
+    /// If set, the record is no message but a change to a group of its topic. It needs log format 3.
+    pub work_op: Option<Box<WorkOp>>,
 }
 
 impl Origin {
@@ -97,6 +101,7 @@ impl Extras {
         topic_op: None,
         stream_message: None,
         stream_op: None,
+        work_op: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -109,9 +114,9 @@ impl Extras {
         self.key.is_some() || self.ttl_ms.is_some()
     }
 
-    /// Returns whether the record changes a topic or a stream.
+    /// Returns whether the record changes a topic, a stream or a group.
     pub fn is_change(&self) -> bool {
-        self.topic_op.is_some() || self.stream_op.is_some()
+        self.topic_op.is_some() || self.stream_op.is_some() || self.work_op.is_some()
     }
 
     /// Returns the approximate size in bytes.
@@ -139,6 +144,7 @@ impl Extras {
             (TOPIC_OP, self.topic_op.is_some()),
             (STREAM_MESSAGE, self.stream_message.is_some()),
             (STREAM_OP, self.stream_op.is_some()),
+            (WORK_OP, self.work_op.is_some()),
         ];
         let mut out = BytesMut::with_capacity(64);
         put_varint(
@@ -167,13 +173,16 @@ impl Extras {
         if let Some(op) = &self.stream_op {
             op.put(&mut out);
         }
+        if let Some(op) = &self.work_op {
+            op.put(&mut out);
+        }
         out.freeze()
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= STREAM_OP << 1 || (has(DELAY) && has(AT)) {
+        if flags >= WORK_OP << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -196,6 +205,9 @@ impl Extras {
                 .transpose()?,
             stream_op: has(STREAM_OP)
                 .then(|| StreamOp::read(reader).map(Box::new))
+                .transpose()?,
+            work_op: has(WORK_OP)
+                .then(|| WorkOp::read(reader).map(Box::new))
                 .transpose()?,
         })
     }

@@ -200,6 +200,9 @@ pub enum PublishOutcome {
     NeedsFormat2,
     /// A stream refused the message or the change. Nothing was stored.
     Stream(StreamRefusal),
+    /// The record needs log format 3, and the log has an older one. Nothing was stored.
+    NeedsFormat3,
+    Work(crate::work_op::WorkOutcome),
 }
 
 /// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are

@@ -187,6 +187,11 @@ pub(super) fn put_outcome(out: &mut BytesMut, outcome: PublishOutcome) {
         PublishOutcome::BatchRefused => out.put_u8(21),
         PublishOutcome::NeedsFormat2 => out.put_u8(22),
         PublishOutcome::Stream(refusal) => out.put_slice(&[23, refusal as u8]),
+        PublishOutcome::NeedsFormat3 => out.put_u8(25),
+        PublishOutcome::Work(outcome) => {
+            out.put_u8(26);
+            outcome.put(out);
+        }
         PublishOutcome::Sweeping { removed, log_index } => {
             out.put_u8(24);
             put_varint(out, removed);
@@ -236,6 +241,8 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
             removed: reader.varint("removed")?,
             log_index: reader.varint("sweep entry")?,
         },
+        25 => PublishOutcome::NeedsFormat3,
+        26 => PublishOutcome::Work(crate::work_op::WorkOutcome::read(reader)?),
         other => return Err(DecodeError::unknown("outcome", other)),
     })
 }

@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup, StreamDefinition,
-    StreamMessage, StreamOp, StreamRefusal,
+    StreamMessage, StreamOp, StreamRefusal, WorkRules,
 };
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
@@ -63,22 +63,59 @@ impl ConsumerDefinition {
         put_option(out, self.max_deliveries);
         put_varint(out, self.max_pending);
         put_option(out, self.inactive_ms);
-        out.put_u8(u8::from(self.is_push));
+        let WorkRules {
+            by_key,
+            has_dead_letters,
+            holds,
+            backoff_ms,
+        } = &self.rules;
+        let flags = [
+            self.is_push,
+            *by_key,
+            *has_dead_letters,
+            *holds,
+            !backoff_ms.is_empty(),
+        ];
+        out.put_u8(
+            flags
+                .iter()
+                .rev()
+                .fold(0, |byte, flag| byte << 1 | u8::from(*flag)),
+        );
+        if !backoff_ms.is_empty() {
+            put_varint(out, backoff_ms.len() as u64);
+            put_varints(out, backoff_ms);
+        }
         put_bytes(out, self.config.as_bytes());
     }
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let policies = [AckPolicy::None, AckPolicy::All, AckPolicy::Explicit];
-        Ok(Self {
+        let mut definition = Self {
             filters: reader.list("consumer filters", read_pattern)?,
             ack_policy: read_variant(reader, "ack policy", &policies)?,
             ack_timeouts_ms: reader.list("ack timeouts", |reader| reader.varint("ack timeout"))?,
             max_deliveries: reader.option("max deliveries")?,
             max_pending: reader.varint("max pending")?,
             inactive_ms: reader.option("inactive time")?,
-            is_push: reader.flag("push")?,
-            config: reader.string("consumer configuration")?,
-        })
+            ..Self::default()
+        };
+        let flags = reader.u8("consumer flags")?;
+        if flags >= 1 << 5 {
+            return Err(DecodeError::unknown("consumer flags", flags));
+        }
+        let (has, rules) = (|bit: u8| flags >> bit & 1 == 1, &mut definition.rules);
+        [
+            definition.is_push,
+            rules.by_key,
+            rules.has_dead_letters,
+            rules.holds,
+        ] = [0, 1, 2, 3].map(has);
+        if has(4) {
+            rules.backoff_ms = reader.list("backoff", |reader| reader.varint("backoff"))?;
+        }
+        definition.config = reader.string("consumer configuration")?;
+        Ok(definition)
     }
 }
 

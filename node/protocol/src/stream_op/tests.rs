@@ -49,6 +49,12 @@ fn ops() -> Vec<StreamOp> {
                 max_pending: 4,
                 inactive_ms: Some(5),
                 is_push: true,
+                rules: WorkRules {
+                    by_key: true,
+                    holds: true,
+                    backoff_ms: vec![0, 900],
+                    ..WorkRules::default()
+                },
                 config: "{}".to_owned(),
             },
             start: ConsumerStart {

@@ -7,7 +7,7 @@
 
 use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply};
 
-use super::{super::responder::Step, Reader, commands::error_line, message::Message};
+use super::{super::responder::Step, Reader, commands::error_line, message::Message, work::Finish};
 
 /// A message, or the answer line that refuses it.
 pub(super) type Part = Result<Message, Vec<u8>>;
@@ -16,6 +16,8 @@ pub(super) type Part = Result<Message, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct OpenBatch {
     count: usize,
+    /// The acknowledgement that the batch finishes, or the answer line that refuses it.
+    finish: Option<Result<Finish, Vec<u8>>>,
     parts: Vec<Part>,
     /// At most [`MAX_BATCH_BYTES`]. A part that does not fit is refused.
     content_bytes: usize,
@@ -47,11 +49,16 @@ impl OpenBatch {
 }
 
 impl Reader {
-    pub(super) async fn open_batch(&mut self, count: usize) -> Option<()> {
+    pub(super) async fn open_batch(
+        &mut self,
+        count: usize,
+        finish: Option<Result<Finish, Vec<u8>>>,
+    ) -> Option<()> {
         self.step(Step::line(Reply::Batch { count: count as u64 }))
             .await?;
         self.batch = Some(OpenBatch {
             count,
+            finish,
             ..OpenBatch::default()
         });
         Some(())
@@ -69,7 +76,7 @@ impl Reader {
                 }
             }
             (None, Ok(message)) => {
-                self.publish_message(message, false);
+                self.publish_message(message, false, None);
                 self.submit_if_full().await
             }
             (None, Err(answer)) => self.step(Step::Line(answer)).await,
@@ -83,9 +90,18 @@ impl Reader {
         };
         // A client that does not read its answers must not keep the permit.
         self.large_input = None;
-        if batch.is_complete() && batch.parts.iter().all(Result::is_ok) {
-            for (at, message) in batch.parts.into_iter().flatten().enumerate() {
-                self.publish_message(message, at + 1 < batch.count);
+        let is_valid = batch.is_complete() && batch.parts.iter().all(Result::is_ok);
+        let finish = match batch.finish.transpose() {
+            Ok(finish) => finish,
+            Err(refusal) => return self.step(Step::Line(refusal.repeat(batch.parts.len()))).await,
+        };
+        if is_valid {
+            if let Some(Finish { key, receipt, .. }) = &finish {
+                self.publish(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
+            }
+            for (number, message) in (1..).zip(batch.parts.into_iter().flatten()) {
+                let default_id = finish.as_ref().map(|finish| format!("{}.{number}", finish.text));
+                self.publish_message(message, number < batch.count, default_id);
             }
             return self.submit().await;
         }

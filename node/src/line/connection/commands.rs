@@ -5,8 +5,7 @@ use bytes::Bytes;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, Line, LineError, LineSplitter, PublishCommand, Reply, TopicCommand,
-        looks_like_http,
+        Command, CommandError, Line, LineError, LineSplitter, PublishCommand, TopicCommand, looks_like_http,
     },
 };
 
@@ -50,12 +49,10 @@ impl Reader {
             _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => return self.give_up(error).await,
             Err(CommandError::Line(error)) => return more(self.refuse(error).await),
+            Ok(Command::Work(work)) => return more(Box::pin(self.work(work)).await),
             Ok(command) => command,
         };
-        if let Err(text) = self.rights.check(&command) {
-            return more(self.step(Step::line(Reply::Refused { text: &text })).await);
-        }
-        if let Err(refusal) = self.check_change(&command).await {
+        if let Err(refusal) = self.check_command(&command).await {
             return more(self.step(Step::Line(refusal)).await);
         }
         match command {
@@ -73,7 +70,7 @@ impl Reader {
                 });
                 more(self.submit_if_full().await)
             }
-            Command::Batch { count } => more(self.open_batch(count).await),
+            Command::Batch { count } => more(self.open_batch(count, None).await),
             Command::Topic(change) => self.change_topic(change).await,
             Command::Ack {
                 topic,

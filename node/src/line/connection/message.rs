@@ -44,18 +44,23 @@ impl Message {
 }
 
 impl Reader {
-    /// Adds a message to the next submission. `with_next` ties it to the following message.
-    pub(super) fn publish_message(&mut self, message: Message, with_next: bool) {
+    /// Adds a message to the next submission. `with_next` ties it to the following message. `default_id`
+    /// replaces a generated id.
+    pub(super) fn publish_message(&mut self, message: Message, with_next: bool, default_id: Option<String>) {
         let extras = Extras {
             with_next,
             ..message.options.into()
         };
-        self.publish(&message.topic, |stamper, moment, topic| Record {
-            headers: message.headers,
-            expect: message.expect,
-            binary_safe: true,
-            extras: extras.boxed(),
-            ..stamper.record(moment, topic, message.id.as_deref(), message.body)
+        self.publish(&message.topic, |stamper, moment, topic| {
+            let stamped = stamper.record(moment, topic, message.id.as_deref(), message.body);
+            Record {
+                id: default_id.filter(|_| message.id.is_none()).unwrap_or(stamped.id),
+                headers: message.headers,
+                expect: message.expect,
+                binary_safe: true,
+                extras: extras.boxed(),
+                ..stamped
+            }
         });
     }
 }

@@ -39,8 +39,11 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the answer that refuses a command other than `PUBLISH`, if it changes subjects that it must not.
-    pub(super) async fn check_change(&mut self, command: &Command<'_>) -> Result<(), Vec<u8>> {
+    /// Returns the answer that refuses a command other than `PUBLISH`, if the client lacks a right for it.
+    pub(super) async fn check_command(&mut self, command: &Command<'_>) -> Result<(), Vec<u8>> {
+        self.rights
+            .check(command)
+            .map_err(|text| line(Reply::Refused { text: &text }))?;
         let Some(used) = SubjectUse::of_change(command) else {
             return Ok(());
         };

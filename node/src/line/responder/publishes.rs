@@ -14,11 +14,11 @@ use wiber_broker::{
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
-    line::{LineError, Reply},
+    line::{LineError, Reply, WorkRefusal, WorkReply},
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
+    work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
 };
-use wiber_state::MAX_GROUPS;
 
 use super::{
     super::named::{Named, Request},
@@ -97,8 +97,29 @@ impl Responder {
                 return self.for_each(named, |_| Reply::TimeoutWaitingCommit);
             }
         };
-        for ((request, (topic, id)), outcome) in named.requests().zip(named.iter()).zip(&outcomes) {
-            self.answer_publish(request, topic, id, *outcome, forwarded);
+        let mut records = named.requests().zip(named.iter()).zip(outcomes.iter().copied());
+        while let Some(((request, (topic, id)), outcome)) = records.next() {
+            match request {
+                Some(Request::Work(op)) => self.answer_work(topic, op, outcome),
+                Some(Request::Finish(group, count)) => {
+                    for ((request, (to, id)), of_message) in records.by_ref().take(*count) {
+                        match (outcome, of_message) {
+                            (PublishOutcome::BatchRefused, PublishOutcome::Duplicate { .. }) => {
+                                WorkRefusal::AlreadyStored.write(id, &mut self.out);
+                            }
+                            (
+                                PublishOutcome::BatchRefused
+                                | PublishOutcome::Work(WorkOutcome::Done(_) | WorkOutcome::Repeated),
+                                _,
+                            ) => {
+                                self.answer_publish(request, to, id, of_message, forwarded);
+                            }
+                            _ => self.refuse_change(topic, group, outcome),
+                        }
+                    }
+                }
+                _ => self.answer_publish(request, topic, id, outcome, forwarded),
+            }
         }
         // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
         if is_followed || self.clients.broker.trace().allow_local(EventKind::Deliver) {
@@ -121,6 +142,21 @@ impl Responder {
                     .next()
                     .map(|(topic, id)| format!("answered {topic} {id}"));
             });
+        }
+    }
+
+    fn answer_work(&mut self, topic: &str, op: &WorkOp, outcome: PublishOutcome) {
+        let (group, out) = (&op.group, &mut self.out);
+        let (PublishOutcome::Work(WorkOutcome::Done(timeout_ms)), Some((Receipt { offset, .. }, verdict))) =
+            (outcome, op.answer())
+        else {
+            return self.refuse_change(topic, group, outcome);
+        };
+        match verdict {
+            Verdict::Ack => Reply::Acked { topic, group, offset }.write(out),
+            Verdict::Nack { .. } | Verdict::Unsent => Reply::Nacked { topic, group, offset }.write(out),
+            Verdict::Extend => WorkReply::Extended(timeout_ms).write(out),
+            Verdict::Reject { .. } => WorkReply::Rejected(offset).write(out),
         }
     }
 
@@ -188,7 +224,7 @@ impl Responder {
             },
             PublishOutcome::NeedsFormat2 => {
                 reason = replica()
-                    .map(|replica| replica.format_refusal())
+                    .map(|replica| replica.format_refusal(2))
                     .unwrap_or_default();
                 Reply::Unavailable { reason: &reason }
             }
@@ -201,25 +237,32 @@ impl Responder {
                 Some(Request::Cancel(id)) => Reply::NotDelayed { id },
                 _ => Reply::NotDelayed { id },
             },
-            PublishOutcome::GroupChanged
-            | PublishOutcome::NoSuchGroup
-            | PublishOutcome::TooManyGroups
-            | PublishOutcome::OutOfGroupRange => match request {
-                Some(Request::Group(op)) => group_reply(topic, op, outcome),
-                // These outcomes occur only for changes of a group.
-                _ => Reply::TimeoutWaitingCommit,
-            },
+            PublishOutcome::GroupChanged | PublishOutcome::NoSuchGroup | PublishOutcome::OutOfGroupRange => {
+                match request {
+                    Some(Request::Group(op)) => group_reply(topic, op, outcome),
+                    // These outcomes occur only for changes of a group.
+                    _ => Reply::TimeoutWaitingCommit,
+                }
+            }
             PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
                 return LineError::NEEDS_KEY.write(&mut self.out);
             }
-            // Only the records of NATS clients have the other reasons. A sweep that is still going is stuck.
-            PublishOutcome::Stream(_) | PublishOutcome::Sweeping { .. } => Reply::TimeoutWaitingCommit,
+            // Only other kinds of records have these outcomes. A sweep that is still going is stuck.
+            PublishOutcome::Stream(_)
+            | PublishOutcome::Sweeping { .. }
+            | PublishOutcome::TooManyGroups
+            | PublishOutcome::NeedsFormat3
+            | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);
     }
 
     fn for_each<'a>(&mut self, named: &'a Named, reply: impl Fn(&'a str) -> Reply<'a>) {
-        for (_, id) in named.iter() {
+        let answered = named
+            .requests()
+            .zip(named.iter())
+            .filter(|(request, _)| !matches!(request, Some(Request::Finish(..))));
+        for (_, (_, id)) in answered {
             reply(id).write(&mut self.out);
         }
     }
@@ -234,7 +277,9 @@ fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -
         Some(Request::DeleteTopic) => Reply::TopicDeleted { topic, removed },
         Some(Request::Cancel(id)) => Reply::Cancelled { id },
         // Other requests never have this outcome.
-        None | Some(Request::Publish | Request::Group(_)) => Reply::TimeoutWaitingCommit,
+        None | Some(Request::Publish | Request::Group(_) | Request::Work(_) | Request::Finish(..)) => {
+            Reply::TimeoutWaitingCommit
+        }
     }
 }
 
@@ -244,9 +289,6 @@ fn group_reply<'a>(topic: &'a str, op: &'a GroupOp, outcome: PublishOutcome) -> 
     let last = |offsets: &[RangeInclusive<u64>]| offsets.last().map_or(0, |range| *range.end());
     match (outcome, &op.action) {
         (PublishOutcome::NoSuchGroup, _) => Reply::NoSuchGroup { topic, group },
-        (PublishOutcome::TooManyGroups, _) => Reply::TooManyGroups {
-            max: MAX_GROUPS as u64,
-        },
         (PublishOutcome::OutOfGroupRange, GroupAction::Ack { offsets }) => Reply::NotDelivered {
             offset: last(offsets),
         },

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use wiber_broker::Pending;
-use wiber_protocol::line::{Command, Consistency, ReadSelect, ReadStart, Reply, SubscribeStart};
+use wiber_protocol::line::{Command, Consistency, ReadSelect, ReadStart, Reply, SubscribeStart, WorkRequest};
+use wiber_state::Key;
 
 use crate::line::named::Named;
 
@@ -35,6 +36,12 @@ pub(in crate::line) enum Step {
     },
     Groups {
         pattern: Option<String>,
+    },
+    Work(Key, Box<WorkRequest>),
+    Delayed {
+        topic: String,
+        after: String,
+        limit: u64,
     },
     Nodes,
     Origin {
@@ -134,6 +141,11 @@ impl Step {
             Command::Groups { pattern } => Self::Groups {
                 pattern: pattern.map(owned),
             },
+            Command::Delayed { topic, after, limit } => Self::Delayed {
+                topic: owned(topic),
+                after: owned(after.unwrap_or_default()),
+                limit: *limit,
+            },
             Command::Nodes => Self::Nodes,
             Command::Origin { topic } => Self::Origin { topic: owned(topic) },
             Command::Quit => Self::Quit,
@@ -141,6 +153,7 @@ impl Step {
             | Command::Publish(_)
             | Command::Batch { .. }
             | Command::Topic(_)
+            | Command::Work(_)
             | Command::Ack { .. }
             | Command::DeleteGroup { .. }
             | Command::SeekGroup { .. } => return None,
@@ -161,6 +174,8 @@ impl Step {
             | Self::Publish(_)
             | Self::Unsub { .. }
             | Self::Nack { .. }
+            | Self::Work(..)
+            | Self::Delayed { .. }
             | Self::Nodes
             | Self::Quit => false,
         }

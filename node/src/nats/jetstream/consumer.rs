@@ -53,6 +53,7 @@ pub(super) struct Served {
     jetstream: Arc<JetStream>,
     replica: Arc<Replica>,
     key: Key,
+    name: wiber_state::Key,
     /// The id of a replicated consumer, or the id of a local consumer's stream.
     id: u64,
     is_local: bool,
@@ -141,7 +142,7 @@ impl JetStream {
             None => {}
         }
         let replica = self.broker.replica()?;
-        let id = replica.state().streams.consumer(stream, name)?.id;
+        let id = replica.state().consumers.nats(stream, name)?.id;
         Some(self.serve(&replica, (stream, name), id, None))
     }
 
@@ -187,6 +188,7 @@ impl JetStream {
                 jetstream: self.clone(),
                 replica: replica.clone(),
                 key: key.clone(),
+                name: wiber_state::Key::nats(key.0.clone(), key.1.clone()),
                 id,
                 is_local: local.is_some(),
                 inner: Mutex::new(Inner {
@@ -218,19 +220,9 @@ impl JetStream {
                 served.wake();
             }
         }
-        let pushing: Vec<Key> = {
-            let state = replica.state();
-            let all = state
-                .streams
-                .iter()
-                .flat_map(|(stream, of)| of.consumers.iter().map(move |named| (stream, named)));
-            let pushing = all.filter(|(_, (_, consumer))| consumer.definition.is_push);
-            pushing
-                .map(|(stream, (name, _))| (stream.clone(), name.clone()))
-                .collect()
-        };
-        for (stream, name) in pushing {
-            self.consumer(&stream, &name);
+        let pushing: Vec<_> = replica.state().consumers.pushing().cloned().collect();
+        for key in pushing {
+            self.consumer(&key.topic, &key.name);
         }
     }
 
@@ -318,10 +310,9 @@ impl Served {
             .filter(|_| !self.ended.is_cancelled())?;
         let consumer = match &inner.local {
             Some(local) => Some(local).filter(|_| stream.id == self.id),
-            None => stream
+            None => state
                 .consumers
-                .get(&self.key.1)
-                .map(Arc::as_ref)
+                .get(&self.name)
                 .filter(|consumer| consumer.id == self.id),
         };
         consumer.map(|consumer| look(consumer, &state))

@@ -4,7 +4,11 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 use wiber_broker::{NO_LEADER, read::fetch::FetchError, write::PublishResult};
-use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal};
+use wiber_protocol::{
+    rpc::PublishOutcome,
+    stream_op::StreamRefusal,
+    work_op::{Expiry, WorkOutcome},
+};
 use wiber_state::{MAX_STREAM_SUBJECTS, MAX_STREAMS};
 
 use super::JetStream;
@@ -39,6 +43,11 @@ impl ApiError {
         10008,
         "another client changed the stream or consumer at the same time: try again",
     );
+    pub(super) const ALREADY_STORED: Self = fixed(
+        409,
+        10003,
+        "already_stored: the stream has a message with this Nats-Msg-Id, so nothing was acknowledged",
+    );
     pub(super) const UNKNOWN_RESULT: Self = fixed(
         503,
         10008,
@@ -60,6 +69,10 @@ impl ApiError {
             10008,
             format!("JetStream system temporarily unavailable: {reason}"),
         )
+    }
+
+    pub(super) fn expired(expiry: Expiry) -> Self {
+        Self::new(409, 10003, format!("receipt_expired: {expiry}"))
     }
 
     pub(super) fn forbidden(reason: String) -> Self {
@@ -127,9 +140,16 @@ impl JetStream {
                 10077,
                 "maximum messages of the cluster exceeded: delete some, or raise limits.max_tracked_records in cluster.yaml",
             ),
-            PublishOutcome::NeedsFormat2 => ApiError::unavailable(
+            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
+            PublishOutcome::NeedsFormat2 | PublishOutcome::NeedsFormat3 => ApiError::unavailable(
                 &replica
-                    .map(|replica| replica.format_refusal())
+                    .map(|replica| {
+                        replica.format_refusal(if outcome == PublishOutcome::NeedsFormat2 {
+                            2
+                        } else {
+                            3
+                        })
+                    })
                     .unwrap_or_default(),
             ),
             PublishOutcome::Stream(refusal) => stream_refusal(refusal, || {

@@ -29,6 +29,18 @@ pub(super) fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     Some(value).filter(|value| !value.is_empty())
 }
 
+/// Returns the first value of the header `name` and the block without it, if the block has that header. Its name may have
+/// any case, because some clients change it.
+pub(super) fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
+    let is_it = |key: &[u8]| key.eq_ignore_ascii_case(name.as_bytes());
+    let (_, value) = fields(block).find(|(key, _)| is_it(key))?;
+    let lines = block.split_inclusive(|byte| *byte == b'\n');
+    let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(is_it));
+    let rest: Vec<u8> = others.flatten().copied().collect();
+    let has_others = fields(&rest).next().is_some();
+    Some((value, if has_others { rest } else { Vec::new() }))
+}
+
 /// Returns the keys and values that are UTF-8.
 fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     fields(block).filter_map(|(key, value)| str::from_utf8(key).ok().zip(str::from_utf8(value).ok()))

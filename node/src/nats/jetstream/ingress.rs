@@ -6,14 +6,20 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::{sync::mpsc, time::Instant};
 use wiber_broker::{clock::Moment, rights::Rights};
-use wiber_protocol::stream_op::{ConsumerOp, StreamOp};
-use wiber_state::Streams;
+use wiber_protocol::{
+    record::Record,
+    stream_op::{ConsumerOp, StreamOp},
+    work_op::Receipt,
+};
+use wiber_state::{Key, Streams};
 
 use super::{
     JetStream,
     api::Call,
     config::StreamConfig,
     consumer::acks::AckSubject,
+    error::ApiError,
+    headers,
     pipeline::{self, Answer, Batch, Step},
     publish::Target,
 };
@@ -22,6 +28,9 @@ use crate::nats::{op::Message, subjects::Patterns};
 /// A batch is submitted when it reaches this number of messages or bytes.
 const BATCH_MESSAGES: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
+
+/// The header that makes a message the result of a job, and acknowledges that job in the same commit.
+const FINISH_HEADER: &str = "Wiber-Ack";
 
 /// The streams by their subjects.
 #[derive(Default)]
@@ -57,6 +66,33 @@ impl JetStream {
         self.broker
             .replica()
             .is_some_and(|replica| replica.state().streams.get(name).is_some())
+    }
+
+    /// Returns the acknowledgement of a finish. `subject` is the reply subject of the delivery.
+    fn finish_record(&self, subject: &[u8], rights: &Rights) -> Result<Record, ApiError> {
+        let subject = str::from_utf8(subject)
+            .ok()
+            .and_then(|subject| subject.strip_prefix("$JS.ACK."));
+        let Some(AckSubject {
+            stream,
+            consumer,
+            receipt,
+        }) = subject
+            .and_then(AckSubject::parse)
+            .filter(AckSubject::has_valid_names)
+        else {
+            return Err(ApiError::new(
+                400,
+                10003,
+                "the header Wiber-Ack must be the reply subject of a delivery",
+            ));
+        };
+        self.check_consumer(rights, stream, consumer)
+            .map_err(ApiError::forbidden)?;
+        Ok(self
+            .broker
+            .stamper()
+            .finish(&Key::nats(stream, consumer), receipt))
     }
 
     fn routes(&self) -> Arc<Routes> {
@@ -157,19 +193,32 @@ impl Ingress {
         let reply = if target.config.no_ack { "" } else { message.reply };
         let (block, body) = message.body.split_at(message.header_bytes);
         let moment = moment.get_or_insert_with(|| stamper.moment());
-        match target.record(
+        let finish = headers::take(block, FINISH_HEADER);
+        let block = finish.as_ref().map_or(block, |(_, rest)| rest);
+        let record = target.record(
             message.subject,
             block,
             self.bodies.copy(body),
             rights,
             stamper,
             moment,
-        ) {
-            Ok(record) => {
-                self.batch.bytes += record.size_bytes();
-                self.messages += wiber_broker::write::weight(&record);
-                self.batch.records.push(record);
-                self.batch.answer_last(reply, Answer::Stored(target.clone()));
+        );
+        let ack = finish
+            .as_ref()
+            .map(|(subject, _)| self.jetstream.finish_record(subject, rights));
+        match ack.transpose().and_then(|ack| Ok((ack, record?))) {
+            Ok((ack, record)) => {
+                let answer = if ack.is_some() {
+                    Answer::Finished
+                } else {
+                    Answer::Stored
+                };
+                for record in ack.into_iter().chain([record]) {
+                    self.batch.bytes += record.size_bytes();
+                    self.messages += wiber_broker::write::weight(&record);
+                    self.batch.records.push(record);
+                }
+                self.batch.answer_last(reply, answer(target.clone()));
             }
             Err(error) => {
                 let mut answer = Vec::new();
@@ -184,7 +233,7 @@ impl Ingress {
         let AckSubject {
             stream,
             consumer,
-            offset,
+            receipt: Receipt { offset, .. },
         } = subject;
         if let Err(reason) = self.jetstream.check_consumer(rights, stream, consumer) {
             return self.jetstream.answer_status(reply, &format!("403 {reason}"));

@@ -14,7 +14,7 @@ use wiber_broker::{
     Pending, Route, Write, budget::input::MemoryBudget, observe::counters::count, platform::runtime,
     write::PublishResult,
 };
-use wiber_protocol::{record::Record, rpc::PublishOutcome};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
 
 use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
 use crate::nats::op::Message;
@@ -25,6 +25,8 @@ const QUEUED_STEPS: usize = 64;
 /// What the reply to a record says.
 pub(super) enum Answer {
     Stored(Arc<Target>),
+    /// The record before this one is the acknowledgement of a finish.
+    Finished(Arc<Target>),
     Acknowledged,
 }
 
@@ -151,6 +153,26 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
     }
 }
 
+/// Returns the sequence of the message of a finish. A repeat gets the first answer.
+fn finish_result(
+    jetstream: &JetStream,
+    target: &Target,
+    of_ack: PublishOutcome,
+    of_message: PublishOutcome,
+) -> Result<u64, ApiError> {
+    match (of_ack, of_message) {
+        (_, PublishOutcome::Published { offset, .. }) => {
+            count(&jetstream.broker.counters().publishes);
+            Ok(offset)
+        }
+        (PublishOutcome::Work(WorkOutcome::Repeated), PublishOutcome::Duplicate { offset }) => Ok(offset),
+        (_, PublishOutcome::Duplicate { .. }) => Err(ApiError::ALREADY_STORED),
+        (PublishOutcome::BatchRefused, refusal) | (refusal, _) => {
+            Err(jetstream.refusal(&target.name, refusal))
+        }
+    }
+}
+
 fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
     // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
     if result == PublishResult::Unknown {
@@ -163,6 +185,13 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
         body.clear();
         let mut header_bytes = 0;
         match (answer, outcome) {
+            (Answer::Finished(target), _) => {
+                let finished = outcomes
+                    .as_ref()
+                    .map_err(Clone::clone)
+                    .and_then(|outcomes| finish_result(jetstream, target, outcomes[at - 1], outcomes[*at]));
+                target.write_answer(finished.as_ref().map(|offset| (*offset, false)), &mut body);
+            }
             (Answer::Stored(target), Ok(PublishOutcome::Published { offset, .. })) => {
                 count(&counters.publishes);
                 target.write_answer(Ok((offset, false)), &mut body);

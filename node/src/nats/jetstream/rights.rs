@@ -17,11 +17,11 @@ impl JetStream {
         };
         let local = self.consumers.local(stream, name);
         let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
-        let streams = &replica.state().streams;
-        let definition = local.or_else(|| Some(streams.consumer(stream, name)?.definition.clone()));
+        let state = replica.state();
+        let definition = local.or_else(|| Some(state.consumers.nats(stream, name)?.definition.clone()));
         let filters = definition
             .as_ref()
             .map_or(&[][..], |definition| &definition.filters);
-        rights.check_filters(stream, filters, streams)
+        rights.check_filters(stream, filters, &state.streams)
     }
 }

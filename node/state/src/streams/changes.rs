@@ -1,21 +1,18 @@
 //! Applies changes to streams and consumers.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::{
     pattern::Pattern,
     record::Record,
     rpc::PublishOutcome,
-    stream_op::{
-        Ack, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, StreamDefinition, StreamOp,
-        StreamRefusal,
-    },
+    stream_op::{ConsumerDefinition, ConsumerOp, StreamDefinition, StreamOp, StreamRefusal},
     topic_op::{TopicOp, TopicSettings},
 };
 
-use super::{Consumer, Delivery, MAX_CONSUMERS, MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream};
+use super::{MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream};
 use crate::{
-    State, Topic,
+    Consumer, Delivery, Key, Kind, State, Topic, Wanted,
     sweeps::Unfinished,
     topic::{Keys, Purge, Work},
 };
@@ -68,8 +65,8 @@ impl State {
         op: &StreamOp,
         deliveries: &mut Vec<Delivery>,
     ) -> PublishOutcome {
-        if self.lacks_format_for(record) {
-            return PublishOutcome::NeedsFormat2;
+        if let Some(refusal) = self.format_refusal(record) {
+            return refusal;
         }
         let name = &record.topic;
         let count = |state: &Self| state.topics.get(name).map_or(0, Topic::records);
@@ -175,7 +172,6 @@ impl State {
                 definition: definition.clone(),
                 last_id: String::new(),
                 last_us: None,
-                consumers: BTreeMap::new(),
             });
         (stream.revision, stream.definition) = (log_index, definition);
         self.streams.streams_revision = log_index;
@@ -209,22 +205,29 @@ impl State {
         offset: &mut u64,
         work: &mut Work,
     ) -> bool {
-        let mut from = Bound::Included(next.clone());
-        while let Some((known, topic)) = self.streams.get(stream).zip(self.topics.get(stream))
-            && let Some((name, _)) = known.consumers.range((from, Bound::Unbounded)).next()
-            && let Some((name, mut consumer)) = self.streams.take_consumer(stream, &name.clone())
-        {
-            let first = if name == *next { *offset } else { 0 };
+        for key in self.consumers_with(Key::nats(stream.clone(), next.clone()), |consumer| {
+            consumer.pending_count() > 0
+        }) {
+            let first = if key.name == *next { *offset } else { 0 };
             work.spend(Work::REMOVAL);
-            let rest = consumer.forget_deleted(topic, first, work);
-            self.streams.put_consumer(stream, name.clone(), consumer);
-            if let Some(rest) = rest {
-                (*next, *offset) = (name, rest);
+            let rest = self.edit_consumer(&key, |consumer, context| {
+                consumer.forget_deleted(context.source, first, work)
+            });
+            if let Some(rest) = rest.flatten() {
+                (*next, *offset) = (key.name, rest);
                 return false;
             }
-            from = Bound::Excluded(name);
         }
         true
+    }
+
+    /// Returns the consumers of a stream from `first` on that meet a condition.
+    fn consumers_with(&self, first: Key, condition: impl Fn(&Consumer) -> bool) -> Vec<Key> {
+        let met = self
+            .consumers
+            .of_topic(first)
+            .filter(|(_, consumer)| condition(consumer));
+        met.map(|(key, _)| key.clone()).collect()
     }
 
     fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {
@@ -236,24 +239,11 @@ impl State {
             self.topics.edit(name, 0, |topic| topic.remove(offset)),
             StreamRefusal::MessageHasNoKey,
         )?;
-        self.edit_consumers(name, |consumer, _| consumer.finish(offset));
-        Ok(())
-    }
-
-    fn edit_consumers(&mut self, stream: &Arc<str>, change: impl Fn(&mut Consumer, &Topic)) {
-        let names = self
-            .streams
-            .get(stream)
-            .into_iter()
-            .flat_map(|stream| stream.consumers.keys());
-        for name in names.cloned().collect::<Vec<_>>() {
-            if let Some(topic) = self.topics.get(stream)
-                && let Some((name, mut consumer)) = self.streams.take_consumer(stream, &name)
-            {
-                change(&mut consumer, topic);
-                self.streams.put_consumer(stream, name, consumer);
-            }
+        let waits = |consumer: &Consumer| consumer.waits_for_original(offset);
+        for key in self.consumers_with(Key::nats(name.clone(), ""), waits) {
+            self.edit_consumer(&key, |consumer, context| consumer.finish(offset, context.source));
         }
+        Ok(())
     }
 
     fn change_consumer(
@@ -264,130 +254,97 @@ impl State {
         op: &ConsumerOp,
         deliveries: &mut Vec<Delivery>,
     ) -> Changed {
-        let (stream, room) = (&record.topic, self.streams.pending_room());
-        let take = |state: &mut Self| {
-            state
-                .streams
-                .take_consumer(stream, name)
-                .ok_or(PublishOutcome::NoSuchGroup)
-        };
-        let (name, mut consumer) = match op {
-            ConsumerOp::Define {
-                definition,
-                start,
-                replaces,
-                stream_revision,
-            } => {
-                self.check_consumer(stream, name, definition, [*stream_revision, *replaces])?;
-                (
-                    name.into(),
-                    self.define_consumer(log_index, record, name, definition, *start),
-                )
-            }
-            ConsumerOp::Delete => return take(self).map(|_| self.streams.consumers_revision = log_index),
-            ConsumerOp::Deliver(request) => {
-                let (name, mut consumer) = take(self)?;
-                deliveries.push(Delivery {
-                    receiver: request.receiver,
-                    ..self
-                        .deliver(record, &mut consumer, request, room)
-                        .unwrap_or_default()
-                });
-                (name, consumer)
-            }
-            ConsumerOp::Acknowledge(acks) => {
-                let (name, mut consumer) = take(self)?;
-                self.acknowledge(stream, &mut consumer, acks);
-                if !acks.is_empty() {
-                    consumer.acknowledged_us = Some(record.corrected_us);
+        let (key, mut done) = (Key::nats(record.topic.clone(), name), Vec::new());
+        if let ConsumerOp::Define {
+            definition,
+            start,
+            replaces,
+            stream_revision,
+        } = op
+        {
+            self.check_consumer(&key, definition, [*stream_revision, *replaces])?;
+            self.streams.consumers_revision = log_index;
+            if *replaces == 0 {
+                let mut consumer =
+                    Consumer::new(log_index, record.corrected_us, definition.clone().into(), *start);
+                consumer.active_ms = self.clock_ms;
+                if self.is_format_3 {
+                    consumer.start_receipts();
                 }
-                (name, consumer)
+                self.consumers.insert(key, consumer);
+                return Ok(());
             }
-        };
-        consumer.active_ms = self.clock_ms;
-        self.streams.put_consumer(stream, name, consumer);
+        }
+        let changed = self.edit_consumer(&key, |consumer, context| {
+            consumer.active_ms = context.now_ms;
+            match op {
+                ConsumerOp::Define { definition, .. } => {
+                    consumer.configure(definition.clone().into(), context);
+                }
+                ConsumerOp::Delete => {}
+                ConsumerOp::Deliver(request) => {
+                    let mut delivery = Delivery::default();
+                    if consumer.revision == request.revision {
+                        delivery =
+                            consumer.serve(Wanted::records(request.count, request.skip_to), record, context);
+                    }
+                    deliveries.push(Delivery {
+                        receiver: request.receiver,
+                        ..delivery
+                    });
+                }
+                ConsumerOp::Acknowledge(acks) => {
+                    let finished = acks
+                        .iter()
+                        .filter(|(offset, ack)| consumer.acknowledge(*offset, *ack, context));
+                    done.extend(finished.map(|(offset, _)| *offset));
+                    if !acks.is_empty() {
+                        consumer.acknowledged_us = Some(record.corrected_us);
+                    }
+                }
+            }
+        });
+        changed.ok_or(PublishOutcome::NoSuchGroup)?;
+        for offset in done {
+            self.consumed(&key, offset);
+        }
+        if *op == ConsumerOp::Delete {
+            self.consumers.remove(&key);
+            self.streams.consumers_revision = log_index;
+        }
         Ok(())
     }
 
     /// `revisions` are the expected ones of the stream and of the consumer.
-    fn check_consumer(
-        &self,
-        stream: &str,
-        name: &str,
-        definition: &ConsumerDefinition,
-        revisions: [u64; 2],
-    ) -> Changed {
-        let stream = self.streams.get(stream).ok_or(PublishOutcome::NoSuchTopic)?;
-        let revision = stream.consumers.get(name).map_or(0, |consumer| consumer.revision);
+    fn check_consumer(&self, key: &Key, definition: &ConsumerDefinition, revisions: [u64; 2]) -> Changed {
+        let stream = self.streams.get(&key.topic).ok_or(PublishOutcome::NoSuchTopic)?;
+        let revision = self.consumers.get(key).map_or(0, |consumer| consumer.revision);
         require([stream.revision, revision] == revisions, StreamRefusal::Outdated)?;
-        let has_room = self.streams.consumer_count < MAX_CONSUMERS
+        let has_room = self.consumers.len() < self.max_consumers()
             && stream
                 .definition
                 .max_consumers
-                .is_none_or(|max| (stream.consumers.len() as u64) < max);
+                .is_none_or(|max| (self.consumers.count_in(&key.topic) as u64) < max);
         require(has_room || revision > 0, StreamRefusal::TooManyConsumers)?;
         let by_prefix = ByPrefix::of(&definition.filters);
-        let shares_subjects = |(other, consumer): (&Arc<str>, &Arc<Consumer>)| {
+        let shares_subjects = |(other, consumer): (&Key, &Consumer)| {
             let (own, theirs) = (&definition.filters, &consumer.definition.filters);
-            **other != *name && (own.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs))
+            other != key && (own.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs))
         };
-        let is_shared = stream.definition.is_work_queue && stream.consumers.iter().any(shares_subjects);
-        require(!is_shared, StreamRefusal::FiltersOverlap)
+        let mut others = self.consumers.of_topic(Key::nats(key.topic.clone(), ""));
+        require(
+            !(stream.definition.is_work_queue && others.any(shares_subjects)),
+            StreamRefusal::FiltersOverlap,
+        )
     }
 
-    /// Returns the new or changed consumer, which the caller must put back.
-    fn define_consumer(
-        &mut self,
-        log_index: u64,
-        record: &Record,
-        name: &str,
-        definition: &ConsumerDefinition,
-        start: ConsumerStart,
-    ) -> Consumer {
-        self.streams.consumers_revision = log_index;
-        let definition = Arc::new(definition.clone());
-        let Some((_, mut consumer)) = self.streams.take_consumer(&record.topic, name) else {
-            return Consumer::new(log_index, record.corrected_us, definition, start);
-        };
-        consumer.redefine(log_index, definition);
-        consumer
-    }
-
-    /// Returns `None` if the request is for another revision of the consumer.
-    fn deliver(
-        &self,
-        record: &Record,
-        consumer: &mut Consumer,
-        request: &DeliveryRequest,
-        room: u64,
-    ) -> Option<Delivery> {
-        let topic = self
-            .topics
-            .get(&record.topic)
-            .filter(|_| consumer.revision == request.revision)?;
-        let plan = consumer.plan(
-            (&record.topic, topic),
-            self.clock_ms,
-            request.count,
-            request.skip_to,
-            room,
-        );
-        consumer.turns.note(&record.node, !plan.offsets.is_empty());
-        if !plan.offsets.is_empty() {
-            consumer.delivered_us = Some(record.corrected_us);
-        }
-        Some(consumer.deliver(&plan, self.clock_ms))
-    }
-
-    fn acknowledge(&mut self, stream: &Arc<str>, consumer: &mut Consumer, acks: &[(u64, Ack)]) {
-        let is_work_queue = self.streams.is_work_queue(stream);
-        for &(offset, ack) in acks {
-            if consumer.acknowledge(offset, ack, self.clock_ms)
-                && is_work_queue
-                && self.deletable(stream).is_ok()
-            {
-                self.topics.edit(stream, 0, |topic| topic.remove(offset));
-            }
+    /// Deletes a message of a work queue that its NATS consumer is done with.
+    pub(crate) fn consumed(&mut self, key: &Key, offset: u64) {
+        if key.kind == Kind::Nats
+            && self.streams.is_work_queue(&key.topic)
+            && self.deletable(&key.topic).is_ok()
+        {
+            self.topics.edit(&key.topic, 0, |topic| topic.remove(offset));
         }
     }
 }

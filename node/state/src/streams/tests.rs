@@ -13,8 +13,8 @@ use wiber_protocol::{
     upkeep::{ClusterLimits, Upkeep},
 };
 
-use super::{turns::Turns, *};
-use crate::{Applied, Change, State};
+use super::*;
+use crate::{Applied, Change, Consumer, Delivery, Key, Plan, State, Wanted, consumers::Turns};
 
 /// A state with the stream `S`, whose ids are duplicates for a second.
 struct Case {
@@ -114,7 +114,7 @@ impl Case {
     }
 
     fn consumer(&self) -> &Consumer {
-        self.state.streams.consumer("S", "c").unwrap()
+        self.state.consumers.nats("S", "c").unwrap()
     }
 
     fn define(&mut self, definition: ConsumerDefinition, newest_below: u64) {
@@ -126,8 +126,8 @@ impl Case {
             },
             replaces: self
                 .state
-                .streams
-                .consumer("S", "c")
+                .consumers
+                .nats("S", "c")
                 .map_or(0, |consumer| consumer.revision),
             stream_revision: self.state.streams.get("S").unwrap().revision,
         };
@@ -151,8 +151,11 @@ impl Case {
 
     /// Searches like a node does, and returns the offset and the attempt of each delivered message.
     fn deliver(&mut self) -> Vec<(u64, u64)> {
-        let topic = ("S", self.state.topics.get("S").unwrap());
-        let plan = |skip_to| self.consumer().plan(topic, self.clock_ms, 10, skip_to, u64::MAX);
+        let key = Key::nats("S", "c");
+        let plan = |skip_to| {
+            self.state
+                .plan(&key, self.consumer(), self.clock_ms, Wanted::records(10, skip_to))
+        };
         let is_searching = |plan: &Plan| plan.is_unfinished && plan.offsets.is_empty();
         let plans = std::iter::successors(Some(plan(0)), |last| {
             is_searching(last).then(|| plan(last.skip_to))
@@ -409,13 +412,8 @@ fn a_purge_frees_the_window_and_an_unused_consumer_is_deleted() {
     assert_eq!((case.deliver(), case.state.due_ms()), (vec![(3, 1)], Some(1_050)));
     case.clock_ms = 1_050;
     case.apply(Vec::new());
-    assert_eq!(
-        (
-            case.state.streams.consumer("S", "c"),
-            case.state.streams.pending_room()
-        ),
-        (None, MAX_PENDING)
-    );
+    assert!(case.state.consumers.is_empty());
+    assert_eq!(case.state.consumers.encoded_bytes(), 0);
 }
 
 #[test]

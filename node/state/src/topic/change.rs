@@ -287,6 +287,14 @@ impl Topic {
         self.repeat(STEPS_AT_ONCE, Self::enforce_next);
     }
 
+    /// Removes the settings, and catches up with the cluster's retention, which has reached the entry `expired`.
+    pub(crate) fn follow_retention(&mut self, expired: Option<u64>) {
+        self.set_settings(None);
+        if let Some(last_index) = expired {
+            self.expire_up_to(last_index);
+        }
+    }
+
     pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
         self.has_settings = settings.is_some();
         let own = settings

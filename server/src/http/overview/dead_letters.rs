@@ -6,7 +6,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use tokio::time::timeout;
 use wiber_client::{Consistency, GroupLine, Publish, PublishOptions, Read, ReadFrom, RecordLine};
-use wiber_protocol::group_report::{DeadLetter, GroupReport, nats_consumer};
+use wiber_protocol::group_report::{DeadLetter, GroupReport};
 
 use super::Reports;
 use crate::{
@@ -24,18 +24,20 @@ const REUSE: Duration = Duration::from_secs(10);
 /// After this time, a report goes out without the dead letters.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The headers that a node adds to a dead letter.
-const ADDED_HEADERS: [&str; 5] = [
+const ADDED_HEADERS: [&str; 7] = [
     "dead-topic",
     "dead-group",
     "dead-offset",
     "dead-deliveries",
     "dead-reason",
+    "dead-id",
+    "dead-error",
 ];
 
 /// Returns the newest dead letters of a group, or `None` if they cannot be read.
 pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec<DeadLetter>> {
     let summary = &group.summary;
-    if summary.dead_letters == 0 || nats_consumer(&summary.group).is_some() {
+    if summary.dead_letters == 0 || group.dead_topic.is_empty() {
         return Some(Vec::new());
     }
     let key = format!("{} {} {}", summary.topic, summary.group, summary.dead_letters);
@@ -75,13 +77,13 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
 /// Returns `None` for a record that is not a dead letter of `group`. Anybody may publish to a dead-letter topic, so no
 /// free text is passed on.
 fn describe(record: &RecordLine, group: &GroupLine) -> Option<DeadLetter> {
-    let [topic, name, offset, deliveries, reason] = ADDED_HEADERS.map(|key| record.headers.get(key));
+    let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {
         return None;
     }
     let reason = reason
         .map(String::as_str)
-        .filter(|reason| ["ack_timeout", "nack", "member_left"].contains(reason));
+        .filter(|reason| ["ack_timeout", "nack", "reject", "member_left"].contains(reason));
     Some(DeadLetter {
         offset: offset?.parse().ok()?,
         dead_offset: record.offset,

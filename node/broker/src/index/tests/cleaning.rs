@@ -198,6 +198,9 @@ impl Case {
         };
         assert_eq!(content(state), content(model));
         assert_eq!(state.streams, model.streams);
+        let [found, expected] = [&state.consumers, &model.consumers]
+            .map(|all| all.starting_at(std::ops::Bound::Unbounded).collect::<Vec<_>>());
+        assert_eq!(found, expected);
         assert_eq!((state.usage(), state.due_ms()), (model.usage(), model.due_ms()));
         let reader = self.reader();
         let mut live: Vec<Copied> = state

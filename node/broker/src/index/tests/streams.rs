@@ -33,8 +33,8 @@ pub(super) fn random_extras(rng: &mut StdRng, state: &State, name: &str) -> Extr
 fn random_op(rng: &mut StdRng, state: &State, name: &str) -> StreamOp {
     let stream_revision = state.streams.get(name).map_or(0, |stream| stream.revision);
     let revision = state
-        .streams
-        .consumer(name, "c")
+        .consumers
+        .nats(name, "c")
         .map_or(0, |consumer| consumer.revision);
     let offset = state
         .topics

@@ -43,10 +43,7 @@ fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit:
 
 /// Returns the consumer groups and the NATS consumers, sorted from the largest lag down.
 pub(super) fn groups_by_lag(replica: &Replica, state: &State) -> Vec<GroupStatus> {
-    let mut lines = state.group_lines(|_| true);
-    lines.extend(replica.consumer_lines(|_| true));
-    // The sort is stable, so groups with the same lag remain sorted by name.
-    lines.sort_by_key(|line| Reverse(line.lag));
+    let lines = replica.lines_by_lag(state);
     let groups = lines.into_iter().map(|line| GroupStatus {
         topic: line.topic,
         group: line.group,

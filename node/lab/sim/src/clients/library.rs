@@ -12,6 +12,7 @@ mod publisher;
 mod reader;
 mod request;
 mod subscriber;
+mod workers;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -73,7 +74,8 @@ impl Clients {
 
     /// Returns whether this simulation has servers that reply to requests.
     fn has_servers(&self) -> bool {
-        self.cluster.world.settings().nats.is_none() && self.dice("servers", 0).permille(400)
+        let settings = self.cluster.world.settings();
+        settings.nats.is_none() && settings.workers_after.is_none() && self.dice("servers", 0).permille(400)
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {

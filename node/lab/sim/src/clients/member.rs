@@ -1,4 +1,4 @@
-//! Simulated members of consumer groups. They join a group at the leader, acknowledge most records, nack some, ignore
+//! Simulated members of consumer groups. They join a group, acknowledge most records, nack some, ignore
 //! some, and sometimes disconnect.
 
 use std::{collections::VecDeque, time::Duration};

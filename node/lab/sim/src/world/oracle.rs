@@ -120,6 +120,8 @@ struct Inner {
     unlocated: Vec<(String, String)>,
     histories: Histories,
     book: Book,
+    /// See `groups/engine.rs`.
+    reference: wiber_state::State,
     requests: Requests,
     streams: nats::Streams,
     window: Window,

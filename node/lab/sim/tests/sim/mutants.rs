@@ -12,7 +12,13 @@ fn is_detected(broken: Broken) {
     is_detected_by(run, broken);
 }
 
-fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken) {
+/// Checks that the oracle whose failure has these words detects the mutant.
+fn is_detected_as(broken: Broken, words: &str) {
+    let failure = is_detected_by(run, broken);
+    assert!(failure.contains(words), "{failure}");
+}
+
+fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken) -> String {
     catch_panics();
     let noticed = (0..SEEDS).find_map(|seed| {
         let outcome = run(Plan {
@@ -24,6 +30,7 @@ fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken) {
     });
     let (seed, failure) = noticed.unwrap_or_else(|| panic!("{SEEDS} seeds pass with {broken:?}"));
     println!("{broken:?} is detected at seed {seed}: {failure}");
+    failure
 }
 
 #[test]
@@ -134,4 +141,34 @@ fn a_batch_that_is_stored_in_part_is_detected() {
 #[test]
 fn restored_nodes_that_are_not_compared_are_detected() {
     is_detected_by(|plan| restored(plan).0, Broken::HistoriesNotCompared);
+}
+
+#[test]
+fn two_pending_records_of_a_key_are_detected() {
+    is_detected_as(Broken::KeyNotLocked, "are pending");
+}
+
+#[test]
+fn a_record_that_overtakes_its_key_is_detected() {
+    is_detected_as(Broken::KeyOvertaken, "overtakes");
+}
+
+#[test]
+fn locks_missing_in_a_checkpoint_are_detected() {
+    is_detected_as(Broken::LocksNotInCheckpoint, "other consumers");
+}
+
+#[test]
+fn a_finish_that_is_stored_twice_is_detected() {
+    is_detected_as(Broken::FinishNotFenced, "expired receipt");
+}
+
+#[test]
+fn a_record_that_is_lost_with_its_worker_is_detected() {
+    is_detected_as(Broken::LeaveLosesRecords, "neither done nor pending");
+}
+
+#[test]
+fn a_timeout_in_the_buffer_of_a_busy_worker_is_detected() {
+    is_detected_as(Broken::BufferCostsAttempts, "has timed out");
 }

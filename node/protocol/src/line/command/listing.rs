@@ -1,16 +1,17 @@
-//! The `TOPICS` and `GROUPS` commands, which list topics and consumer groups by name.
+//! The `TOPICS`, `GROUPS` and `DELAYED` commands, which list by name.
 
 use super::{
-    Command, LineError, USAGE_GROUPS, USAGE_TOPICS,
+    Command, LineError, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS,
     words::{
-        check_pattern, check_topic, next_word, no_words, once, push_option, push_words, take_number,
-        take_topic,
+        check, check_id, check_pattern, check_topic, next_word, no_words, once, push_option, push_words,
+        take_id, take_number, take_topic,
     },
 };
 use crate::line::MAX_LISTED;
 
 /// A limit of 0 is refused, because it would return an empty page, which clients take for the end of the list.
 const NO_TOPICS: LineError = LineError::Usage("--limit is a number of topics from 1 up");
+const NO_MESSAGES: LineError = LineError::Usage("--limit is a number of messages from 1 up");
 const OPTION_AS_PATTERN: LineError = LineError::Usage("a pattern must not begin with --");
 
 pub(super) fn parse_topics(rest: &str) -> Result<Command<'_>, LineError> {
@@ -85,5 +86,37 @@ pub(super) fn write_groups(pattern: Option<&str>, out: &mut Vec<u8>) -> Result<(
         check_pattern(pattern)?;
         push_words(out, &["", pattern]);
     }
+    Ok(())
+}
+
+pub(super) fn parse_delayed(rest: &str) -> Result<Command<'_>, LineError> {
+    let (topic, mut rest) = take_topic(rest, USAGE_DELAYED)?;
+    let (mut after, mut limit) = (None, None);
+    loop {
+        rest = match next_word(rest) {
+            ("", _) => break,
+            ("--after", behind) => take_id(behind, &mut after, USAGE_DELAYED)?,
+            ("--limit", behind) => take_number(behind, &mut limit, USAGE_DELAYED)?,
+            _ => return Err(USAGE_DELAYED),
+        };
+    }
+    check(limit != Some(0), NO_MESSAGES)?;
+    let limit = limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
+    Ok(Command::Delayed { topic, after, limit })
+}
+
+pub(super) fn write_delayed(
+    topic: &str,
+    after: Option<&str>,
+    limit: u64,
+    out: &mut Vec<u8>,
+) -> Result<(), LineError> {
+    check_topic(topic).and(after.map_or(Ok(()), check_id))?;
+    check(limit > 0, NO_MESSAGES)?;
+    push_words(out, &["DELAYED", topic]);
+    if let Some(after) = after {
+        push_option(out, "after", after);
+    }
+    push_option(out, "limit", limit);
     Ok(())
 }

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     line::{MAX_IN_FLIGHT, MAX_ORDER_MS},
     pattern::Pattern,
+    work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
 };
 
 const ONE_TOPIC: LineError = LineError::Usage(
@@ -30,10 +31,6 @@ const BAD_IN_FLIGHT: LineError = LineError::Usage("--max-in-flight is 1 to 1024 
 const BAD_ACK_TIMEOUT: LineError = LineError::Usage("--ack-timeout is 100 to 86400000 milliseconds");
 const BAD_DELIVERIES: LineError = LineError::Usage("--max-deliveries is 1 to 1000000");
 
-/// The allowed acknowledgement timeouts in milliseconds.
-const ACK_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 100..=86_400_000;
-const MAX_DELIVERIES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
-
 /// The first record that a subscription delivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SubscribeStart {
@@ -48,6 +45,18 @@ pub enum SubscribeStart {
     Since(i64),
     /// In each topic, the first record whose Lamport time is greater than this value.
     After(u64),
+}
+
+impl SubscribeStart {
+    pub(super) fn write(self, out: &mut Vec<u8>) {
+        match self {
+            Self::New => {}
+            Self::Beginning => push_words(out, &["", "--start"]),
+            Self::From(offset) => push_option(out, "from", offset),
+            Self::Since(us) => push_time(out, "since", us),
+            Self::After(lamport) => push_option(out, "after", lamport),
+        }
+    }
 }
 
 /// A subscriber's settings for its consumer group. If `ack_timeout` or `max_deliveries` is `None`, an existing group
@@ -222,13 +231,7 @@ impl<'a> SubscribeCommand<'a> {
         if self.table {
             push_words(out, &["", "--table"]);
         }
-        match self.start {
-            SubscribeStart::New => {}
-            SubscribeStart::Beginning => push_words(out, &["", "--start"]),
-            SubscribeStart::From(offset) => push_option(out, "from", offset),
-            SubscribeStart::Since(us) => push_time(out, "since", us),
-            SubscribeStart::After(lamport) => push_option(out, "after", lamport),
-        }
+        self.start.write(out);
         if self.kept {
             push_words(out, &["", "--kept"]);
         }

@@ -8,7 +8,7 @@ use wiber_broker::{
     rights::{SubjectUse, TopicRight},
 };
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerOp, ConsumerStart, StreamOp};
-use wiber_state::{Consumer, Selector};
+use wiber_state::{Consumer, Key, Selector};
 
 use super::{Answered, Api, page, page_size};
 use crate::nats::jetstream::{
@@ -83,11 +83,10 @@ impl Api<'_> {
             return local.with_state(look).ok_or(ApiError::NO_CONSUMER);
         }
         let state = self.replica.state();
-        let stream = state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
-        stream
+        state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
+        state
             .consumers
-            .get(name)
-            .map(AsRef::as_ref)
+            .nats(stream, name)
             .map(look)
             .ok_or(ApiError::NO_CONSUMER)
     }
@@ -133,9 +132,10 @@ impl Api<'_> {
             Some((old, _)) => {
                 require(action != Action::Create, (400, 10148), "consumer already exists")?;
                 config.check_update(old)?;
-                // A short `inactive_threshold` would delete the consumer, and another filter would skip messages.
-                let may_lose =
-                    config.inactive_time() != old.inactive_time() || config.subjects().ne(old.subjects());
+                // A short `inactive_threshold` would delete the consumer, another filter would skip messages, and other rules could reorder or drop them.
+                let may_lose = config.inactive_time() != old.inactive_time()
+                    || config.subjects().ne(old.subjects())
+                    || config.rules().ok() != old.rules().ok();
                 if may_lose && !old.durable_name.is_empty() {
                     self.require_durable(stream, old)?;
                 }
@@ -226,7 +226,8 @@ impl Api<'_> {
             ..Selector::of(stream, &definition.filters)
         };
         let config = ConsumerConfig::stored(&definition);
-        info["num_pending"] = json!(self.replica.count_wanted(selector, next).await.0);
+        let passed = self.replica.state().passed_count(&Key::nats(stream, name));
+        info["num_pending"] = json!(passed + self.replica.count_wanted(selector, next).await.0);
         info["num_waiting"] = json!(self.jetstream.consumers.waiting_pulls(stream, name));
         if self.jetstream.hub.router.lock().has_subscriber(
             &config.deliver_subject,
@@ -265,16 +266,16 @@ impl Api<'_> {
         self.visible(stream)?;
         let ListRequest { offset } = config::parse(self.body)?;
         let mut names = self.jetstream.consumers.local_names(stream);
-        names.extend(
-            self.replica
-                .state()
-                .streams
-                .get(stream)
-                .ok_or(ApiError::NO_STREAM)?
-                .consumers
-                .keys()
-                .cloned(),
-        );
+        {
+            let state = self.replica.state();
+            state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
+            names.extend(
+                state
+                    .consumers
+                    .of_topic(Key::nats(stream, ""))
+                    .map(|(key, _)| key.name.clone()),
+            );
+        }
         names.sort_unstable();
         let mut items = Vec::new();
         for name in names.iter().skip(offset).take(page_size(is_full)) {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use wiber_broker::rights::{SubjectUse, TopicRight};
 use wiber_protocol::stream_op::StreamOp;
-use wiber_state::{MAX_CONSUMERS, MAX_STREAMS, Selector, Table, Topic};
+use wiber_state::{MAX_STREAMS, Selector, Table, Topic};
 
 use super::{Answered, Api, page, page_size};
 use crate::nats::jetstream::{
@@ -48,19 +48,21 @@ impl Api<'_> {
     pub(super) fn account_info(&self) -> Value {
         let state = self.replica.state();
         let names = state.streams.iter().filter(|(name, _)| self.rights.lists(name));
-        let streams: Vec<_> = names.filter_map(|(name, _)| state.stream(name)).collect();
+        let streams: Vec<_> = names
+            .filter_map(|(name, _)| Some((name, state.topics.get(name)?)))
+            .collect();
         json!({
             "memory": 0,
             "storage": streams.iter().map(|(_, topic)| topic.bytes()).sum::<u64>(),
             "reserved_memory": 0,
             "reserved_storage": 0,
             "streams": streams.len(),
-            "consumers": streams.iter().map(|(stream, _)| stream.consumers.len()).sum::<usize>(),
+            "consumers": streams.iter().map(|(name, _)| state.consumers.count_in(name)).sum::<usize>(),
             "limits": {
                 "max_memory": -1,
                 "max_storage": -1,
                 "max_streams": MAX_STREAMS,
-                "max_consumers": MAX_CONSUMERS,
+                "max_consumers": state.max_consumers(),
                 "max_ack_pending": -1,
                 "memory_max_stream_bytes": -1,
                 "storage_max_stream_bytes": -1,
@@ -139,7 +141,7 @@ impl Api<'_> {
             let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;
             let mut facts = facts(topic);
             facts["last_ts"] = json!(time_text(stream.last_us));
-            facts["consumer_count"] = json!(stream.consumers.len() + local_consumers);
+            facts["consumer_count"] = json!(state.consumers.count_in(name) + local_consumers);
             let created = time_text(Some(stream.created_us));
             (
                 json!({ "config": config, "created": created, "state": facts, "ts": self.now() }),

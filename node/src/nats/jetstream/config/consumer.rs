@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wiber_protocol::{
     pattern::Pattern,
-    stream_op::{AckPolicy, ConsumerDefinition},
+    stream_op::{AckPolicy, ConsumerDefinition, WorkRules},
 };
 
 use super::{
@@ -168,6 +168,7 @@ impl ConsumerConfig {
         }
         self.check_limits(stream)?;
         self.check_selection()?;
+        self.rules()?;
         Ok(self)
     }
 
@@ -318,6 +319,47 @@ impl ConsumerConfig {
         }
     }
 
+    /// Returns the settings that Wiber reads from the metadata.
+    pub(in crate::nats) fn rules(&self) -> Result<WorkRules, ApiError> {
+        let (mut rules, mut dead_letters) = (WorkRules::default(), None);
+        for (key, value) in self.metadata.iter().filter(|(key, _)| key.starts_with("wiber.")) {
+            match (key.as_str(), value.as_str()) {
+                ("wiber.order", "key" | "none") => rules.by_key = value == "key",
+                ("wiber.dead_letters", "true" | "false") => dead_letters = Some(value == "true"),
+                ("wiber.on_exhausted", "hold" | "dead_letter") => {
+                    (rules.holds, rules.has_dead_letters) = (value == "hold", true);
+                }
+                _ => {
+                    let known = "wiber.order (key, none), wiber.dead_letters (true, false) and wiber.on_exhausted (dead_letter, hold)";
+                    return Err(ApiError::new(
+                        INVALID.0,
+                        INVALID.1,
+                        format!("invalid metadata {key}: {value}; Wiber knows {known}"),
+                    ));
+                }
+            }
+        }
+        let text = "wiber.on_exhausted needs dead letters: remove wiber.dead_letters, or set it to true";
+        require(
+            !(rules.has_dead_letters && dead_letters == Some(false)),
+            INVALID,
+            text,
+        )?;
+        rules.has_dead_letters |= dead_letters == Some(true);
+        require(
+            rules.by_key || !rules.holds,
+            INVALID,
+            "wiber.on_exhausted hold needs wiber.order key",
+        )?;
+        let is_explicit = self.ack_policy == AckPolicy::Explicit || rules == WorkRules::default();
+        require(
+            is_explicit,
+            INVALID,
+            "order by key and dead letters need the ack policy explicit",
+        )?;
+        Ok(rules)
+    }
+
     pub(in crate::nats) fn subjects(&self) -> impl Iterator<Item = &str> {
         let single = Some(&self.filter_subject).filter(|subject| !subject.is_empty());
         single
@@ -344,6 +386,7 @@ impl ConsumerConfig {
             max_pending: limit(self.max_ack_pending).unwrap_or(MAX_ACK_PENDING.unsigned_abs()),
             inactive_ms: millis(self.inactive_threshold),
             is_push: self.is_push(),
+            rules: self.rules().unwrap_or_default(),
             config: self.shown().to_string(),
         }
     }

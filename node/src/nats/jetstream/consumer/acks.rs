@@ -1,6 +1,10 @@
 //! The subjects and the bodies of acknowledgements. Does no I/O.
 
-use wiber_protocol::stream_op::Ack;
+use wiber_protocol::{
+    line::check_topic,
+    stream_op::Ack,
+    work_op::{NATS_ID_MODULUS, Receipt},
+};
 use wiber_state::Grant;
 
 /// The message that the reply subject of a delivery names.
@@ -8,26 +12,38 @@ use wiber_state::Grant;
 pub(in crate::nats) struct AckSubject<'a> {
     pub stream: &'a str,
     pub consumer: &'a str,
-    pub offset: u64,
+    pub receipt: Receipt,
 }
 
 impl<'a> AckSubject<'a> {
     /// Parses what follows `$JS.ACK.` in a [`subject`].
     pub(in crate::nats) fn parse(rest: &'a str) -> Option<Self> {
         let mut parts = rest.split('.');
-        let subject = Self {
-            stream: parts.next()?,
-            consumer: parts.next()?,
-            offset: parts.nth(1)?.parse().ok()?,
+        let (stream, consumer, offset) = (parts.next()?, parts.next()?, parts.nth(1)?.parse().ok()?);
+        let (delivery, time_ns) = (parts.next()?, parts.next()?);
+        // Only a finish needs these numbers, and no delivery has the number 0.
+        let receipt = Receipt {
+            consumer: time_ns.parse().map_or(0, |ns: u64| ns % 1_000),
+            offset,
+            delivery: delivery.parse().unwrap_or(0),
         };
-        (parts.count() == 3).then_some(subject)
+        (parts.count() == 1).then_some(Self {
+            stream,
+            consumer,
+            receipt,
+        })
+    }
+
+    pub(in crate::nats) fn has_valid_names(&self) -> bool {
+        check_topic(self.stream).and(check_topic(self.consumer)).is_ok()
     }
 }
 
 /// Returns the reply subject of a delivery. Clients read the message's metadata from it. `remaining` is the number of
-/// new messages after this one.
+/// new messages after this one. The nanoseconds of the time tell the consumer `id` from a deleted one of the same name.
 pub(super) fn subject(
     (stream, consumer): (&str, &str),
+    id: u64,
     grant: Grant,
     time_us: i64,
     remaining: u64,
@@ -37,7 +53,8 @@ pub(super) fn subject(
         attempt,
         sequence,
     } = grant;
-    format!("$JS.ACK.{stream}.{consumer}.{attempt}.{offset}.{sequence}.{time_us}000.{remaining}")
+    let ns = id % NATS_ID_MODULUS;
+    format!("$JS.ACK.{stream}.{consumer}.{attempt}.{offset}.{sequence}.{time_us}{ns:03}.{remaining}")
 }
 
 /// Parses the body of an acknowledgement.

@@ -17,7 +17,7 @@ use wiber_protocol::{
     stream_op::{ConsumerDefinition, DeliveryRequest},
 };
 use wiber_state::{
-    Delivery, Grant, Plan, Selector,
+    Delivery, Grant, Plan, Selector, Wanted,
     mutant::{self, Mutant},
 };
 
@@ -94,6 +94,19 @@ impl Served {
         }
     }
 
+    /// Reads messages. A redriven one may be left only as its dead letter.
+    async fn read(&self, offsets: Vec<u64>) -> Result<BTreeMap<u64, Record>, ApiError> {
+        let mut records = self.replica.read_offsets(&self.key.0, offsets.clone()).await?;
+        for offset in offsets {
+            if !records.contains_key(&offset)
+                && let Some(restored) = self.replica.restore(&self.name, offset).await?
+            {
+                records.insert(offset, restored.record);
+            }
+        }
+        Ok(records)
+    }
+
     /// Returns the demand, and whether the consumer waits for a subscriber.
     fn demand(&self) -> Result<(Demand, bool), ApiError> {
         let mut inner = self.inner.lock();
@@ -133,7 +146,7 @@ impl Courier<'_> {
             (Demand::None, false) => return self.wait(std::future::pending()).await,
         };
         let round = self.plan(demand).ok_or(ApiError::NO_CONSUMER)?;
-        if !(round.plan.offsets.is_empty() && round.plan.abandoned.is_empty()) {
+        if !round.plan.offsets.is_empty() || round.plan.has_other_effects() {
             return self.carry_out(round, demand).await;
         }
         self.has_waited_turn = false;
@@ -164,7 +177,7 @@ impl Courier<'_> {
     }
 
     fn plan(&mut self, demand: u64) -> Option<Round> {
-        let (served, stream) = (self.served, &*self.served.key.0);
+        let served = self.served;
         let inner = served.inner.lock();
         served.look(&inner, |consumer, state| {
             let (now_ms, node) = (
@@ -176,13 +189,7 @@ impl Courier<'_> {
             } else {
                 0
             };
-            let plan = consumer.plan(
-                (stream, state.topics.get(stream)?),
-                now_ms,
-                demand,
-                skip_to,
-                state.streams.pending_room(),
-            );
+            let plan = state.plan(&served.name, consumer, now_ms, Wanted::records(demand, skip_to));
             self.searched = (consumer.revision, plan.skip_to);
             let grants = (consumer.delivered.0 + 1..)
                 .zip(&plan.offsets)
@@ -191,7 +198,7 @@ impl Courier<'_> {
                     attempt: consumer.attempts(offset) + 1,
                     sequence,
                 });
-            Some(Round {
+            Round {
                 revision: consumer.revision,
                 grants: grants.collect(),
                 due_in: consumer
@@ -200,8 +207,8 @@ impl Courier<'_> {
                 turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
                 added: inner.pulls.added,
                 plan,
-            })
-        })?
+            }
+        })
     }
 
     async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
@@ -223,7 +230,7 @@ impl Courier<'_> {
         }
         self.has_waited_turn = false;
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
-        let records = served.replica.read_offsets(&served.key.0, offsets).await?;
+        let records = served.read(offsets).await?;
         round.grants.retain(|grant| records.contains_key(&grant.offset));
         let next = round
             .grants
@@ -237,13 +244,15 @@ impl Courier<'_> {
             0
         };
         let (count, added) = self.fit(&round, &records, remaining);
-        if served.is_local || (count == 0 && round.plan.abandoned.is_empty()) {
+        if served.is_local || (count == 0 && !round.plan.has_other_effects()) {
             return Ok(());
         }
         let request = DeliveryRequest {
             revision: round.revision,
             skip_to: round.plan.skip_to,
-            count: count as u64,
+            // Without room for a message, the request would not go on with the search.
+            count: (count as u64)
+                .max((round.plan.offsets.is_empty() && round.plan.abandoned.is_empty()).into()),
             receiver: 0,
         };
         let granted = self.grants.request(request, added).await?;
@@ -347,12 +356,7 @@ impl Courier<'_> {
     ) -> Result<u64, ApiError> {
         let offsets = delivery.grants.iter().map(|grant| grant.offset);
         let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
-        records.extend(
-            self.served
-                .replica
-                .read_offsets(&self.served.key.0, unread)
-                .await?,
-        );
+        records.extend(self.served.read(unread).await?);
         self.remaining(delivery.next, new).await
     }
 

@@ -36,6 +36,7 @@ impl<'a> Outgoing<'a> {
             subject: headers::subject_of(record),
             reply: acks::subject(
                 (&served.key.0, &served.key.1),
+                if served.is_local { 0 } else { served.id },
                 grant,
                 record.corrected_us,
                 remaining,

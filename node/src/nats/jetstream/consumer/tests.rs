@@ -186,9 +186,12 @@ fn an_acknowledgement_names_the_delivered_message() {
         attempt: 2,
         sequence: 9,
     };
-    let subject = acks::subject(("S", "c"), grant, 1, 0);
+    let subject = acks::subject(("S", "c"), 0, grant, 1, 0);
     let parsed = AckSubject::parse(subject.strip_prefix("$JS.ACK.").unwrap()).unwrap();
-    assert_eq!((parsed.stream, parsed.consumer, parsed.offset), ("S", "c", 7));
+    assert_eq!(
+        (parsed.stream, parsed.consumer, parsed.receipt.offset),
+        ("S", "c", 7)
+    );
     let bodies: [&[u8]; 3] = [br#"-NAK {"delay":1500000}"#, b"+TERM no stock", b"thanks"];
     assert_eq!(
         bodies.map(acks::parse),

@@ -148,7 +148,7 @@ impl Program {
     }
 
     /// Reports the result of a publish to the oracle, which checks it.
-    fn judge(&self, topic: &str, key: &str, sent: Result<Published, PublishError>) {
+    pub(super) fn judge(&self, topic: &str, key: &str, sent: Result<Published, PublishError>) {
         match sent {
             Ok(published) => {
                 let told = Told {

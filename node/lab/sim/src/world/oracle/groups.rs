@@ -4,6 +4,8 @@
 //! skipped or published as a dead letter. After that, it must not be delivered again, unless the group is moved to an
 //! earlier offset or deleted.
 
+mod engine;
+
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use wiber_broker::Replica;
@@ -47,6 +49,7 @@ pub(super) struct Book {
     unproven: Vec<(HandOut, String)>,
     /// The acknowledgements that nodes have confirmed to group members: the group, and the offset of the record.
     acked: Vec<(Name, u64)>,
+    results: engine::Results,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ struct Model {
     /// The records from `start` on that were delivered or are done, by offset.
     records: BTreeMap<u64, Status>,
     dead_letters: u64,
+    account: engine::Account,
 }
 
 impl Model {
@@ -135,6 +139,7 @@ impl Book {
                 start: next_offset.clamp(1, high_watermark + 1),
                 records: BTreeMap::new(),
                 dead_letters: 0,
+                account: engine::Account::default(),
             });
             return;
         }
@@ -232,8 +237,10 @@ impl Oracle {
         let inner = self.0.lock();
         let is_done = |((topic, _), model): (&Name, &Model)| {
             let stored = inner.log.model.now(topic);
-            (model.start..=stored.high_watermark)
-                .all(|offset| model.is_done(offset) || model.ignores(offset, stored))
+            (model.start..=stored.high_watermark).all(|offset| match inner.reference.log_format() {
+                3 => !model.owes(offset, stored),
+                _ => model.is_done(offset) || model.ignores(offset, stored),
+            })
         };
         inner.book.groups.iter().all(is_done)
     }
@@ -302,6 +309,9 @@ impl Inner {
         if state.applied.map_or(0, |at| at.index) + 1 != self.log.len() {
             return;
         }
+        if state.log_format() == 3 {
+            return self.compare_consumers(world, who, &state);
+        }
         let mut found = 0;
         for (topic, name, of_node) in state.groups.iter() {
             found += 1;
@@ -345,6 +355,7 @@ impl Inner {
 
     /// Runs the final check of the consumer groups: every acknowledged record must be done.
     pub(super) fn settle_groups(&self, world: &World) {
+        self.book.results.settle(world);
         for (name, offset) in &self.book.acked {
             if self.book.moved.contains(name) {
                 continue;
@@ -371,12 +382,14 @@ fn is_made_of(record: &Record, original: &RecordLine, group: &str, deliveries: R
     for (key, value) in [
         ("dead-topic", original.topic.clone()),
         ("dead-group", group.to_owned()),
+        ("dead-id", original.id.clone()),
         ("dead-offset", original.offset.to_string()),
     ] {
         expected.insert(key.to_owned(), value);
     }
     let mut headers: BTreeMap<String, String> = record.headers.iter().cloned().collect();
     let told = headers.remove("dead-deliveries");
+    headers.remove("dead-error");
     headers.remove("dead-reason").is_some()
         && told.is_some_and(|told| told.parse().is_ok_and(|told| deliveries.contains(&told)))
         && headers == expected

@@ -75,7 +75,7 @@ pub(super) struct CommittedLog {
     /// For each entry, by index, the time at which its newest record was first sent, in simulated microseconds.
     asked_us: BTreeMap<u64, u64>,
     /// The index of the last entry that retention deleted.
-    cut: Option<u64>,
+    pub(super) cut: Option<u64>,
     /// The size of each entry in bytes, by index.
     bytes: Vec<u64>,
     /// The entries that leaders sent, by index. The oracle takes an entry from here if retention deleted it before the

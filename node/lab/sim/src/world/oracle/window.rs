@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use wiber_protocol::record::Record;
-use wiber_state::{DedupWindow, WindowLimits};
+use wiber_state::{DedupWindow, StateLimits, WindowLimits};
 
 use super::{Inner, Oracle};
-use crate::{count::Count, world::World};
+use crate::{count::Count, settings::STATE_LIMITS, world::World};
 
 /// A topic, followed by a record id or a producer's name.
 type Named = (String, String);
@@ -98,7 +98,13 @@ impl Window {
 impl Oracle {
     /// Tells the oracle the limits of the nodes' dedup window.
     pub fn expects_window(&self, limits: WindowLimits) {
-        self.0.lock().window.limits = limits;
+        let mut inner = self.0.lock();
+        inner.window.limits = limits;
+        inner.reference.dedup = DedupWindow::new(limits);
+        inner.reference.limits = StateLimits {
+            window: limits,
+            ..STATE_LIMITS
+        };
     }
 
     /// Returns a unique record id for the client `name`. Nodes recognise an expired id only if it consists of 16

@@ -2,11 +2,13 @@
 
 use wiber_protocol::{
     codec::DecodeError,
-    entry::{Cut, Entry, EntryKind},
+    entry::Entry,
     ids::LogId,
     record::{Batch, Record},
+    rpc::PublishOutcome,
     upkeep::Upkeep,
 };
+use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
 use super::super::{Ids, Inner, Known, key_of};
@@ -51,14 +53,22 @@ impl Inner {
 
     fn apply(&mut self, world: &World, who: &str, stored: &StoredEntry) -> Result<(), DecodeError> {
         let entry = Entry::decode(stored.bytes.clone())?;
-        match entry.kind {
-            EntryKind::Records => self.batch(world, entry.log_id, &Batch::decode(entry.payload())?),
-            EntryKind::Cut if !self.log.is_format_2 => {
-                let cut = Cut::decode(entry.payload())?;
+        let change = Change::decode(&entry)?;
+        if matches!(change, Change::Upkeep(Upkeep::Format3(_)))
+            && self.reference.groups.iter().next().is_some()
+        {
+            world.count(Count::GroupsConverted);
+        }
+        let applied = self
+            .reference
+            .apply(entry.log_id, stored.bytes.len() as u64, &change);
+        match change {
+            Change::Records(batch) => self.batch(world, entry.log_id, &batch, &applied.outcomes),
+            Change::Cut(cut) if !self.log.is_format_2 => {
                 self.window.advance(cut.clock_ms);
                 self.cut(world, who, stored.index, cut.last_index);
             }
-            EntryKind::Upkeep => match Upkeep::decode(entry.payload())? {
+            Change::Upkeep(step) => match step {
                 Upkeep::Limits(_) | Upkeep::Format3(_) => {
                     if !std::mem::replace(&mut self.log.is_format_2, true) && self.log.cut.is_some() {
                         world.count(Count::SwitchedAfterCut);
@@ -80,12 +90,15 @@ impl Inner {
                     self.log.copied = self.log.copied.max(Some(last_index));
                 }
             },
-            EntryKind::Cut | EntryKind::Blank | EntryKind::Membership => {}
+            Change::Cut(_) | Change::Nothing | Change::Membership(_) => {}
+        }
+        if self.reference.log_format() == 3 {
+            self.audit(world, stored.index);
         }
         Ok(())
     }
 
-    fn batch(&mut self, world: &World, at: LogId, batch: &Batch) {
+    fn batch(&mut self, world: &World, at: LogId, batch: &Batch, mut outcomes: &[PublishOutcome]) {
         self.window.advance(batch.clock_ms);
         let clock_ms = self.window.clock_ms;
         if self.log.is_format_2
@@ -95,6 +108,13 @@ impl Inner {
             world.count(Count::ExpiredWhileIdle);
         }
         for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
+            let own = outcomes.split_off(..records.len()).unwrap_or_default();
+            if records[0].extras().work_op.is_some()
+                || (records[0].group_op.is_some() && self.reference.log_format() == 3)
+            {
+                self.work(world, at, records, own);
+                continue;
+            }
             if let Some(is_stored) = self.streams.apply(world, &records[0]) {
                 if is_stored {
                     self.log.lamport = records[0].lamport.max(self.log.lamport + 1);

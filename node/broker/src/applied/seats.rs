@@ -1,0 +1,102 @@
+//! The members of consumer groups that this node serves, and the changes that it still has to commit for them.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use wiber_protocol::{ids::LogId, work_op::WorkAction};
+use wiber_state::Key;
+
+/// Maximum number of changes that wait to be committed. A further one is dropped: its record then times out, or its
+/// member is found without a seat.
+const MAX_POSTED: usize = 65_536;
+
+/// What the tasks of one member share.
+#[derive(Debug, Default)]
+pub(crate) struct Seat {
+    pub wake: Notify,
+    /// The number of the last delivery that has reached the client's connection.
+    pub sent: AtomicU64,
+    /// Whether this node has ended the membership.
+    pub is_dismissed: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct Seats {
+    by_token: Mutex<BTreeMap<u64, Arc<Seat>>>,
+    posted: Mutex<VecDeque<(Key, WorkAction)>>,
+    has_posts: Notify,
+    /// The first entry of the newest applied term.
+    term_start: Mutex<Option<LogId>>,
+}
+
+impl Seats {
+    pub(crate) fn add(&self, token: u64) -> Arc<Seat> {
+        self.by_token.lock().entry(token).or_default().clone()
+    }
+
+    pub(crate) fn remove(&self, token: u64) {
+        self.by_token.lock().remove(&token);
+    }
+
+    pub(crate) fn contains(&self, token: u64) -> bool {
+        self.by_token.lock().contains_key(&token)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_token.lock().is_empty()
+    }
+
+    /// Wakes the members for which the entry `at` has news.
+    pub(crate) fn applied(&self, at: LogId, tokens: &[u64]) {
+        let mut start = self.term_start.lock();
+        *start = start.filter(|start| start.term == at.term).or(Some(at));
+        let seats = self.by_token.lock();
+        for seat in tokens.iter().filter_map(|token| seats.get(token)) {
+            seat.wake.notify_one();
+        }
+    }
+
+    pub(crate) fn term_start(&self) -> Option<LogId> {
+        *self.term_start.lock()
+    }
+
+    /// Ends all memberships.
+    pub(crate) fn dismiss_all(&self) {
+        for seat in self.by_token.lock().values() {
+            seat.is_dismissed.store(true, Relaxed);
+            seat.wake.notify_one();
+        }
+    }
+
+    /// Queues a change that no client waits for. Changes are committed in the order of the calls.
+    pub(crate) fn post(&self, key: &Key, action: WorkAction) {
+        let mut posted = self.posted.lock();
+        if posted.len() < MAX_POSTED {
+            posted.push_back((key.clone(), action));
+        }
+        self.has_posts.notify_one();
+    }
+
+    /// Waits for changes, and returns up to `most`. They stay queued until [`Self::committed`].
+    pub(crate) async fn next_posts(&self, most: usize) -> Vec<(Key, WorkAction)> {
+        while !self.has_posts() {
+            self.has_posts.notified().await;
+        }
+        self.posted.lock().iter().take(most).cloned().collect()
+    }
+
+    pub(crate) fn has_posts(&self) -> bool {
+        !self.posted.lock().is_empty()
+    }
+
+    pub(crate) fn committed(&self, count: usize) {
+        self.posted.lock().drain(..count);
+    }
+}

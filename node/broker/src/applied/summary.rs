@@ -1,0 +1,40 @@
+//! A recent description of the consumers that take long to describe. `delivery/summaries.rs` keeps it.
+
+use wiber_protocol::line::GroupLine;
+use wiber_state::Key;
+
+/// The records that a consumer has never delivered.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Backlog {
+    /// The consumer's revision.
+    pub revision: u64,
+    /// Where the consumer's search stands.
+    pub next: u64,
+    /// The offset of the first record, or the end of the topic.
+    pub first: u64,
+    pub count: u64,
+    /// The high watermark and the number of records of the topic at the time of the count.
+    pub topic: (u64, u64),
+}
+
+pub(crate) struct Row {
+    pub key: Key,
+    pub line: GroupLine,
+    pub backlog: Backlog,
+}
+
+#[derive(Default)]
+pub(crate) struct Summary {
+    /// The NATS consumers and the groups with a filter, sorted by key.
+    pub rows: Vec<Row>,
+    /// These, and all other groups if there are too many to describe them for each status. Sorted from the largest lag down.
+    pub most_lagging: Vec<GroupLine>,
+    pub has_all_groups: bool,
+}
+
+impl Summary {
+    pub(crate) fn row(&self, key: &Key) -> Option<&Row> {
+        let at = self.rows.binary_search_by(|row| row.key.cmp(key)).ok()?;
+        Some(&self.rows[at])
+    }
+}

@@ -1,0 +1,161 @@
+//! Lets a client join a consumer group.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use wiber_protocol::{
+    line::SubscribeStart,
+    rpc::PublishOutcome,
+    work::GroupChanges,
+    work_op::{Joiner, WorkAction, WorkOutcome},
+};
+use wiber_state::Key;
+
+use super::{GroupRefusal, Groups, Route, effect, start_of_new};
+use crate::{
+    delivery::{
+        Feed, Membership,
+        compat::{self, JoinError, MemberHandle, MemberLimits, NewGroup},
+    },
+    read::own_writes::OwnWrites,
+    replica::{Replica, leader::Leader},
+};
+
+/// What a client asks for when it joins a group.
+pub struct Joining {
+    pub key: Key,
+    /// Where a new group starts. An existing group keeps its position. Without a start, the group must exist.
+    pub start: Option<SubscribeStart>,
+    pub settings: NewGroup,
+    pub limits: MemberLimits,
+    /// Whether the member extends its records. Such a member needs log format 3.
+    pub extends: bool,
+    pub address: Option<SocketAddr>,
+}
+
+/// A new member.
+pub enum Joined {
+    Member(Membership, Feed),
+    /// The log has a format before 3.
+    Coordinated(compat::Membership, MemberHandle),
+}
+
+impl From<JoinError> for GroupRefusal {
+    fn from(error: JoinError) -> Self {
+        match error {
+            JoinError::Full => Self::Refused(PublishOutcome::Work(WorkOutcome::TooManyMembers)),
+            JoinError::NotLeader => Self::NotLeader,
+            JoinError::TooManyGroups => Self::Refused(PublishOutcome::TooManyGroups),
+            JoinError::NoRoom => Self::NoRoom,
+            JoinError::Unknown => Self::Unknown,
+        }
+    }
+}
+
+impl Groups<'_> {
+    /// Creates the group or changes its settings, and joins it.
+    pub async fn join(
+        self,
+        replica: &Arc<Replica>,
+        joining: Joining,
+        own: &OwnWrites,
+    ) -> Result<Joined, GroupRefusal> {
+        if replica.leader() == Leader::Unknown {
+            return Err(GroupRefusal::NotLeader);
+        }
+        // This node must have applied every earlier change of the group and of the log's format.
+        replica.await_read_index().await?;
+        if replica.log_format.current() < 3
+            && !joining.extends
+            && let Some(joined) = self.join_coordinator(replica, &joining, own).await?
+        {
+            return Ok(joined);
+        }
+        match self.join_engine(replica, &joining, own).await {
+            // The group was deleted at the same moment.
+            Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)) if joining.start.is_some() => {
+                Err(GroupRefusal::NotLeader)
+            }
+            joined => joined,
+        }
+    }
+
+    async fn join_engine(
+        self,
+        replica: &Arc<Replica>,
+        joining: &Joining,
+        own: &OwnWrites,
+    ) -> Result<Joined, GroupRefusal> {
+        let (key, mut changes) = (&joining.key, GroupChanges::default());
+        changes.ack_timeout_ms = joining
+            .settings
+            .ack_timeout
+            .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
+        changes.max_deliveries = joining.settings.max_deliveries.map(Into::into);
+        let start = match joining.start {
+            Some(start) => start_of_new(replica, key, start, own).await?,
+            None => None,
+        };
+        let mut membership = Membership::new(replica, key.clone());
+        let member = Joiner {
+            token: membership.token,
+            max_in_flight: joining.limits.max_in_flight as u64,
+            limit: joining.limits.limit,
+            extends: joining.extends,
+            address: joining.address.map(|address| address.to_string()),
+        };
+        let records = [WorkAction::Define { start, changes }, WorkAction::Join(member)]
+            .map(|action| self.0.stamper.work_op(key, action));
+        let outcomes = self.commit(records.into(), Route::Known).await;
+        let result = outcomes.and_then(|outcomes| {
+            outcomes
+                .into_iter()
+                .try_for_each(|outcome| effect(outcome).map(drop))
+        });
+        membership.may_be_known = matches!(result, Ok(()) | Err(GroupRefusal::Unknown));
+        result?;
+        if membership.feed().is_none() {
+            replica.await_read_index().await?;
+        }
+        let feed = membership.feed().ok_or(GroupRefusal::NotLeader)?;
+        Ok(Joined::Member(membership, feed))
+    }
+
+    /// Joins at the leader's coordinator. Returns `None` if the log has switched to format 3 meanwhile.
+    async fn join_coordinator(
+        self,
+        replica: &Arc<Replica>,
+        joining: &Joining,
+        own: &OwnWrites,
+    ) -> Result<Option<Joined>, GroupRefusal> {
+        let term = match replica.leader() {
+            Leader::Own { term } => term,
+            Leader::Other { member, .. } => return Err(GroupRefusal::Elsewhere(member)),
+            Leader::Unknown => return Err(GroupRefusal::NotLeader),
+        };
+        let (names, stamper, coordinators) = (
+            (&*joining.key.topic, &*joining.key.name),
+            &self.0.stamper,
+            &self.0.coordinators,
+        );
+        let start = start_of_new(replica, &joining.key, joining.start.unwrap_or_default(), own).await?;
+        if start.is_some() {
+            coordinators.forget_history(names.0, names.1);
+        }
+        compat::open(
+            replica,
+            stamper,
+            term,
+            names,
+            start.unwrap_or(1),
+            joining.settings,
+        )
+        .await?;
+        if replica.log_format.current() >= 3 {
+            return Ok(None);
+        }
+        let (membership, handle) = coordinators
+            .join(replica, stamper, term, names, joining.limits, joining.address)
+            .await?;
+        Ok(Some(Joined::Coordinated(membership, handle)))
+    }
+}

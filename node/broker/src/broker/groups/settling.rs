@@ -1,0 +1,162 @@
+//! Redrives and drops dead letters, in steps of one commit each.
+
+use std::{ops::Range, time::Duration};
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    rpc::PublishOutcome,
+    work::{Letters, Settled},
+    work_op::{Letter, WorkAction, WorkOutcome},
+};
+use wiber_state::{Key, Kind};
+
+use super::{GroupRefusal, Groups, exists};
+use crate::{
+    delivery::redrive::{Found, STEP_LETTERS},
+    replica::Replica,
+};
+
+/// A request for all dead letters begins no further step after this time. Its client then sends the next request.
+const REQUEST_TIME: Duration = Duration::from_millis(500);
+
+/// One request.
+struct Settling<'a> {
+    groups: Groups<'a>,
+    key: Key,
+    redrives: bool,
+    scope: u64,
+    result: Settled,
+}
+
+impl Groups<'_> {
+    /// Redrives or drops those of `letters` whose offsets are `within` a range. If no group has the name in `key`, it
+    /// means the NATS consumer.
+    pub async fn settle(
+        self,
+        replica: &Replica,
+        mut key: Key,
+        redrives: bool,
+        letters: Letters,
+        mut within: Range<u64>,
+    ) -> Result<Settled, GroupRefusal> {
+        replica.await_read_index().await?;
+        let scope = {
+            let state = replica.state.read();
+            if !exists(&state, &key) {
+                key.kind = Kind::Nats;
+            }
+            if !exists(&state, &key) {
+                return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
+            }
+            // A redriven record that fails again during the request must not keep it going.
+            within.end = within.end.min(state.topics.next_offset(&key.dead_topic()));
+            state
+                .topics
+                .get(&key.dead_topic())
+                .map_or(0, |dead| dead.created_index)
+        };
+        let mut request = Settling {
+            groups: self,
+            key,
+            redrives,
+            scope,
+            result: Settled::default(),
+        };
+        if replica.log_format.current() < 3 {
+            // This commit switches the format, or is refused.
+            self.change(
+                &request.key,
+                WorkAction::Settle {
+                    redrives,
+                    scope,
+                    letters: Vec::new(),
+                },
+            )
+            .await?;
+            replica.await_read_index().await?;
+        }
+        match letters {
+            Letters::Offsets(offsets) => request.named(replica, offsets, within).await?,
+            _ => request.all(replica, within).await?,
+        }
+        Ok(request.result)
+    }
+}
+
+impl Settling<'_> {
+    /// Checks every offset before it changes anything.
+    async fn named(
+        &mut self,
+        replica: &Replica,
+        mut offsets: Vec<u64>,
+        mut within: Range<u64>,
+    ) -> Result<(), GroupRefusal> {
+        offsets.sort_unstable();
+        offsets.dedup();
+        let mut found = Vec::new();
+        while !within.is_empty() {
+            found.extend(
+                replica
+                    .next_letters(&self.key, &mut within, Some(&offsets))
+                    .await?,
+            );
+        }
+        for (at, offset) in offsets.into_iter().enumerate() {
+            match found.get(at).filter(|found| found.letter.dead_offset == offset) {
+                None => return Err(GroupRefusal::NoDeadLetter(offset)),
+                Some(Found {
+                    is_outdated: true, ..
+                }) if self.redrives => return Err(GroupRefusal::OutdatedLetter(offset)),
+                Some(_) => {}
+            }
+        }
+        for step in found.chunks(STEP_LETTERS) {
+            self.commit(step.iter().map(|found| found.letter).collect())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn all(&mut self, replica: &Replica, mut within: Range<u64>) -> Result<(), GroupRefusal> {
+        let until = Instant::now() + REQUEST_TIME;
+        while !self.result.is_full {
+            if Instant::now() >= until {
+                self.result.rest = Some(within);
+                break;
+            }
+            if within.is_empty() {
+                let parked = replica.parked_without_letter(&self.key);
+                let is_last = parked.len() < STEP_LETTERS;
+                self.commit(parked).await?;
+                if is_last {
+                    break;
+                }
+                replica.await_read_index().await?;
+                continue;
+            }
+            let found = replica.next_letters(&self.key, &mut within, None).await?;
+            let usable = found.iter().filter(|found| !(found.is_outdated && self.redrives));
+            let letters: Vec<_> = usable.map(|found| found.letter).collect();
+            self.result.outdated += (found.len() - letters.len()) as u64;
+            self.commit(letters).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self, letters: Vec<Letter>) -> Result<(), GroupRefusal> {
+        if letters.is_empty() || self.result.is_full {
+            return Ok(());
+        }
+        let action = WorkAction::Settle {
+            redrives: self.redrives,
+            scope: self.scope,
+            letters,
+        };
+        let outcome = self.groups.change(&self.key, action).await?;
+        if let WorkOutcome::Done(count) | WorkOutcome::Full(count) = outcome {
+            self.result.count += count;
+        }
+        self.result.is_full = matches!(outcome, WorkOutcome::Full(_));
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! The leader's task that writes dead letters. The state decides which records need one, but it has no bodies.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkAction};
+use wiber_state::{Burial, Key};
+
+use super::letter::dead_letter;
+use crate::{
+    read::fetch::FetchError,
+    replica::{Replica, leader::Leader},
+    write::{PublishResult, Stamper, Submission},
+};
+
+/// One commit has at most this many dead letters, and takes no further one once their bodies have this size.
+const LETTERS_AT_ONCE: usize = 256;
+const BYTES_AT_ONCE: usize = 256 << 10;
+/// A consumer whose dead letters could not be written waits this long. The others go on.
+const PAUSE: Duration = Duration::from_secs(1);
+/// While a dead letter is due later, or this node does not lead, it checks again after this time.
+const PERIOD: Duration = Duration::from_millis(50);
+
+/// Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
+    let (mut applied, mut paused) = (replica.watermarks.applied(), BTreeMap::<Key, Instant>::new());
+    loop {
+        applied.mark_unchanged();
+        if replica.state.read().consumers.burials().next().is_none() {
+            if applied.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let Leader::Own { term } = replica.leader() else {
+            sleep(PERIOD).await;
+            continue;
+        };
+        paused.retain(|_, until| *until > Instant::now());
+        let due = due(&replica, replica.leader_clock.now_ms(term), &paused);
+        if due.is_empty() {
+            drop(timeout(PERIOD, applied.changed()).await);
+            continue;
+        }
+        for key in bury(&replica, &stamper, term, due).await {
+            paused.insert(key, Instant::now() + PAUSE);
+        }
+    }
+}
+
+fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(Key, Burial)> {
+    let consumers = &replica.state.read().consumers;
+    let keys = consumers.burials().take_while(|(due_ms, _)| *due_ms <= now_ms);
+    let of_key = |(_, key): &(u64, Key)| {
+        let burials = consumers
+            .get(key)
+            .into_iter()
+            .flat_map(|consumer| consumer.burials(now_ms));
+        burials
+            .take(LETTERS_AT_ONCE)
+            .map(|burial| (key.clone(), burial))
+            .collect::<Vec<_>>()
+    };
+    keys.filter(|(_, key)| !paused.contains_key(key))
+        .flat_map(of_key)
+        .take(LETTERS_AT_ONCE)
+        .collect()
+}
+
+/// Commits the first of the dead letters. Returns the consumers that must pause.
+async fn bury(replica: &Replica, stamper: &Stamper, term: u64, due: Vec<(Key, Burial)>) -> Vec<Key> {
+    let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    for (key, burial) in due {
+        if bytes >= BYTES_AT_ONCE || failed.contains(&key) {
+            continue;
+        }
+        match record_for(replica, stamper, &key, &burial).await {
+            Ok(record) => {
+                bytes += record.size_bytes();
+                records.push(record);
+                keys.push(key);
+            }
+            Err(error) => {
+                tracing::error!(target: "storage", "cannot move offset {} of {} to the dead-letter topic: {error}", burial.offset, key.topic);
+                failed.push(key);
+            }
+        }
+    }
+    if records.is_empty() {
+        return failed;
+    }
+    let (submission, result) = Submission::new(term, records);
+    replica.publisher.lead(submission).await;
+    let Ok(PublishResult::Committed(outcomes)) = result.await else {
+        return [failed, keys].concat();
+    };
+    for (key, outcome) in keys.into_iter().zip(outcomes) {
+        use PublishOutcome::{TooManyTopics, TooManyTracked};
+        if matches!(outcome, TooManyTopics | TooManyTracked) && !failed.contains(&key) {
+            tracing::warn!(
+                target: "publish",
+                "cannot write to the dead-letter topic {}: there are too many topics or records with keys; records of {} stay in group {}",
+                key.dead_topic(), key.topic, key.listed_name()
+            );
+            failed.push(key);
+        }
+    }
+    failed
+}
+
+/// Returns the dead letter, or the change that gives up a deleted record.
+async fn record_for(
+    replica: &Replica,
+    stamper: &Stamper,
+    key: &Key,
+    burial: &Burial,
+) -> Result<Record, FetchError> {
+    let original = match replica.read_one(&key.topic, burial.offset).await? {
+        None => replica.restore(key, burial.offset).await?,
+        stored => stored,
+    };
+    Ok(match original {
+        Some(original) => dead_letter(stamper, key, &original.record, burial),
+        None => stamper.work_op(
+            key,
+            WorkAction::Abandon {
+                offset: burial.offset,
+            },
+        ),
+    })
+}
+
+impl Replica {
+    /// Waits a moment for the dead letters of rejected records, so that a worker that has its answer can read them.
+    pub(crate) async fn await_burials(&self, rejected: &[(Key, u64)]) {
+        let are_buried = |_: &u64| {
+            let state = self.state.read();
+            let is_dying = |(key, offset): &(Key, u64)| {
+                state
+                    .consumers
+                    .get(key)
+                    .is_some_and(|of| of.needs_burial(*offset, state.clock_ms))
+            };
+            !rejected.iter().any(is_dying)
+        };
+        let buried = async {
+            if self.await_read_index().await.is_ok() {
+                drop(self.watermarks.applied().wait_for(are_buried).await);
+            }
+        };
+        // The rejection is committed, so its dead letter follows in any case.
+        drop(timeout(PAUSE / 2, buried).await);
+    }
+}

@@ -1,0 +1,149 @@
+//! Writes the plan of a coordinator to the log.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    record::Record,
+};
+use wiber_state::{Burial, State, Topic};
+
+use super::{
+    Key,
+    coordinator::{Plan, View},
+};
+use crate::{
+    delivery::letter::dead_letter,
+    replica::Replica,
+    write::{PublishResult, Stamper, Submission},
+};
+
+/// Once the dead letters of a submission have this total size in bytes, the remaining ones wait for a later plan.
+const DEAD_LETTER_BYTES: usize = 256 << 10;
+
+/// Writes the plans of one coordinator to the log.
+#[derive(Clone)]
+pub(super) struct Proposer {
+    pub replica: Arc<Replica>,
+    pub stamper: Arc<Stamper>,
+    pub term: u64,
+    pub key: Key,
+    /// The [`generation`] of the topic that the group belongs to.
+    pub generation: u64,
+}
+
+/// A submitted plan and its result.
+pub(super) struct Proposed {
+    pub plan: Plan,
+    pub result: PublishResult,
+    /// The original offsets of the dead letters, which are the last records of the submission.
+    pub dead_letters: Vec<u64>,
+    /// True if a dead letter is missing because its original record could not be read.
+    pub is_missing_dead_letters: bool,
+}
+
+/// Returns how often a topic of this name was deleted.
+pub(super) fn generation(state: &State, topic: &str) -> u64 {
+    state.topics.get(topic).map_or(0, Topic::generation)
+}
+
+impl Proposer {
+    /// Returns whether the group's topic was deleted. A topic and a group of the same names may exist again.
+    pub(super) fn is_outdated(&self, state: &State) -> bool {
+        generation(state, &self.key.0) > self.generation
+    }
+
+    /// Returns the replicated state of the group and its topic. `None` if the group was deleted.
+    pub(super) fn view<'a>(&self, state: &'a State) -> Option<View<'a>> {
+        let (topic, group) = &self.key;
+        let group = state
+            .groups
+            .get(topic, group)
+            .filter(|_| !self.is_outdated(state))?;
+        Some(View {
+            group,
+            topic: state.offsets(topic),
+        })
+    }
+
+    pub(super) async fn propose(self, plan: Plan) -> Proposed {
+        let mut records = Vec::new();
+        if let Some((_, last)) = plan.skip {
+            let next_offset = last + 1;
+            records.push(self.op(GroupAction::Skip { next_offset }));
+        }
+        if !plan.abandoned.is_empty() {
+            let offsets = plan.abandoned.iter().map(|offset| *offset..=*offset).collect();
+            records.push(self.op(GroupAction::Ack { offsets }));
+        }
+        if !plan.deliver.is_empty() {
+            // Even without a new count, the commit is needed: it shows that this node is still the leader.
+            let offsets = plan.ranges();
+            records.push(self.op(GroupAction::Deliver { offsets }));
+        }
+        let is_missing_dead_letters = self.add_dead_letters(&plan, &mut records).await;
+        let dead_letters = records
+            .iter()
+            .filter_map(|record| match record.group_op.as_ref()?.action {
+                GroupAction::DeadLetter { offset, .. } => Some(offset),
+                _ => None,
+            })
+            .collect();
+        let result = if records.is_empty() || self.is_outdated(&self.replica.state.read()) {
+            PublishResult::Committed(Vec::new())
+        } else {
+            let (submission, result) = Submission::new(self.term, records);
+            self.replica.publisher.lead(submission).await;
+            result.await.unwrap_or(PublishResult::Unknown)
+        };
+        Proposed {
+            plan,
+            result,
+            dead_letters,
+            is_missing_dead_letters,
+        }
+    }
+
+    fn op(&self, action: GroupAction) -> Record {
+        let op = GroupOp {
+            group: self.key.1.to_string(),
+            action,
+        };
+        let moment = self.stamper.moment();
+        self.stamper.group_op(&moment, self.key.0.clone(), op)
+    }
+
+    /// Adds the plan's dead letters to `records`, except those whose records are deleted. Stops when their
+    /// bodies reach [`DEAD_LETTER_BYTES`]. Also stops if a record could not be read, and then returns `true`.
+    async fn add_dead_letters(&self, plan: &Plan, records: &mut Vec<Record>) -> bool {
+        let (topic, group) = &self.key;
+        let mut bytes = 0;
+        for (delivered, failure) in &plan.dead_letters {
+            let original = match self.replica.fetch(topic, delivered.offset, 1, 1).await {
+                Ok(page) => page.into_iter().next(),
+                Err(crate::read::fetch::FetchError::OutOfRange { .. }) => continue,
+                Err(error) => {
+                    let offset = delivered.offset;
+                    tracing::error!(target: "storage", "cannot move offset {offset} of {topic} to the dead-letter topic: {error}");
+                    return true;
+                }
+            };
+            let Some(original) = original.filter(|original| original.offset == delivered.offset) else {
+                continue;
+            };
+            bytes += original.record.body.len();
+            let burial = Burial {
+                offset: delivered.offset,
+                attempts: delivered.delivery.into(),
+                failure: *failure,
+                error: None,
+            };
+            let key = wiber_state::Key::group(topic.clone(), group.clone());
+            records.push(dead_letter(&self.stamper, &key, &original.record, &burial));
+            if bytes >= DEAD_LETTER_BYTES {
+                break;
+            }
+        }
+        false
+    }
+}

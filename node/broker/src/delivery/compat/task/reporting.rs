@@ -1,0 +1,61 @@
+//! What the task of a group adds to the group's history and to its report.
+
+use std::time::Duration;
+
+use wiber_protocol::{
+    group_report::{GroupEventKind, GroupMember, GroupReport},
+    rpc::PublishOutcome,
+};
+
+use super::{Coordinator, MemberId, MemberSlot, Proposer, Task};
+use crate::delivery::compat::report::{describe, to_cluster_time};
+
+impl MemberSlot {
+    pub(super) fn address(&self) -> Option<String> {
+        self.member.address.map(|address| address.to_string())
+    }
+}
+
+/// Notes what a member holds, before the coordinator removes the member.
+pub(super) fn note_leaving(
+    core: &mut Coordinator,
+    proposer: &Proposer,
+    now: Duration,
+    id: MemberId,
+    slot: &MemberSlot,
+) {
+    if let Some(view) = proposer.view(&proposer.replica.state.read()) {
+        let held = core.held_by(id, view.group);
+        core.history
+            .note_member(now, GroupEventKind::Left, id, slot.address(), &held);
+    }
+}
+
+impl Task {
+    /// Notes the dead letters that were stored. Their outcomes are the last ones.
+    pub(super) fn note_dead_letters(&mut self, now: Duration, offsets: &[u64], outcomes: &[PublishOutcome]) {
+        let outcomes = &outcomes[outcomes.len().saturating_sub(offsets.len())..];
+        for (offset, outcome) in offsets.iter().zip(outcomes) {
+            if matches!(outcome, PublishOutcome::Published { .. }) {
+                self.core
+                    .history
+                    .note(now, GroupEventKind::DeadLettered, None, None, *offset);
+            }
+        }
+    }
+
+    pub(super) fn report(&self) -> Option<GroupReport> {
+        let (replica, history) = (&self.proposer.replica, &self.core.history);
+        let mut report = describe(&replica.state.read(), &self.proposer.key, &self.core, self.now())?;
+        report.summary.members = Some(self.members.len() as u64);
+        report
+            .members
+            .extend(self.members.iter().map(|(id, slot)| GroupMember {
+                address: slot.address(),
+                joined_ms: history.at_ms(slot.joined),
+                ..self.core.describe_member(*id)
+            }));
+        to_cluster_time(&mut report, replica, history.coordinator_start + self.now());
+        Some(report)
+    }
+}

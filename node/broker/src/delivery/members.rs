@@ -1,0 +1,247 @@
+//! A member of a consumer group on this node.
+//!
+//! The replicated state lists the member's records by the numbers of their deliveries. The node sends those after the last
+//! one that it has sent, and when the member leaves, it commits that number. So a record that was never sent loses no
+//! attempt.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use rand::RngExt as _;
+use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
+use wiber_state::{Consumer, Grant, Key};
+
+use super::{
+    Job, Receipts,
+    jobs::{JobReader, PAGE_RECORDS},
+};
+use crate::{applied::seats::Seat, platform::runtime, read::fetch::FetchError, replica::Replica};
+
+/// A member may leave as soon as its acknowledgement is confirmed. A record waits this long before its last attempt, so
+/// that it is not sent to such a member and becomes a dead letter unseen.
+const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembershipEnd {
+    /// The member must join again, perhaps at another node.
+    NotLeader,
+    /// The group was deleted.
+    NoSuchGroup,
+}
+
+/// A membership in a consumer group. Dropping it leaves the group.
+pub struct Membership {
+    replica: Arc<Replica>,
+    key: Key,
+    pub(crate) token: u64,
+    seat: Arc<Seat>,
+    /// Whether the log may have the member.
+    pub(crate) may_be_known: bool,
+    /// The deliveries whose nacks are not applied yet.
+    nacked: BTreeSet<u64>,
+}
+
+/// The side of a membership that receives the records.
+pub struct Feed {
+    replica: Arc<Replica>,
+    key: Key,
+    token: u64,
+    seat: Arc<Seat>,
+    receipts: Receipts,
+    /// The id of the group.
+    id: u64,
+    /// The numbers of the last delivery that was read, and of the last reported skip.
+    read: u64,
+    skips: u64,
+}
+
+/// What a member has to be sent.
+pub enum News {
+    /// The first and last offset of records that were deleted before their delivery.
+    Skipped(u64, u64),
+    /// [`Feed::read`] has records.
+    Jobs,
+}
+
+/// Travels with a page of records to the member's connection.
+pub struct Sending {
+    seat: Arc<Seat>,
+    last: u64,
+}
+
+impl Sending {
+    /// Notes that the records are being sent. From now on, their attempts are spent.
+    pub fn confirm(&self) {
+        self.seat.sent.fetch_max(self.last, Relaxed);
+    }
+}
+
+impl Membership {
+    pub(crate) fn new(replica: &Arc<Replica>, key: Key) -> Self {
+        let token = runtime::rng().random();
+        Self {
+            replica: replica.clone(),
+            key,
+            token,
+            seat: replica.seats.add(token),
+            may_be_known: true,
+            nacked: BTreeSet::new(),
+        }
+    }
+
+    /// Returns `None` unless this node's state has the member.
+    pub(crate) fn feed(&self) -> Option<Feed> {
+        let state = self.replica.state.read();
+        let group = state.consumers.get(&self.key)?;
+        Some(Feed {
+            replica: self.replica.clone(),
+            key: self.key.clone(),
+            token: self.token,
+            seat: self.seat.clone(),
+            receipts: self.replica.receipts(&self.key.topic, &self.key.name),
+            id: group.id,
+            read: 0,
+            skips: group.holder(self.token)?.skips_before,
+        })
+    }
+
+    /// Asks for no further records, without waiting for the commit.
+    pub fn drain(&self) {
+        self.replica
+            .seats
+            .post(&self.key, WorkAction::Drain { token: self.token });
+    }
+
+    /// Gives back a record by its offset, without waiting for the commit. Returns `false` if the member does not hold it.
+    pub fn nack(&mut self, offset: u64) -> bool {
+        let state = self.replica.state.read();
+        let Some(group) = state.consumers.get(&self.key) else {
+            return false;
+        };
+        // The client cannot know of a delivery that is still on its way. It means an earlier one, which has timed out.
+        let delivery = group
+            .held_by(self.token, offset)
+            .filter(|delivery| *delivery <= self.seat.sent.load(Relaxed));
+        let Some(delivery) = delivery.filter(|delivery| self.nacked.insert(*delivery)) else {
+            return false;
+        };
+        if let Some(member) = group
+            .holder(self.token)
+            .filter(|_| self.nacked.len() > 2 * wiber_protocol::line::MAX_IN_FLIGHT as usize)
+        {
+            let held: BTreeSet<_> = group.handouts(member, 0).map(|grant| grant.sequence).collect();
+            self.nacked.retain(|delivery| held.contains(delivery));
+        }
+        let receipt = Receipt {
+            consumer: group.id,
+            offset,
+            delivery,
+        };
+        let verdict = Verdict::Nack {
+            delay_ms: None,
+            error: None,
+        };
+        self.replica
+            .seats
+            .post(&self.key, WorkAction::Answer { receipt, verdict });
+        true
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        let (token, sent) = (self.token, self.seat.sent.load(Relaxed));
+        let is_dismissed = self.seat.is_dismissed.load(Relaxed) || self.replica.out_of_service().is_some();
+        let parting = if is_dismissed {
+            Parting::Dismissed { sent }
+        } else {
+            Parting::Left { sent }
+        };
+        if self.may_be_known {
+            self.replica
+                .seats
+                .post(&self.key, WorkAction::Leave { token, parting });
+        }
+        self.replica.seats.remove(token);
+    }
+}
+
+impl Feed {
+    /// Waits until there is something to send. Fails when the membership has ended.
+    pub async fn news(&mut self) -> Result<News, MembershipEnd> {
+        loop {
+            let (skip, next) = self.look(|group, next| {
+                let is_last = |grant: &Grant| Some(grant.attempt) >= group.definition.max_deliveries;
+                (
+                    group.skips(self.skips).next(),
+                    next.first().map(|_| next.iter().any(is_last)),
+                )
+            })?;
+            if let Some([number, first, last]) = skip {
+                self.skips = number;
+                return Ok(News::Skipped(first, last));
+            }
+            match next {
+                Some(has_last_attempt) => {
+                    if has_last_attempt && self.read > 0 {
+                        tokio::time::sleep(LAST_ATTEMPT_PAUSE).await;
+                    }
+                    return Ok(News::Jobs);
+                }
+                None => self.seat.wake.notified().await,
+            }
+        }
+    }
+
+    /// Reads the next records, up to about `max_bytes`. There may be none.
+    pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, Sending), FetchError> {
+        let looked = self.look(|group, next| (next.to_vec(), group.definition.ack_timeouts_ms[0]));
+        let (grants, ack_timeout_ms) = looked.unwrap_or_default();
+        let reader = JobReader {
+            replica: &self.replica,
+            key: &self.key,
+            receipts: self.receipts,
+            consumer: self.id,
+            ack_timeout_ms,
+        };
+        let mut unread = &grants[..];
+        let mut jobs = reader.read(&mut unread, max_bytes).await?;
+        self.read = grants[..grants.len() - unread.len()]
+            .last()
+            .map_or(self.read, |grant| grant.sequence);
+        // During the read, a record may have been acknowledged or have gone to another member.
+        let state = self.replica.state.read();
+        let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
+        jobs.retain(|job| {
+            let Receipt { offset, delivery, .. } = job.receipt.receipt;
+            group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
+        });
+        Ok((
+            jobs,
+            Sending {
+                seat: self.seat.clone(),
+                last: self.read,
+            },
+        ))
+    }
+
+    /// Ends the membership because of a fault of this node, for which no job is to blame.
+    pub fn dismiss(&self) {
+        self.seat.is_dismissed.store(true, Relaxed);
+    }
+
+    /// Looks at the group, and at the member's next unread deliveries.
+    fn look<T>(&self, look: impl FnOnce(&Consumer, &[Grant]) -> T) -> Result<T, MembershipEnd> {
+        let state = self.replica.state.read();
+        let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
+        let group = group.ok_or(MembershipEnd::NoSuchGroup)?;
+        let member = group
+            .holder(self.token)
+            .filter(|_| !self.seat.is_dismissed.load(Relaxed));
+        let next = group.handouts(member.ok_or(MembershipEnd::NotLeader)?, self.read);
+        Ok(look(group, &next.take(PAGE_RECORDS).collect::<Vec<_>>()))
+    }
+}

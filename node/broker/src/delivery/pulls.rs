@@ -1,0 +1,159 @@
+//! A pull: takes records of a group without a membership, and waits if there are none.
+//!
+//! A waiting pull writes nothing. It commits its request only when this node's state has something for it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rand::RngExt as _;
+use tokio::{sync::Semaphore, time::timeout};
+use wiber_protocol::work_op::{Parting, WorkAction};
+use wiber_state::{Key, Wanted};
+
+use super::{Job, jobs::JobReader};
+use crate::{platform::runtime, read::fetch::FetchError, replica::Replica};
+
+/// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
+/// all of them commit.
+const WATCHING_PULLS: usize = 4;
+/// A pull gives back the records behind this many bytes. The state knows only the average size of records without a key.
+const MAX_PULL_BYTES: usize = 3 << 20;
+
+/// The turns of the waiting pulls of each group.
+#[derive(Default)]
+pub(crate) struct Turns(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
+
+impl Turns {
+    pub(crate) fn of(&self, key: &Key) -> Arc<Semaphore> {
+        let mut all = self.0.lock();
+        all.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if all.len().is_power_of_two() {
+                all.retain(|_, turns| turns.strong_count() > 0);
+            }
+            let turns = Arc::new(Semaphore::new(WATCHING_PULLS));
+            all.insert(key.clone(), Arc::downgrade(&turns));
+            turns
+        })
+    }
+}
+
+/// What this node's state has for a pull.
+pub(crate) enum Prospect {
+    NoSuchGroup,
+    /// A commit would deliver, or would bring the search further.
+    Worthwhile,
+    /// Nothing, at least for this time.
+    Nothing(Duration),
+}
+
+/// The records of a pull. If it is dropped before [`Self::into_jobs`], they lose no attempt.
+pub struct Pulled {
+    replica: Arc<Replica>,
+    key: Key,
+    pub(crate) token: u64,
+    /// Whether the log may have given records to the pull.
+    pub(crate) may_hold: bool,
+    jobs: Vec<Job>,
+}
+
+impl Pulled {
+    pub(crate) fn new(replica: &Arc<Replica>, key: &Key) -> Self {
+        Self {
+            replica: replica.clone(),
+            key: key.clone(),
+            token: runtime::rng().random(),
+            may_hold: false,
+            jobs: Vec::new(),
+        }
+    }
+
+    /// Takes the records in order to send them.
+    pub fn into_jobs(mut self) -> Vec<Job> {
+        self.may_hold = false;
+        std::mem::take(&mut self.jobs)
+    }
+
+    /// Waits until this node has applied the committed pull, and reads its records. Returns whether it found any.
+    pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
+        let (replica, key, token) = (&*self.replica, &self.key, self.token);
+        let granted = || {
+            let state = replica.state.read();
+            let group = state.consumers.get(key)?;
+            let grants: Vec<_> = group.handouts(group.holder(token)?, 0).collect();
+            Some((group.id, group.definition.ack_timeouts_ms[0], grants))
+        };
+        let mut applied = replica.watermarks.applied();
+        // If the wait times out, this node is behind, and the records go back.
+        drop(
+            timeout(
+                replica.timings.read_index,
+                applied.wait_for(|_| granted().is_some()),
+            )
+            .await,
+        );
+        let (consumer, ack_timeout_ms, grants) = granted().ok_or(FetchError::Incomplete)?;
+        let receipts = replica.receipts(&key.topic, &key.name);
+        let reader = JobReader {
+            replica,
+            key,
+            receipts,
+            consumer,
+            ack_timeout_ms,
+        };
+        let (mut unread, mut bytes) = (&grants[..], 0);
+        while !unread.is_empty() && bytes < MAX_PULL_BYTES {
+            let jobs = reader.read(&mut unread, MAX_PULL_BYTES - bytes).await?;
+            bytes += jobs
+                .iter()
+                .map(|job| job.committed.record.size_bytes())
+                .sum::<usize>();
+            self.jobs.extend(jobs);
+        }
+        for grant in unread {
+            reader.give_back(grant);
+        }
+        Ok(!self.jobs.is_empty())
+    }
+}
+
+impl Drop for Pulled {
+    fn drop(&mut self) {
+        if self.may_hold {
+            let (token, parting) = (self.token, Parting::Dismissed { sent: 0 });
+            self.replica
+                .seats
+                .post(&self.key, WorkAction::Leave { token, parting });
+        }
+    }
+}
+
+impl Replica {
+    pub(crate) fn prospect(&self, key: &Key) -> Prospect {
+        let state = self.state.read();
+        let Some(group) = state.consumers.get(key) else {
+            // The request switches the log format, which converts the group.
+            let is_old = state.groups.get(&key.topic, &key.name).is_some();
+            return if is_old {
+                Prospect::Worthwhile
+            } else {
+                Prospect::NoSuchGroup
+            };
+        };
+        let now_ms = self.deliveries.clock_ms(state.clock_ms);
+        let plan = state.plan(key, group, now_ms, Wanted::records(1, 0));
+        if !plan.offsets.is_empty()
+            || plan.is_unfinished
+            || plan.has_other_effects()
+            || group.has_overdue(now_ms)
+        {
+            return Prospect::Worthwhile;
+        }
+        Prospect::Nothing(group.due_ms().map_or(Duration::MAX, |due_ms| {
+            Duration::from_millis(due_ms.saturating_sub(now_ms))
+        }))
+    }
+}

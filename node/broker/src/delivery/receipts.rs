@@ -1,0 +1,68 @@
+//! The text of a receipt: four hexadecimal numbers. The first is a hash of the cluster's id and the group's names, so a
+//! receipt of another group or of the cluster before a restore is never current.
+
+use std::fmt;
+
+use wiber_protocol::work_op::Receipt;
+
+use crate::replica::Replica;
+
+/// Writes and reads the receipts of one group.
+#[derive(Clone, Copy, Debug)]
+pub struct Receipts {
+    tag: u64,
+}
+
+/// A receipt as a client gets it.
+#[derive(Clone, Copy, Debug)]
+pub struct ReceiptText {
+    tag: u64,
+    pub(super) receipt: Receipt,
+}
+
+impl Replica {
+    pub fn receipts(&self, topic: &str, group: &str) -> Receipts {
+        let cluster = self
+            .links
+            .cluster_id()
+            .map(|id| id.to_string())
+            .unwrap_or_default();
+        let hash = blake3::hash([&cluster, topic, group].join(" ").as_bytes());
+        let tag = hash.as_bytes()[..6]
+            .iter()
+            .fold(0, |tag, byte| tag << 8 | u64::from(*byte));
+        Receipts { tag }
+    }
+}
+
+impl Receipts {
+    pub(super) fn text(self, receipt: Receipt) -> ReceiptText {
+        ReceiptText {
+            tag: self.tag,
+            receipt,
+        }
+    }
+
+    /// Returns `None` unless `text` is a receipt of this group.
+    pub fn parse(self, text: &str) -> Option<Receipt> {
+        let mut numbers = text.split('-').map(|word| u64::from_str_radix(word, 16).ok());
+        numbers.next()?.filter(|tag| *tag == self.tag)?;
+        let receipt = Receipt {
+            consumer: numbers.next()??,
+            offset: numbers.next()??,
+            delivery: numbers.next()??,
+        };
+        numbers.next().is_none().then_some(receipt)
+    }
+}
+
+impl fmt::Display for ReceiptText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Receipt {
+            consumer,
+            offset,
+            delivery,
+        } = self.receipt;
+        write!(f, "{:012x}-{consumer:x}-{offset:x}-{delivery:x}", self.tag)
+    }
+}

@@ -1,0 +1,99 @@
+//! Finds the dead letters that a redrive or a drop concerns. Groups can share a dead-letter topic, so the headers decide.
+
+use std::ops::Range;
+
+use wiber_protocol::work_op::Letter;
+use wiber_state::{Filter, Key, Query, Start};
+
+use super::letter::original_offset;
+use crate::{read::fetch::FetchError, replica::Replica};
+
+/// One step reads at most this many dead letters, and about this many bytes.
+pub(crate) const STEP_LETTERS: usize = 1_024;
+const STEP_BYTES: usize = 4 << 20;
+
+/// A dead letter of the group.
+#[derive(Clone, Copy)]
+pub(crate) struct Found {
+    pub letter: Letter,
+    /// Whether its topic has begun at offset 1 again, so that the original's offset names another record.
+    pub is_outdated: bool,
+}
+
+impl Replica {
+    /// Reads the group's first dead letters `within` a range, and moves its start behind them. With `named`, which is
+    /// sorted, reads only these offsets. Otherwise leaves out those that are redriven or dropped.
+    pub(crate) async fn next_letters(
+        &self,
+        key: &Key,
+        within: &mut Range<u64>,
+        named: Option<&[u64]>,
+    ) -> Result<Vec<Found>, FetchError> {
+        let dead_topic = key.dead_topic();
+        let (created_index, end) = {
+            let state = self.state.read();
+            if let Some((consumer, dead)) = state
+                .consumers
+                .get(key)
+                .zip(state.topics.get(&dead_topic))
+                .filter(|_| named.is_none())
+            {
+                within.start = consumer.next_unsettled(dead, within.start.max(dead.log_start_offset));
+            }
+            let topic = state.topics.get(&key.topic);
+            topic.map_or((u64::MAX, 0), |topic| (topic.created_index, topic.high_watermark))
+        };
+        if within.is_empty() {
+            return Ok(Vec::new());
+        }
+        let query = Query {
+            end: within.end,
+            limit: STEP_LETTERS as u64,
+            filter: named.map_or(Filter::All, |all| {
+                Filter::Offsets(&all[all.partition_point(|offset| *offset < within.start)..])
+            }),
+            ..Query::new(&dead_topic, Start::AtLeast(within.start))
+        };
+        let (page, _) = self.query(&query, STEP_BYTES).await?;
+        within.start = page.last().map_or(within.end, |last| last.offset + 1);
+        let state = self.state.read();
+        let marks = state.consumers.get(key).zip(state.topics.get(&dead_topic));
+        let is_wanted = |offset| {
+            named.is_some()
+                || marks.is_some_and(|(consumer, dead)| consumer.next_unsettled(dead, offset) == offset)
+        };
+        let found = page
+            .iter()
+            .filter(|dead| is_wanted(dead.offset))
+            .filter_map(|dead| {
+                let offset = original_offset(&dead.record, key)?;
+                Some(Found {
+                    letter: Letter {
+                        dead_offset: dead.offset,
+                        offset,
+                    },
+                    is_outdated: dead.log_id.index < created_index || offset > end,
+                })
+            });
+        Ok(found.collect())
+    }
+
+    /// Returns the first parked records whose dead letters are deleted.
+    pub(crate) fn parked_without_letter(&self, key: &Key) -> Vec<Letter> {
+        let state = self.state.read();
+        let dead = state.topics.get(&key.dead_topic());
+        let is_gone = |letter: &Letter| {
+            dead.is_none_or(|dead| dead.next_stored(letter.dead_offset) != Some(letter.dead_offset))
+        };
+        let parked = state
+            .consumers
+            .get(key)
+            .into_iter()
+            .flat_map(|consumer| consumer.parked());
+        parked
+            .map(|(letter, _)| letter)
+            .filter(is_gone)
+            .take(STEP_LETTERS)
+            .collect()
+    }
+}

@@ -1,0 +1,272 @@
+//! Describes the groups and the NATS consumers for listings, metrics and the dashboard.
+//!
+//! The lag of a consumer with a filter needs a search, and there may be 100,000 consumers. So a task on every node keeps a
+//! summary of them. The status reads that summary, and so do listings unless a group is quick to describe.
+
+use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
+
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep},
+};
+use wiber_protocol::{
+    group_report::{GroupReport, NatsConsumer},
+    line::GroupLine,
+    rpc::{GRANTS_FRAMES, Request, Response},
+    stream_op::AckPolicy,
+};
+use wiber_state::{Consumer, Key, Kind, Selector, State};
+
+use crate::{
+    applied::summary::{Backlog, Row, Summary},
+    replica::{Replica, leader::Leader},
+};
+
+/// The shortest pause between two summaries.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause. Without this limit, suspending the process during a summary would cause a very long pause.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Within these limits, the pause is this many times as long as the last summary took.
+const PAUSE_FACTOR: u32 = 50;
+/// The status and the metrics have at most this many consumers, those with the largest lag.
+const MAX_IN_STATUS: usize = 2_000;
+/// So many consumers are visited under one lock of the state.
+const STEP: usize = 512;
+/// A listing counts the lag of so many groups with a filter itself. It takes the others from the summary.
+const COUNTED_IN_LISTING: usize = 16;
+
+/// Returns whether describing a consumer needs no search.
+fn is_quick(consumer: &Consumer) -> bool {
+    consumer.kind == Kind::Group && consumer.definition.filters.is_empty()
+}
+
+/// Keeps [`Replica::summary`] up to date. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let mut applied = replica.watermarks.applied();
+    loop {
+        applied.mark_unchanged();
+        let (began, before) = (Instant::now(), replica.summary.lock().clone());
+        let mut summary = Summary {
+            has_all_groups: replica.state.read().consumers.len() > MAX_IN_STATUS,
+            ..Summary::default()
+        };
+        let mut start = Some(Bound::Unbounded);
+        while let Some(from) = start {
+            let step;
+            (step, start) = replica.some_consumers(
+                from.as_ref(),
+                |_| true,
+                |consumer| summary.has_all_groups || !is_quick(consumer),
+            );
+            for (key, quick) in step {
+                if let Some(line) = quick {
+                    summary.most_lagging.push(line);
+                } else if let Some(row) = summarise(&replica, key, &before).await {
+                    summary.most_lagging.push(row.line.clone());
+                    summary.rows.push(row);
+                }
+            }
+            if start.is_none() || summary.most_lagging.len() > 2 * MAX_IN_STATUS {
+                summary.most_lagging.sort_by_key(|line| Reverse(line.lag));
+                summary.most_lagging.truncate(MAX_IN_STATUS);
+            }
+            yield_now().await;
+        }
+        *replica.summary.lock() = summary.into();
+        drop(before);
+        sleep((began.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+        if applied.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Describes a consumer and counts its backlog. Returns `None` if the consumer is deleted. Reuses the count in `before` if
+/// neither the topic nor the consumer has changed.
+async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row> {
+    let known = before.row(&key).map(|row| row.backlog).unwrap_or_default();
+    let (mut line, mut backlog, definition, newest_below) = {
+        let state = replica.state.read();
+        let consumer = state.consumers.get(&key)?;
+        (
+            state.searched_line(&key, consumer),
+            uncounted(&state, &key, consumer, known),
+            consumer.definition.clone(),
+            consumer.newest_below,
+        )
+    };
+    if (backlog.revision, backlog.first, backlog.topic) == (known.revision, known.first, known.topic) {
+        backlog.count = known.count;
+    } else {
+        let selector = Selector {
+            newest_below,
+            needs_key: key.kind == Kind::Group,
+            ..Selector::of(&key.topic, &definition.filters)
+        };
+        let first = replica.next_wanted(selector, backlog.first).await;
+        backlog.first = first.unwrap_or(backlog.first.max(backlog.topic.0 + 1));
+        backlog.count = replica.count_wanted(selector, backlog.first).await.0;
+        // Counting without a filter is quick.
+        if !selector.wants_all_from(backlog.first) {
+            yield_now().await;
+        }
+    }
+    line.lag += backlog.count;
+    line.next_offset = line.next_offset.min(backlog.first);
+    Some(Row { key, line, backlog })
+}
+
+/// Returns a backlog whose `first` is the offset at which the search begins.
+fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
+    // A group can be moved back.
+    let is_same = known.revision == consumer.revision && known.next <= consumer.next;
+    Backlog {
+        revision: consumer.revision,
+        next: consumer.next,
+        first: consumer.next.max(if is_same { known.first } else { 0 }),
+        count: 0,
+        topic: state
+            .topics
+            .get(&key.topic)
+            .map_or((0, 0), |topic| (topic.high_watermark, topic.records())),
+    }
+}
+
+/// Consumers, each with its line if that is quick to make.
+type Step = Vec<(Key, Option<GroupLine>)>;
+
+impl Replica {
+    /// Returns the offset and the attempt of each grant of a request, if the leader knows them.
+    pub async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let Leader::Other { id, member, .. } = self.followed() else {
+            return None;
+        };
+        let link = self.links.get(&member)?;
+        if link.connected()?.frames() < GRANTS_FRAMES {
+            return None;
+        }
+        match link
+            .call(Request::Grants { receiver }, Some(id), self.timings.comparison)
+            .await
+        {
+            Ok(Response::Grants(grants)) => grants,
+            other => {
+                tracing::debug!(target: "nats", "the leader did not name the grants of a request: {other:?}");
+                None
+            }
+        }
+    }
+
+    /// Visits one step of consumers, as long as their topics `continue`. Returns the wanted ones, and where to go on.
+    fn some_consumers(
+        &self,
+        from: Bound<&Key>,
+        continues: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&Consumer) -> bool,
+    ) -> (Step, Option<Bound<Key>>) {
+        let state = self.state.read();
+        let visited: Vec<_> = state
+            .consumers
+            .starting_at(from)
+            .take(STEP)
+            .take_while(|(key, _)| continues(&key.topic))
+            .collect();
+        let wanted = visited.iter().filter(|(_, consumer)| is_wanted(consumer));
+        let step = wanted.map(|&(key, consumer)| {
+            (
+                key.clone(),
+                is_quick(consumer).then(|| state.consumer_line(key, consumer)),
+            )
+        });
+        (
+            step.collect(),
+            visited
+                .get(STEP - 1)
+                .map(|&(key, _)| Bound::Excluded(key.clone())),
+        )
+    }
+
+    /// Returns the lines of the groups and NATS consumers whose topics begin with `prefix` and are requested, sorted by
+    /// topic. `adjust` can change each line.
+    pub(crate) async fn consumer_lines(
+        &self,
+        prefix: &str,
+        is_requested: impl Fn(&str) -> bool,
+        adjust: impl Fn(&mut GroupLine, &Key, &State),
+    ) -> Vec<GroupLine> {
+        let (summary, mut lines, mut counted) = (self.summary.lock().clone(), Vec::new(), 0);
+        let mut start = Some(Bound::Included(Key::group(prefix, "")));
+        while let Some(from) = start {
+            let step;
+            (step, start) = self.some_consumers(from.as_ref(), |topic| topic.starts_with(prefix), |_| true);
+            for (key, mut line) in step.into_iter().filter(|(key, _)| is_requested(&key.topic)) {
+                let known = summary.row(&key);
+                if line.is_none()
+                    && key.kind == Kind::Group
+                    && (counted < COUNTED_IN_LISTING || known.is_none())
+                {
+                    counted += 1;
+                    line = summarise(self, key.clone(), &summary).await.map(|row| row.line);
+                }
+                if let Some(mut line) = line.or_else(|| Some(known?.line.clone())) {
+                    adjust(&mut line, &key, &self.state.read());
+                    lines.push(line);
+                }
+            }
+            yield_now().await;
+        }
+        lines
+    }
+
+    /// Returns the groups and NATS consumers for the status, sorted from the largest lag down.
+    pub(crate) fn lines_by_lag(&self, state: &State) -> Vec<GroupLine> {
+        let (summary, mut lines) = (self.summary.lock().clone(), state.group_lines(|_| true));
+        if !summary.has_all_groups {
+            let all = state.consumers.starting_at(Bound::Unbounded).take(MAX_IN_STATUS);
+            let quick = all.filter(|(key, consumer)| is_quick(consumer) && summary.row(key).is_none());
+            lines.extend(quick.map(|(key, consumer)| state.consumer_line(key, consumer)));
+        }
+        lines.extend_from_slice(&summary.most_lagging);
+        // The sort is stable, so groups with the same lag remain sorted by name.
+        lines.sort_by_key(|line| Reverse(line.lag));
+        lines
+    }
+
+    /// Describes the consumer of a line. Returns `None` if there is no such consumer.
+    pub(crate) fn consumer_report(&self, summary: GroupLine) -> Option<GroupReport> {
+        let key = Key::listed(summary.topic.as_str(), &summary.group);
+        let first_new = self
+            .summary
+            .lock()
+            .row(&key)
+            .filter(|_| key.kind == Kind::Nats)
+            .map(|row| row.backlog.first);
+        let state = self.state.read();
+        let (consumer, now_ms) = (
+            state.consumers.get(&key)?,
+            self.deliveries.clock_ms(state.clock_ms),
+        );
+        let (definition, mut report) = (
+            &consumer.definition,
+            state.consumer_report(&key, consumer, now_ms),
+        );
+        // The replicated clock stands while the cluster is down, so older times appear later than they were.
+        let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
+        let times = report.events.iter_mut().map(|event| &mut event.at_ms);
+        for at_ms in times.chain(report.members.iter_mut().map(|member| &mut member.joined_ms)) {
+            *at_ms += shift_ms;
+        }
+        Some(GroupReport {
+            summary,
+            undelivered_from: report.undelivered_from.max(first_new.unwrap_or(0)),
+            nats: (key.kind == Kind::Nats).then(|| NatsConsumer {
+                filters: definition.filters.iter().map(ToString::to_string).collect(),
+                is_push: definition.is_push,
+                pending: consumer.pending_count(),
+                max_pending: Some(definition.max_pending)
+                    .filter(|_| definition.ack_policy != AckPolicy::None),
+            }),
+            ..report
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! `wiber groups set`, `seek`, `redrive`, `drop` and `delete`.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use wiber_client::{Client, GroupConfig, GroupLine, Letters};
+use wiber_protocol::group_op::{nats_consumer, nats_group};
+
+use super::settings::SettingsOptions;
+use crate::{
+    exit_codes,
+    output::{print, warn},
+    topic, units, when,
+};
+
+/// Timeout for deleting a group, or for moving its position.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Change {
+    /// Create a group, or change the given settings. A new group starts with the next record unless an option says otherwise
+    #[command(after_help = exit_codes!("if the group has these settings", "if not"))]
+    Set {
+        #[command(flatten)]
+        names: Names,
+        #[command(flatten)]
+        settings: SettingsOptions,
+    },
+    /// Move a group's position to an offset or a time, backwards or forwards
+    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
+    Seek {
+        #[command(flatten)]
+        names: Names,
+        /// The offset of the next record to deliver (the first offset is 1). An offset beyond the end means the next new record
+        #[arg(required_unless_present = "since")]
+        offset: Option<u64>,
+        /// Continue at this time instead, such as `14:38`, `yesterday` or `10m`
+        #[arg(long, value_name = "TIME", conflicts_with = "offset", value_parser = when::since, allow_hyphen_values = true)]
+        since: Option<i64>,
+    },
+    /// Deliver dead letters again, to this group only
+    #[command(after_help = exit_codes!("if the dead letters were redriven", "if not, or only some"))]
+    Redrive(DeadLetters),
+    /// Mark dead letters as handled, and free their parked keys
+    #[command(after_help = exit_codes!("if the dead letters were dropped", "if not"))]
+    Drop(DeadLetters),
+    /// Delete a group and its position
+    #[command(after_help = exit_codes!("if the group was changed", "if not"))]
+    Delete(Names),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Names {
+    /// The topic
+    #[arg(value_parser = topic::topic_name)]
+    topic: String,
+    /// The group
+    #[arg(value_parser = topic::group)]
+    group: String,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(group = clap::ArgGroup::new("chosen").required(true))]
+pub(super) struct DeadLetters {
+    /// The group's topic, or the stream of a NATS consumer
+    #[arg(value_parser = topic::topic_name)]
+    topic: String,
+    /// The group, or else the NATS consumer of this name
+    group: String,
+    /// The offsets of the dead letters in their topic, `dead.<topic>.<group>`
+    #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+    offsets: Vec<u64>,
+    /// All dead letters of the group that are neither redriven nor dropped
+    #[arg(long, group = "chosen")]
+    all: bool,
+    /// The name means a NATS consumer, even if a group has the same name
+    #[arg(long)]
+    nats: bool,
+}
+
+impl Change {
+    /// Fails with the text for the user if the command line is wrong.
+    pub(super) fn check(&self) -> Result<(), String> {
+        match self {
+            Self::Set { names, .. } if topic::is_pattern(&names.topic) => {
+                Err(topic::NO_GROUP_OF_PATTERN.to_owned())
+            }
+            Self::Set { settings, .. } => settings.setup().map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn apply(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+        let report = |text: String, document: Value| {
+            print(&format!(
+                "{}\n",
+                if is_json { document.to_string() } else { text }
+            ))
+            .map(drop)
+        };
+        match self {
+            Self::Set {
+                names: Names { topic, group },
+                settings,
+            } => {
+                let config = client
+                    .group(topic, group)
+                    .set(&settings.setup().map_err(|text| anyhow!(text))?)
+                    .await?;
+                if !config.created && settings.start().is_some() {
+                    warn("the group exists, so it keeps its position; `wiber groups seek` moves it");
+                }
+                report(described(&config), json!(config))
+            }
+            Self::Seek {
+                names: Names { topic, group },
+                offset,
+                since,
+            } => {
+                let offset = if let Some(us) = since {
+                    client.group(topic, group).seek_since(*us).await?
+                } else {
+                    let offset = offset.unwrap_or(1);
+                    client.seek_group(topic, group, offset, CHANGE_TIMEOUT).await?;
+                    position_after_seek(offset, topic, group, client).await
+                };
+                report(
+                    format!("moved {group} of {topic} to offset {offset}"),
+                    json!({"topic": topic, "group": group, "action": "moved", "offset": offset}),
+                )
+            }
+            Self::Delete(Names { topic, group }) => {
+                client.delete_group(topic, group, CHANGE_TIMEOUT).await?;
+                report(
+                    format!("deleted {group} of {topic}"),
+                    json!({"topic": topic, "group": group, "action": "deleted"}),
+                )
+            }
+            Self::Redrive(chosen) | Self::Drop(chosen) => {
+                let DeadLetters {
+                    topic,
+                    group,
+                    offsets,
+                    all,
+                    nats,
+                } = chosen;
+                let name = if *nats && nats_consumer(group).is_none() {
+                    nats_group(group)
+                } else {
+                    group.clone()
+                };
+                let (of, letters) = (
+                    client.group(topic, &name),
+                    if *all {
+                        Letters::All
+                    } else {
+                        Letters::Offsets(offsets.clone())
+                    },
+                );
+                let (verb, settled) = match self {
+                    Self::Redrive(_) => ("redriven", of.redrive(letters).await?),
+                    _ => ("dropped", of.drop_dead_letters(letters).await?),
+                };
+                report(
+                    format!("{verb}: {}", settled.count),
+                    json!({ verb: settled.count }),
+                )?;
+                anyhow::ensure!(
+                    !settled.is_full,
+                    "the group has no room for further pending records; repeat the command when its workers have caught up"
+                );
+                anyhow::ensure!(
+                    settled.outdated == 0,
+                    "{} dead letters come from a deleted topic of the same name; publish them again, or drop them",
+                    settled.outdated
+                );
+                Ok(())
+            }
+        }
+    }
+}
+
+fn described(config: &GroupConfig) -> String {
+    let backoff: Vec<_> = config
+        .backoff_ms
+        .iter()
+        .map(|ms| units::exact_span(*ms))
+        .collect();
+    format!(
+        "{} {} of {} at offset {}: ack timeout {}, {} deliveries, backoff {}, order {}, on exhausted {}, keys {}",
+        if config.created { "created" } else { "set" },
+        config.group,
+        config.topic,
+        config.next_offset,
+        units::exact_span(config.ack_timeout_ms),
+        config.max_deliveries,
+        if backoff.is_empty() {
+            "none".to_owned()
+        } else {
+            backoff.join(",")
+        },
+        config.order,
+        config.on_exhausted,
+        crate::exit::one_line(config.keys.as_deref().unwrap_or("all")),
+    )
+}
+
+/// Returns the offset to which a seek to `requested` has moved the group. Beyond the topic's end, this is the offset of
+/// the next new record.
+///
+/// The reply to a seek does not contain the offset, so it is read from the group's current position. If the group has
+/// already moved past `requested`, the function returns `requested`.
+async fn position_after_seek(requested: u64, topic: &str, group: &str, client: &Client) -> u64 {
+    let groups = client.groups(Some(topic)).await.unwrap_or_default();
+    let is_it = |line: &&GroupLine| line.topic == topic && line.group == group;
+    // Use only the leader's answer, because another node may not have applied the seek yet. Only the leader reports the
+    // number of members.
+    let next = groups
+        .iter()
+        .find(is_it)
+        .filter(|line| line.members.is_some())
+        .map_or(requested, |line| line.next_offset);
+    requested.max(1).min(next)
+}

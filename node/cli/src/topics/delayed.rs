@@ -1,0 +1,50 @@
+//! `wiber topics delayed`: lists the messages of a topic that wait for their time.
+
+use std::process::ExitCode;
+
+use wiber_client::DelayedRecord;
+use wiber_protocol::line::MAX_LISTED;
+
+use super::TopicsOptions;
+use crate::{
+    exit,
+    grid::{Cell, Column},
+    listing::Listing,
+    runtime, topic,
+};
+
+const DELAYED: Listing<DelayedRecord> = Listing {
+    noun: "message",
+    columns: &[Column::text("id"), Column::text("due"), Column::number("bytes")],
+    row,
+};
+
+fn row(record: &DelayedRecord) -> Vec<Cell> {
+    let due =
+        chrono::DateTime::from_timestamp_millis(record.due_ms).map(|time| time.with_timezone(&chrono::Local));
+    vec![
+        Cell::words(&record.id),
+        Cell::known(due, |time| time.format("%Y-%m-%d %H:%M:%S").to_string()),
+        Cell::new(record.bytes.to_string()),
+    ]
+}
+
+pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
+    let nodes = match options.nodes.resolve() {
+        Ok(nodes) => nodes,
+        Err(error) => return exit::refuse(format!("{error:#}")),
+    };
+    let listing = async {
+        let (client, mut after) = (topic::client(topic::leader_first(nodes).await), None::<String>);
+        let next = async || {
+            let page = client.delayed(name, after.as_deref(), MAX_LISTED).await?;
+            after = page.last().map(|last| last.id.clone()).or(after.take());
+            Ok((!page.is_empty()).then_some(page))
+        };
+        DELAYED.print_pages(next, options.json).await
+    };
+    match runtime::block_on(listing) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => exit::fail(format!("{error:#}")),
+    }
+}

@@ -1,0 +1,152 @@
+//! `wiber work`: runs a command for each job of a topic, as a worker of a consumer group.
+
+mod command;
+
+use std::{ffi::OsString, process::ExitCode, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, anyhow};
+use clap::Args;
+use tokio::sync::watch;
+use wiber_client::{GroupSetup, JobError, Publish, RecordDetails, WorkerEvent};
+use wiber_protocol::config::NodeSpec;
+
+use self::command::{Failure, JobCommand};
+use crate::{
+    end::End, exit, groups::settings::SettingsOptions, nodes::NodesOptions, output::warn, runtime,
+    sub::ConnectionReport, topic, when,
+};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  wiber work jobs --group g -- ./resize.sh
+  wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
+
+The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY \
+and, if the job has a key, WIBER_KEY. Exit code 0 acknowledges the job. Any other asks for another attempt, with the end of \
+stderr as the error. The deadline is extended while the command runs. A new group starts with the oldest record.
+
+Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
+cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
+pub(crate) struct WorkOptions {
+    /// The topic with the jobs
+    #[arg(value_parser = topic::topic_name)]
+    topic: String,
+    /// The program and its arguments, behind `--`
+    #[arg(required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// The consumer group that shares the jobs
+    #[arg(short, long, value_parser = topic::group)]
+    group: String,
+    /// Run this many jobs at once
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_024))]
+    parallel: u32,
+    /// Publish the command's stdout to this topic, under the job's key, in one commit with the acknowledgement
+    #[arg(long, value_name = "TOPIC", value_parser = topic::topic_name)]
+    output: Option<String>,
+    /// Kill a job that runs longer, and count that as a failure
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
+    max_run: Duration,
+    #[command(flatten)]
+    settings: SettingsOptions,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+impl WorkOptions {
+    /// Fails with the text for the user if the command line is wrong.
+    fn check(&self) -> Result<(GroupSetup, Vec<NodeSpec>), String> {
+        if topic::is_pattern(&self.topic) {
+            return Err(topic::NO_GROUP_OF_PATTERN.to_owned());
+        }
+        if self.output.as_deref().is_some_and(topic::is_pattern) {
+            return Err("--output needs a single topic, not a pattern".to_owned());
+        }
+        command::check_program(&self.command[0])?;
+        Ok((
+            self.settings.setup()?,
+            self.nodes.resolve().map_err(|error| format!("{error:#}"))?,
+        ))
+    }
+}
+
+pub(crate) fn run(options: &WorkOptions) -> ExitCode {
+    let (setup, nodes) = match options.check() {
+        Ok(checked) => checked,
+        Err(text) => return exit::refuse(text),
+    };
+    match runtime::block_on(work(options, setup, nodes)) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => exit::interrupted("the running jobs were killed, and will be delivered again"),
+        Err(error) => exit::fail(format!("{error:#}")),
+    }
+}
+
+/// Returns false if a second signal has ended the jobs.
+async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) -> anyhow::Result<bool> {
+    let mut end = End::new().context("cannot wait for signals")?;
+    let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
+    let connection = std::sync::Mutex::new(ConnectionReport::default());
+    let report = move |event| {
+        let mut connection = connection
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        match event {
+            WorkerEvent::Joined(node) => connection.connected(&format!("connected to {node}")),
+            WorkerEvent::Disconnected(reason) => connection.disconnected(&reason),
+            WorkerEvent::Problem(text) => warn(&text),
+            _ => {}
+        }
+    };
+    // `Some` once the worker must stop, with the fault if there is one.
+    let stop = watch::Sender::new(None::<Result<(), String>>);
+    let command = Arc::new(JobCommand {
+        words: options.command.clone(),
+        keeps_stdout: options.output.is_some(),
+    });
+    let handler = |job| run_job(command.clone(), job, options.output.clone(), stop.clone());
+    let stopped = async { drop(stop.subscribe().wait_for(Option::is_some).await) };
+    let worker = client.group(&options.topic, &options.group).worker();
+    let worker = worker
+        .setup(setup)
+        .parallel(options.parallel)
+        .max_run(options.max_run)
+        .on_event(report);
+    let mut working = Box::pin(worker.run_until(stopped, handler));
+    let mut ended = end.unless(&mut working).await;
+    if ended.is_none() {
+        stop.send_modify(|stop| _ = stop.get_or_insert(Ok(())));
+        ended = end.unless(&mut working).await;
+    }
+    let Some(ended) = ended else { return Ok(false) };
+    ended?;
+    let fault = stop.borrow().clone().unwrap_or(Ok(()));
+    fault.map(|()| true).map_err(|text| anyhow!(text))
+}
+
+async fn run_job(
+    command: Arc<JobCommand>,
+    job: RecordDetails,
+    output: Option<String>,
+    stop: watch::Sender<Option<Result<(), String>>>,
+) -> Result<Vec<Publish>, JobError> {
+    /// Until then, the worker has asked for no further jobs, so it does not get this one back.
+    const STOP_TIME: Duration = Duration::from_millis(200);
+    match command.run(&job).await {
+        Ok(stdout) => {
+            let result = output.map(|topic| {
+                job.key
+                    .into_iter()
+                    .fold(Publish::new(topic, stdout), Publish::key)
+            });
+            Ok(result.into_iter().collect())
+        }
+        Err(Failure::OfJob(text)) => Err(JobError::retry(text)),
+        // Going on would spend the attempts of every job.
+        Err(Failure::OfWorker(text)) => {
+            stop.send_replace(Some(Err(text.clone())));
+            tokio::time::sleep(STOP_TIME).await;
+            Err(JobError::retry(text))
+        }
+    }
+}

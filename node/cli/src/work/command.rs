@@ -1,0 +1,170 @@
+//! Runs the command of `wiber work` for one job.
+
+use std::{
+    ffi::{OsStr, OsString},
+    io::{self, Write as _},
+    path::Path,
+    process::Stdio,
+    time::Duration,
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    fs::{Access, access},
+    process::{Pid, Signal, kill_process_group},
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
+    process::Command,
+    time::timeout,
+};
+use wiber_client::RecordDetails;
+use wiber_protocol::{record::MAX_BODY_BYTES, work::MAX_ERROR_BYTES};
+
+/// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
+const OUTPUT_GRACE: Duration = Duration::from_millis(250);
+
+pub(super) struct JobCommand {
+    pub words: Vec<OsString>,
+    /// Whether stdout is the job's result. Otherwise it is the worker's stdout.
+    pub keeps_stdout: bool,
+}
+
+pub(super) enum Failure {
+    OfJob(String),
+    /// Every other job would fail, too.
+    OfWorker(String),
+}
+
+/// Fails with the text for the user unless `program` can be found, so that a typing mistake costs no job an attempt.
+pub(super) fn check_program(program: &OsStr) -> Result<(), String> {
+    let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
+    let is_found = match std::env::var_os("PATH") {
+        _ if program.as_encoded_bytes().contains(&b'/') => can_run(Path::new(program)),
+        Some(folders) => std::env::split_paths(&folders).any(|folder| can_run(&folder.join(program))),
+        None => true,
+    };
+    is_found.then_some(()).ok_or_else(|| {
+        format!(
+            "`{}` is no executable program; for a shell command, write -- sh -c '...'",
+            program.display()
+        )
+    })
+}
+
+/// Kills a job with all that it has started, unless it has ended by itself.
+struct Running(Option<Pid>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(error) = self
+            .0
+            .and_then(|group| kill_process_group(group, Signal::KILL).err())
+        {
+            crate::output::warn(&format!("cannot kill a job: {error}"));
+        }
+    }
+}
+
+impl JobCommand {
+    /// Returns the command's stdout if it is kept.
+    pub(super) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
+        let body = job.body().map_err(|error| Failure::OfJob(error.to_string()))?;
+        let unstartable =
+            |error| Failure::OfWorker(format!("cannot run `{}`: {error}", self.words[0].display()));
+        let mut child = self.command(job).spawn().map_err(unstartable)?;
+        let mut running = Running(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let (mut result, mut error) = (Vec::new(), Vec::new());
+        let status = {
+            let write = async {
+                if let Some(mut stdin) = stdin {
+                    // The command may end without reading its input.
+                    drop(stdin.write_all(&body).await);
+                }
+                std::future::pending::<()>().await;
+            };
+            let read_result = read(stdout, |bytes| {
+                result.extend_from_slice(&bytes[..bytes.len().min(MAX_BODY_BYTES + 1 - result.len())]);
+            });
+            let read_error = read(stderr, |bytes| {
+                // If the worker's stderr is closed, the error still goes to the group.
+                drop(io::stderr().write_all(bytes));
+                error.extend_from_slice(bytes);
+                error.drain(..error.len().saturating_sub(MAX_ERROR_BYTES));
+            });
+            let mut reading = std::pin::pin!(futures_util::future::maybe_done(futures_util::future::join(
+                read_result,
+                read_error
+            )));
+            let status = tokio::select! {
+                status = child.wait() => status,
+                _ = futures_util::future::join(&mut reading, write) => unreachable!("writing never ends"),
+            };
+            running.0 = None;
+            drop(timeout(OUTPUT_GRACE, reading).await);
+            status.map_err(unstartable)?
+        };
+        match (status.success(), error.trim_ascii()) {
+            (true, _) if result.len() > MAX_BODY_BYTES => Err(Failure::OfJob(format!(
+                "the command wrote more than {MAX_BODY_BYTES} bytes"
+            ))),
+            (true, _) => Ok(result),
+            _ if !self.keeps_stdout && is_stdout_closed() => {
+                Err(Failure::OfWorker("the worker's stdout is closed".to_owned()))
+            }
+            (_, []) => Err(Failure::OfJob(status.to_string())),
+            (_, end) => Err(Failure::OfJob(text_end(end))),
+        }
+    }
+
+    fn command(&self, job: &RecordDetails) -> Command {
+        let mut command = Command::new(&self.words[0]);
+        command
+            .args(&self.words[1..])
+            .env("WIBER_TOPIC", &job.topic)
+            .env("WIBER_GROUP", job.group.as_deref().unwrap_or_default())
+            .env("WIBER_ID", &job.id)
+            .env("WIBER_OFFSET", job.offset.to_string())
+            .env("WIBER_DELIVERY", job.delivery.unwrap_or(1).to_string())
+            .env_remove("WIBER_KEY")
+            .envs(
+                job.key
+                    .as_ref()
+                    .map(|key| ("WIBER_KEY", key.replace('\0', "\u{fffd}"))),
+            )
+            .stdin(Stdio::piped())
+            .stdout(if self.keeps_stdout {
+                Stdio::piped()
+            } else {
+                Stdio::inherit()
+            })
+            .stderr(Stdio::piped())
+            // Ctrl-C on the terminal must reach only the worker.
+            .process_group(0);
+        command
+    }
+}
+
+/// Passes everything from a pipe to `take`. A pipe that fails has ended.
+async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
+    let (Some(mut pipe), mut buffer) = (pipe, vec![0; 16 << 10]) else {
+        return;
+    };
+    while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
+        take(&buffer[..count]);
+    }
+}
+
+/// Returns the end of `bytes` as a text that the cluster stores whole.
+fn text_end(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    text[text.ceil_char_boundary(text.len().saturating_sub(MAX_ERROR_BYTES))..].to_owned()
+}
+
+fn is_stdout_closed() -> bool {
+    let stdout = io::stdout();
+    let mut polled = [PollFd::new(&stdout, PollFlags::OUT)];
+    poll(&mut polled, Some(&Timespec::default())).is_ok()
+        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}

@@ -1,0 +1,135 @@
+//! Extends the deadlines of records while a program works on them.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{sync::watch, time::sleep};
+use wiber_protocol::line::RecordDetails;
+
+use crate::{Group, WorkError};
+
+/// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.
+const EXTENSIONS_PER_TIMEOUT: u32 = 3;
+
+/// The receipt and the acknowledgement timeout of a record's newest delivery.
+type Terms = (String, Duration);
+/// The offset and the id of a record. In a new cluster, an offset can name another record.
+type Name = (u64, String);
+
+fn terms_of(record: &RecordDetails) -> Option<Terms> {
+    Some((
+        record.receipt.clone()?,
+        Duration::from_millis(record.ack_timeout_ms?),
+    ))
+}
+
+/// The leases of one member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Leases(Arc<Mutex<BTreeMap<Name, watch::Sender<Terms>>>>);
+
+impl Leases {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, watch::Sender<Terms>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn take(&self, group: Group, record: &RecordDetails) -> Option<Lease> {
+        let (name, terms) = (
+            (record.offset, record.id.clone()),
+            watch::Sender::new(terms_of(record)?),
+        );
+        self.lock().insert(name.clone(), terms.clone());
+        Some(Lease {
+            group,
+            all: self.clone(),
+            name,
+            terms,
+        })
+    }
+
+    /// Gives a new delivery to the lease of its record. Returns whether there is one.
+    pub(super) fn renew(&self, record: &RecordDetails) -> bool {
+        let all = self.lock();
+        let lease = (!all.is_empty()).then(|| all.get(&(record.offset, record.id.clone())));
+        lease
+            .flatten()
+            .zip(terms_of(record))
+            .map(|(lease, terms)| lease.send_replace(terms))
+            .is_some()
+    }
+}
+
+/// A record that a member is working on; made by [`crate::MemberHandle::lease`].
+///
+/// If the group delivers the record to this member again, for example after a lost connection, the lease takes the new
+/// receipt, and the member reports no second record.
+#[derive(Debug)]
+pub struct Lease {
+    group: Group,
+    all: Leases,
+    name: Name,
+    terms: watch::Sender<Terms>,
+}
+
+impl Lease {
+    /// Runs `work`, and meanwhile extends the record's deadline.
+    pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = self.extend() => match never {},
+        }
+    }
+
+    /// Like [`Self::during`], but extends for at most `longest`. The work goes on after that.
+    pub async fn during_at_most<T>(&self, longest: Duration, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        match self.during(tokio::time::timeout(longest, &mut work)).await {
+            Ok(done) => done,
+            Err(_) => work.await,
+        }
+    }
+
+    /// Ends the lease and returns the newest receipt. Call this before a nack, or else the lease would take the
+    /// redelivery.
+    pub fn end(self) -> String {
+        self.terms.borrow().0.clone()
+    }
+
+    async fn extend(&self) -> Infallible {
+        let mut terms = self.terms.subscribe();
+        loop {
+            let (receipt, mut timeout) = terms.borrow_and_update().clone();
+            let extending = async {
+                loop {
+                    sleep(timeout / EXTENSIONS_PER_TIMEOUT).await;
+                    match self.group.extend(&receipt).await {
+                        Ok(current) => timeout = current,
+                        Err(WorkError::ReceiptExpired(_)) => return std::future::pending().await,
+                        Err(error) => tracing::debug!("cannot extend offset {}: {error}", self.name.0),
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = terms.changed() => {}
+                () = extending => {}
+            }
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let mut all = self.all.lock();
+        if all
+            .get(&self.name)
+            .is_some_and(|terms| terms.same_channel(&self.terms))
+        {
+            all.remove(&self.name);
+        }
+    }
+}

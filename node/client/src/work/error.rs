@@ -1,0 +1,75 @@
+//! Why a request about a job queue failed.
+
+use wiber_protocol::line::{LineError, Reply, WorkRefusal};
+
+use crate::{BatchError, Refusal, attempts::GaveUp};
+
+/// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] can it have had an effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WorkError {
+    /// The receipt is not current. The text says why.
+    #[error("the receipt has expired: {0}")]
+    ReceiptExpired(String),
+    /// The group does not exist, or was deleted.
+    #[error("there is no such group")]
+    NoSuchGroup,
+    /// The cluster has the maximum number of groups.
+    #[error("there are {0} groups and consumers already: delete some")]
+    TooManyGroups(u64),
+    /// The cluster has refused the request for this reason, which the text explains.
+    #[error("{1}")]
+    Refused(WorkRefusal, String),
+    /// A message of a finish was refused, or is a duplicate. The receipt stays current.
+    #[error(transparent)]
+    Message(#[from] BatchError),
+    /// The request is invalid, or access was denied.
+    #[error("{}", .0.strip_prefix("ERR usage: ").unwrap_or(.0))]
+    Rejected(String),
+    /// The request may have taken effect, or may still do so. The text lists each node's error.
+    #[error("it is not known whether the group was changed: {0}")]
+    Unknown(String),
+    /// The deadline passed. The text lists each node's error.
+    #[error("no node could serve the group: {0}")]
+    Unavailable(String),
+}
+
+impl WorkError {
+    /// Returns the error for a definite refusal.
+    pub(super) fn of(line: &str) -> Option<Self> {
+        // The client checks each command before it sends it. So only an older node does not understand one.
+        if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {
+            return Some(Self::Refused(
+                WorkRefusal::NeedsUpgrade,
+                Refusal::Unsupported.to_string(),
+            ));
+        }
+        Some(match (WorkRefusal::parse(line), Reply::parse(line)?) {
+            (Some((WorkRefusal::ReceiptExpired, cause)), _) => Self::ReceiptExpired(cause.to_owned()),
+            (Some((refusal, cause)), _) => Self::Refused(refusal, cause.to_owned()),
+            (_, Reply::NoSuchGroup { .. }) => Self::NoSuchGroup,
+            (_, Reply::TooManyGroups { max }) => Self::TooManyGroups(max),
+            (_, Reply::OffsetOutOfRange { start, .. }) => Self::Rejected(format!(
+                "the group cannot start there: the offsets below {start} are deleted"
+            )),
+            (_, Reply::Refused { .. }) => Self::Rejected(line.to_owned()),
+            _ => return None,
+        })
+    }
+}
+
+impl From<GaveUp> for WorkError {
+    fn from(why: GaveUp) -> Self {
+        match why {
+            GaveUp::Denied(reason) => Self::Rejected(reason),
+            GaveUp::Unknown(reason) => Self::Unknown(reason),
+            GaveUp::Unavailable(reason) => Self::Unavailable(reason),
+        }
+    }
+}
+
+impl From<LineError> for WorkError {
+    fn from(error: LineError) -> Self {
+        Self::Rejected(error.to_string())
+    }
+}

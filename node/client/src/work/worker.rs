@@ -1,0 +1,300 @@
+//! The worker loop: runs a handler for each job, extends its deadline meanwhile, and answers with its result.
+
+use std::{fmt, pin::pin, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use tokio::{sync::Semaphore, time::timeout};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{Group, GroupSetup, WorkError};
+use crate::{Detailed, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, SubscribeStart};
+
+/// How long a job may run by default: one hour.
+pub const DEFAULT_MAX_RUN: Duration = Duration::from_hours(1);
+
+/// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobError {
+    text: String,
+    then: Then,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Then {
+    Retry(Option<Duration>),
+    Reject,
+}
+
+impl JobError {
+    /// Asks for another attempt after the group's backoff. After the last attempt, the dead letter has this text.
+    pub fn retry(text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            then: Then::Retry(None),
+        }
+    }
+
+    /// Like [`Self::retry`], after this delay.
+    pub fn retry_after(delay: Duration, text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            then: Then::Retry(Some(delay)),
+        }
+    }
+
+    /// Makes the job a dead letter now.
+    pub fn reject(text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            then: Then::Reject,
+        }
+    }
+}
+
+impl<E: std::error::Error> From<E> for JobError {
+    fn from(error: E) -> Self {
+        Self::retry(error)
+    }
+}
+
+/// The messages that are stored together with a job's acknowledgement. A handler returns `()`, one message or a list.
+#[derive(Clone, Debug, Default)]
+pub struct JobResults(Vec<Publish>);
+
+impl From<()> for JobResults {
+    fn from((): ()) -> Self {
+        Self::default()
+    }
+}
+
+impl From<Publish> for JobResults {
+    fn from(message: Publish) -> Self {
+        Self(vec![message])
+    }
+}
+
+impl From<Vec<Publish>> for JobResults {
+    fn from(messages: Vec<Publish>) -> Self {
+        Self(messages)
+    }
+}
+
+/// What a [`Worker`] reports while it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WorkerEvent {
+    /// The worker gets its jobs from the node with this id.
+    Joined(String),
+    /// The connection was lost for this reason. The worker joins again by itself.
+    Disconnected(String),
+    /// A job failed, its answer was not stored, or records were deleted before their delivery.
+    Problem(String),
+}
+
+/// Runs the jobs of a group; made by [`Group::worker`].
+///
+/// ```no_run
+/// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::WorkError> {
+/// use wiber_client::{Publish, RecordDetails};
+///
+/// let shout = async |job: RecordDetails| Ok(Publish::new("shouted", job.text.to_uppercase()));
+/// client.group("words", "shouters").worker().parallel(8).run(shout).await
+/// # }
+/// ```
+#[must_use]
+pub struct Worker {
+    group: Group,
+    setup: GroupSetup,
+    parallel: u32,
+    max_run: Duration,
+    report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
+}
+
+impl Group {
+    /// Returns a worker that runs one job at a time. If the group does not exist, the worker creates it at the oldest record.
+    pub fn worker(&self) -> Worker {
+        let log = |event| match event {
+            WorkerEvent::Problem(text) => tracing::warn!("{text}"),
+            other => tracing::debug!("{other:?}"),
+        };
+        Worker {
+            group: self.clone(),
+            setup: GroupSetup::new(),
+            parallel: 1,
+            max_run: DEFAULT_MAX_RUN,
+            report: Arc::new(log),
+        }
+    }
+}
+
+impl Worker {
+    /// Creates or changes the group with these settings.
+    pub fn setup(self, setup: GroupSetup) -> Self {
+        Self { setup, ..self }
+    }
+
+    /// Sets how many jobs run at once: 1 to 1,024. The worker holds no further ones.
+    pub fn parallel(self, parallel: u32) -> Self {
+        Self { parallel, ..self }
+    }
+
+    /// Sets after which time a job is cancelled and has failed. The default is [`DEFAULT_MAX_RUN`].
+    pub fn max_run(self, max_run: Duration) -> Self {
+        Self { max_run, ..self }
+    }
+
+    /// Passes the events to a function instead of `tracing`.
+    pub fn on_event(self, report: impl Fn(WorkerEvent) + Send + Sync + 'static) -> Self {
+        Self {
+            report: Arc::new(report),
+            ..self
+        }
+    }
+
+    /// Runs `handler` for each job, in a task of its own. `Ok` finishes the job with its results. An error or a panic nacks it.
+    ///
+    /// Returns only if the group is deleted or cannot be joined. Dropping the future cancels the running jobs, which counts as
+    /// a crash.
+    pub async fn run<R, F>(self, handler: impl Fn(RecordDetails) -> F) -> Result<(), WorkError>
+    where
+        R: Into<JobResults> + Send + 'static,
+        F: Future<Output = Result<R, JobError>> + Send + 'static,
+    {
+        self.run_until(std::future::pending(), handler).await
+    }
+
+    /// Like [`Self::run`]. When `stop` completes, takes no further jobs, lets the running ones end, and returns.
+    pub async fn run_until<R, F>(
+        mut self,
+        stop: impl Future<Output = ()>,
+        handler: impl Fn(RecordDetails) -> F,
+    ) -> Result<(), WorkError>
+    where
+        R: Into<JobResults> + Send + 'static,
+        F: Future<Output = Result<R, JobError>> + Send + 'static,
+    {
+        let (drain, mut stop) = (CancellationToken::new(), pin!(stop));
+        self.setup.start.get_or_insert(SubscribeStart::Beginning);
+        tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            set_up = self.set_up() => set_up?,
+        }
+        let (
+            Group {
+                client, topic, name, ..
+            },
+            options,
+        ) = (&self.group, GroupOptions::new().max_in_flight(self.parallel));
+        let mut member = client.join_as(topic, name, options, Some(drain.clone()))?;
+        // After a lost connection, the new node does not count the jobs that still run.
+        let (handle, places, mut jobs) = (
+            member.handle(),
+            Semaphore::new(options.in_flight()),
+            FuturesUnordered::new(),
+        );
+        loop {
+            let event = tokio::select! {
+                biased;
+                () = &mut stop, if !drain.is_cancelled() => {
+                    drain.cancel();
+                    continue;
+                }
+                Some(()) = jobs.next() => continue,
+                event = member.next_detailed() => event,
+                () = std::future::ready(()), if drain.is_cancelled() && jobs.is_empty() => return Ok(()),
+            };
+            match event {
+                Some(Detailed::Record(job)) => jobs.extend(
+                    handle
+                        .lease(&job)
+                        .map(|lease| self.run_job(&handler, &places, lease, *job)),
+                ),
+                Some(Detailed::Other(MemberEvent::Joined { node })) => {
+                    (self.report)(WorkerEvent::Joined(node));
+                }
+                Some(Detailed::Other(MemberEvent::Disconnected { reason })) => {
+                    (self.report)(WorkerEvent::Disconnected(reason));
+                }
+                Some(Detailed::Other(MemberEvent::Skipped { first, last })) => {
+                    self.problem(format!(
+                        "offsets {first} to {last} were deleted before their delivery"
+                    ));
+                }
+                Some(Detailed::Other(MemberEvent::Ended { reason })) => {
+                    return Err(WorkError::Rejected(reason));
+                }
+                Some(_) => {}
+                None => return Err(WorkError::NoSuchGroup),
+            }
+        }
+    }
+
+    /// Sets up the group. A worker may start before its cluster, so this waits for it.
+    async fn set_up(&self) -> Result<(), WorkError> {
+        loop {
+            match self.group.set(&self.setup).await {
+                Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
+                    (self.report)(WorkerEvent::Disconnected(reason));
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    async fn run_job<R, F>(
+        &self,
+        handler: &impl Fn(RecordDetails) -> F,
+        places: &Semaphore,
+        lease: Lease,
+        job: RecordDetails,
+    ) where
+        R: Into<JobResults> + Send + 'static,
+        F: Future<Output = Result<R, JobError>> + Send + 'static,
+    {
+        let offset = job.offset;
+        let running = async {
+            let _place = places.acquire().await;
+            match timeout(self.max_run, AbortOnDropHandle::new(tokio::spawn(handler(job)))).await {
+                Ok(Ok(result)) => result.map(Into::into),
+                Ok(Err(panic)) => Err(JobError::retry(panic)),
+                Err(_) => Err(JobError::retry(format_args!(
+                    "the job ran for more than {:?}",
+                    self.max_run
+                ))),
+            }
+        };
+        let result = lease.during(running).await;
+        if let Err(error) = self.answer(&lease.end(), offset, result).await {
+            self.problem(format!(
+                "the answer for offset {offset} may not be stored: {error}"
+            ));
+        }
+    }
+
+    async fn answer(
+        &self,
+        receipt: &str,
+        offset: u64,
+        result: Result<JobResults, JobError>,
+    ) -> Result<(), WorkError> {
+        let JobError { text, then } = match result {
+            Ok(JobResults(messages)) => match self.group.finish(receipt, &messages).await {
+                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_))) => {
+                    JobError::retry(format_args!("the result was refused: {error}"))
+                }
+                finished => return finished.map(drop),
+            },
+            Err(error) => error,
+        };
+        self.problem(format!("offset {offset} failed: {text}"));
+        match then {
+            Then::Retry(delay) => self.group.nack(receipt, delay, Some(&text)).await,
+            Then::Reject => self.group.reject(receipt, Some(&text)).await,
+        }
+    }
+
+    fn problem(&self, text: String) {
+        (self.report)(WorkerEvent::Problem(text));
+    }
+}

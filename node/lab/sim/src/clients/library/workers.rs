@@ -1,0 +1,253 @@
+//! Simulated workers of one group with order by key. They finish their jobs with a result, and also fail, stall, crash and
+//! finish twice. An operator redrives and drops their dead letters.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use wiber_client::{
+    Detailed, Group, GroupOptions, GroupSetup, JobError, Letters, OnExhausted, Order, Publish, PublishError,
+    RecordDetails, SubscribeStart, WorkError,
+};
+
+use super::Program;
+use crate::{
+    clients::Clients,
+    cluster::Cluster,
+    count::Count,
+    say,
+    topic_names::JOBS,
+    world::oracle::{self, Headers, Ids},
+};
+
+const GROUP: &str = "crew";
+const RESULTS: &str = "work.results";
+const ACK_TIMEOUT_MS: u64 = 300;
+/// The first key is hot.
+const KEYS: [&str; 12] = ["a", "a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+
+impl Clients {
+    /// Starts a publisher, a reader and members with the released verbs. The workers follow after `delay`, and their first
+    /// request switches the log to format 3.
+    pub(crate) fn start_workers(cluster: &Cluster, delay: Duration) -> Self {
+        let clients = Self::idle(cluster, 2);
+        tokio::spawn(clients.publisher(0).run());
+        tokio::spawn(clients.reader(0).run());
+        for member in clients.members() {
+            tokio::spawn(member.run());
+        }
+        let all = clients.clone();
+        tokio::spawn(async move {
+            sleep(delay).await;
+            let operator = all.program("wop", 0);
+            operator.set_up().await;
+            tokio::spawn(all.program("wpub", 0).publish_jobs());
+            tokio::spawn(all.program("wpull", 0).pull_jobs());
+            tokio::spawn(all.program("wmem", 0).take_jobs());
+            tokio::spawn(Arc::new(all.program("wloop", 0)).run_worker());
+            operator.settle_letters().await;
+        });
+        clients
+    }
+}
+
+impl Program {
+    fn crew(&self) -> Group {
+        self.client.group(JOBS, GROUP)
+    }
+
+    /// Fails the simulation on an error that no fault explains.
+    fn tolerate<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+        match &result {
+            Ok(_) | Err(WorkError::Unknown(_) | WorkError::Unavailable(_) | WorkError::ReceiptExpired(_)) => {
+            }
+            Err(error) => self.fail(&error.to_string()),
+        }
+        result.ok()
+    }
+
+    /// Chooses what to do with a job. 0 finishes it.
+    fn whim(&self) -> u64 {
+        if self.clients.is_winding_down() {
+            0
+        } else {
+            self.dice.between(0, 100)
+        }
+    }
+
+    async fn set_up(&self) {
+        let setup = GroupSetup::new()
+            .start(SubscribeStart::Beginning)
+            .order(Order::Key)
+            .ack_timeout(Duration::from_millis(ACK_TIMEOUT_MS))
+            .max_deliveries(self.dice.pick(&[2, 5]))
+            .backoff([0, 80].map(Duration::from_millis))
+            .on_exhausted(self.dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
+        while let Err(error) = self.crew().set(&setup).await {
+            say!(self.world(), self.name, "no group yet: {error}");
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn settle_letters(&self) {
+        loop {
+            sleep(self.dice.pause(200, 1_500)).await;
+            self.tolerate(if self.dice.permille(750) {
+                self.crew().redrive(Letters::All).await
+            } else {
+                self.crew().drop_dead_letters(Letters::All).await
+            });
+        }
+    }
+
+    async fn publish_jobs(self) {
+        for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
+            if number % 12 == 0 {
+                sleep(self.dice.pause(200, 1_200)).await;
+            }
+            let id = format!("job-{number}");
+            self.asks(oracle::Publish {
+                topic: JOBS.to_owned(),
+                body: id.clone().into(),
+                headers: Headers::NONE,
+                ids: Ids::FirstWord,
+            });
+            match self
+                .client
+                .send(&Publish::new(JOBS, id.clone()).id(&id).key(self.dice.pick(&KEYS)))
+                .await
+            {
+                Err(PublishError::Unknown(_)) => {}
+                sent => {
+                    self.clients.cluster.look();
+                    self.judge(JOBS, &id, sent);
+                }
+            }
+        }
+        self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    async fn pull_jobs(self) {
+        loop {
+            let pulled = self
+                .crew()
+                .pull(self.dice.pick(&[1, 6]), Duration::from_secs(1))
+                .await;
+            for job in self.tolerate(pulled).unwrap_or_default() {
+                if !self.survives(&job).await {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Works as a member with a buffer of jobs.
+    async fn take_jobs(self) {
+        loop {
+            let options = GroupOptions::new().max_in_flight(self.dice.pick(&[1, 8, 8]));
+            let mut member = self
+                .client
+                .join(JOBS, GROUP, options)
+                .expect("the names are valid");
+            while let Some(event) = member.next_detailed().await {
+                if let Detailed::Record(job) = event
+                    && !self.survives(&job).await
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Runs the library's worker loop, and now and then drops it in the middle of its jobs.
+    async fn run_worker(self: Arc<Self>) {
+        let handler = |job: RecordDetails| {
+            let (result, whim) = (self.result_of(&job), self.whim());
+            async move {
+                sleep(Duration::from_millis(if whim % 10 == 9 {
+                    2 * ACK_TIMEOUT_MS
+                } else {
+                    whim
+                }))
+                .await;
+                match whim {
+                    0..85 => Ok(Publish::new(RESULTS, result)),
+                    85..95 => Err(JobError::retry("not now")),
+                    _ => Err(JobError::reject("never")),
+                }
+            }
+        };
+        loop {
+            let worker = self.crew().worker().parallel(2).on_event(drop);
+            if let Ok(ended) = timeout(self.dice.pause(300, 4_000), worker.run(handler)).await {
+                return self.fail(&format!("the worker loop has ended: {ended:?}"));
+            }
+            self.world().count(Count::WorkerCrashed);
+        }
+    }
+
+    /// Reports a delivery to the oracle, and returns the body of its result.
+    fn result_of(&self, job: &RecordDetails) -> String {
+        say!(
+            self.world(),
+            self.name,
+            "offset {}, attempt {:?}, {:?}",
+            job.offset,
+            job.delivery,
+            job.receipt
+        );
+        // A redriven job may have the times of its dead letter, so only its content is compared.
+        if job.text != job.id || job.key.is_none() || !job.headers.is_empty() {
+            self.fail(&format!("this job was not published: {job:?}"));
+        }
+        let hand_out = oracle::HandOut {
+            topic: job.topic.clone(),
+            group: GROUP.to_owned(),
+            offset: job.offset,
+            delivery: job.delivery.unwrap_or(0),
+        };
+        self.oracle().handed_out(hand_out, &self.name);
+        format!("{} {}", job.offset, job.receipt.as_deref().unwrap_or_default())
+    }
+
+    /// Works on a job. Returns false if the worker crashes.
+    async fn survives(&self, job: &RecordDetails) -> bool {
+        let (group, result, whim) = (self.crew(), self.result_of(job), self.whim());
+        let receipt = job.receipt.as_deref().unwrap_or_default();
+        let finish = async || {
+            let finished = group
+                .finish(receipt, &[Publish::new(RESULTS, result.clone())])
+                .await;
+            if matches!(finished, Ok(_) | Err(WorkError::ReceiptExpired(_))) {
+                self.oracle().finished(&result, finished.is_ok());
+            }
+            self.tolerate(finished);
+        };
+        sleep(Duration::from_millis(2 * whim)).await;
+        match whim {
+            0..55 => finish().await,
+            55..70 => {
+                finish().await;
+                finish().await;
+            }
+            70..75 => {
+                self.tolerate(group.extend(receipt).await);
+                finish().await;
+            }
+            75..83 => {
+                self.world().count(Count::WorkerStalled);
+                sleep(self.dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await;
+                finish().await;
+            }
+            83..91 => {
+                let delay = self.dice.permille(500).then(|| self.dice.pause(0, 300));
+                self.tolerate(group.nack(receipt, delay, Some("not now")).await);
+            }
+            91..95 => _ = self.tolerate(group.reject(receipt, Some("never")).await),
+            _ => self.world().count(Count::WorkerCrashed),
+        }
+        whim < 95
+    }
+}

@@ -1,0 +1,435 @@
+//! Checks the groups of log format 3, in which `apply` chooses the deliveries.
+//!
+//! The log does not name these choices. So the oracle applies it to a *reference*: a state that never restarts, and with
+//! which every node must agree. The reference is not trusted. The oracle keeps its own account of what is done, and
+//! checks each choice of the reference against it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp, GroupSettings},
+    ids::LogId,
+    record::Record,
+    rpc::PublishOutcome,
+    work_op::{Letter, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
+};
+use wiber_state::{Consumer, Grant, Key, State};
+
+use super::{Book, HandOut, Inner, Model, Oracle, Status, is_made_of};
+use crate::{
+    count::Count,
+    topic_names::JOBS,
+    world::{
+        World,
+        oracle::{key_of, topics::Topic},
+    },
+};
+
+/// What the oracle notes about a group beyond the status of its records.
+#[derive(Default)]
+pub(super) struct Account {
+    /// The number of the last checked delivery.
+    checked: u64,
+    /// The tokens of the current entry's pulls.
+    pulls: Vec<u64>,
+    /// The number of each record's last delivery.
+    receipts: BTreeMap<u64, u64>,
+    /// The deliveries without an answer, by their numbers.
+    held: BTreeMap<u64, Held>,
+    /// The last delivered offset of each key.
+    keys: BTreeMap<String, u64>,
+    rejected: BTreeSet<u64>,
+    parked: BTreeSet<u64>,
+    redriven: BTreeSet<u64>,
+    /// The offsets of the marked dead letters.
+    settled: BTreeSet<u64>,
+}
+
+struct Held {
+    token: u64,
+    offset: u64,
+    /// The time of the delivery, or of the last answer to an earlier delivery of the same holder.
+    since_ms: u64,
+}
+
+/// The results of jobs. A result's body begins with the offset of its job.
+#[derive(Default)]
+pub(super) struct Results {
+    /// The body of each job's result.
+    stored: BTreeMap<String, String>,
+    /// The bodies of which a worker was told whether they are stored.
+    claims: Vec<(String, bool)>,
+}
+
+impl Results {
+    pub(super) fn settle(&self, world: &World) {
+        for (body, is_stored) in &self.claims {
+            let stored = self.stored.get(key_of(body.as_bytes()));
+            if (stored == Some(body)) != *is_stored {
+                world.fail(format!(
+                    "a worker was told {is_stored} for its result {body}, but the log has {stored:?}"
+                ));
+            }
+        }
+    }
+}
+
+impl Oracle {
+    /// Notes that a worker was told whether its finish has stored the result `body`.
+    pub(crate) fn finished(&self, body: &str, is_stored: bool) {
+        self.0
+            .lock()
+            .book
+            .results
+            .claims
+            .push((body.to_owned(), is_stored));
+    }
+}
+
+impl Model {
+    /// Notes an answer that the reference has accepted.
+    fn answer(
+        &mut self,
+        world: &World,
+        Receipt { offset, delivery, .. }: Receipt,
+        verdict: &Verdict,
+        now_ms: u64,
+    ) {
+        if self.is_done(offset) || self.account.receipts.get(&offset) != Some(&delivery) {
+            world.fail(format!(
+                "the expired receipt {delivery} of offset {offset} is accepted for {verdict:?}"
+            ));
+        }
+        let held = &mut self.account.held;
+        let token = held
+            .get(&delivery)
+            .map(|held| held.token)
+            .filter(|_| *verdict != Verdict::Unsent);
+        for (_, later) in held
+            .range_mut(delivery..)
+            .filter(|(_, later)| Some(later.token) == token)
+        {
+            later.since_ms = now_ms;
+        }
+        if *verdict != Verdict::Extend {
+            held.remove(&delivery);
+        }
+        match verdict {
+            Verdict::Ack => self.finish(offset),
+            Verdict::Reject { .. } => _ = self.account.rejected.insert(offset),
+            _ => {}
+        }
+    }
+
+    fn settle(&mut self, world: &World, letter: Letter, redrives: bool) {
+        if self.account.settled.insert(letter.dead_offset) {
+            self.account.parked.remove(&letter.offset);
+            self.account.keys.retain(|_, last| *last != letter.offset);
+            if redrives {
+                world.count(Count::Redriven);
+                self.account.redriven.insert(letter.offset);
+                self.records.insert(letter.offset, Status::Out(0));
+            }
+        }
+    }
+
+    /// Returns whether the group still has to process a record.
+    pub(super) fn owes(&self, offset: u64, stored: &Topic) -> bool {
+        !self.is_done(offset) && (stored.get(offset).is_some() || self.account.redriven.contains(&offset))
+    }
+
+    /// Checks a delivery in a group with order by key.
+    fn check_order(&mut self, world: &World, offset: u64, key: &str, stored: &Topic) {
+        world.count(Count::KeyOrder);
+        let last = self
+            .account
+            .keys
+            .insert(key.to_owned(), offset)
+            .filter(|last| *last != offset);
+        if let Some(last) = last.filter(|last| self.owes(*last, stored) || self.account.parked.contains(last))
+        {
+            world.fail(format!(
+                "two records of the key {key} are pending: {last} and {offset}"
+            ));
+        }
+        let is_overtaken = |earlier: &u64| {
+            *earlier < offset
+                && self.owes(*earlier, stored)
+                && !self.account.redriven.contains(earlier)
+                && stored
+                    .get(*earlier)
+                    .is_some_and(|record| record.key() == Some(key))
+        };
+        if let Some(earlier) = stored.offsets().find(is_overtaken) {
+            world.fail(format!(
+                "offset {offset} overtakes offset {earlier} of the key {key}"
+            ));
+        }
+    }
+
+    /// Checks that no delivered record has vanished, and that no holder has lost a record before its time.
+    fn check_pending(&mut self, world: &World, group: &Consumer, stored: &Topic, now_ms: u64) {
+        let open: BTreeMap<_, _> = group.open_records().collect();
+        let mut out = self.records.iter().filter(|(_, status)| **status != Status::Done);
+        if let Some((lost, _)) =
+            out.find(|(offset, _)| self.owes(**offset, stored) && !open.contains_key(offset))
+        {
+            world.fail(format!(
+                "offset {lost} is neither done nor pending nor a dead letter"
+            ));
+        }
+        self.account.held.retain(|delivery, held| {
+            let is_held = group.held_by(held.token, held.offset) == Some(*delivery);
+            if !is_held && group.holder(held.token).is_some() {
+                world.count(Count::TimedOut);
+                if now_ms < held.since_ms + group.definition.ack_timeouts_ms[0] {
+                    world.fail(format!(
+                        "offset {} has timed out {} ms after its holder's last answer",
+                        held.offset,
+                        now_ms - held.since_ms
+                    ));
+                }
+            }
+            is_held
+        });
+    }
+}
+
+impl Inner {
+    /// Notes a change of a group, a dead letter or a finish, with the `outcomes` of the reference.
+    pub(in crate::world::oracle) fn work(
+        &mut self,
+        world: &World,
+        at: LogId,
+        records: &[Record],
+        outcomes: &[PublishOutcome],
+    ) {
+        let (first, is_stored) = (&records[0], |outcome: &PublishOutcome| {
+            matches!(outcome, PublishOutcome::Published { .. })
+        });
+        let is_accepted = matches!(
+            outcomes[0],
+            PublishOutcome::Work(WorkOutcome::Done(_) | WorkOutcome::Created)
+        );
+        for (result, outcome) in records.iter().zip(outcomes).skip(1) {
+            let (job, body) = (key_of(&result.body), String::from_utf8_lossy(&result.body));
+            if is_stored(outcome) != is_accepted {
+                world.fail(format!("the finish {body} is carried out in part"));
+            } else if is_accepted {
+                world.count(Count::Finished);
+                if self
+                    .book
+                    .results
+                    .stored
+                    .insert(job.to_owned(), body.into_owned())
+                    .is_some()
+                {
+                    world.fail(format!(
+                        "job {job} has two results: an expired receipt is accepted"
+                    ));
+                }
+            }
+        }
+        match (&first.extras().work_op, &first.group_op, outcomes[0]) {
+            (Some(op), ..) if is_accepted => self.accepted(world, &first.topic, op),
+            (.., PublishOutcome::Work(WorkOutcome::Repeated)) => world.count(Count::FinishRepeated),
+            (.., PublishOutcome::Work(WorkOutcome::Expired(_))) => world.count(Count::ReceiptExpired),
+            (_, Some(op), PublishOutcome::GroupChanged | PublishOutcome::Published { .. }) => {
+                self.changed(world, first, op);
+            }
+            _ => {}
+        }
+        for (record, _) in records
+            .iter()
+            .zip(outcomes)
+            .filter(|(_, outcome)| is_stored(outcome))
+        {
+            self.log.store(at, self.window.clock_ms, record.clone());
+        }
+    }
+
+    fn accepted(&mut self, world: &World, topic: &str, op: &WorkOp) {
+        if let WorkAction::Define {
+            start: Some(next_offset),
+            ..
+        } = op.action
+        {
+            let action = GroupAction::Create {
+                next_offset,
+                settings: GroupSettings::default(),
+            };
+            self.book.apply(
+                topic,
+                &GroupOp {
+                    group: op.group.clone(),
+                    action,
+                },
+                self.log.model.now(topic),
+            );
+        }
+        let Some(model) = self.book.groups.get_mut(&Book::name(topic, &op.group)) else {
+            return world.fail(format!("{op:?} is accepted, but {topic} has no such group"));
+        };
+        match &op.action {
+            WorkAction::Pull { token, .. } => model.account.pulls.push(*token),
+            WorkAction::Answer { receipt, verdict } => {
+                model.answer(world, *receipt, verdict, self.window.clock_ms);
+            }
+            WorkAction::Settle {
+                redrives, letters, ..
+            } => {
+                let dead = self.log.model.now(&format!("dead.{topic}.{}", op.group));
+                for letter in letters
+                    .iter()
+                    .filter(|letter| dead.get(letter.dead_offset).is_some())
+                {
+                    model.settle(world, *letter, *redrives);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes an accepted change in the form of the older log formats.
+    fn changed(&mut self, world: &World, record: &Record, op: &GroupOp) {
+        match &op.action {
+            GroupAction::DeadLetter { topic, offset } => {
+                let (Some(model), Some(original)) = (
+                    self.book.groups.get_mut(&Book::name(topic, &op.group)),
+                    self.log.record(topic, *offset),
+                ) else {
+                    return world.fail(format!("the dead letter {record:?} has no original"));
+                };
+                world.count(Count::DeadLetter);
+                let least = if model.account.rejected.remove(offset) {
+                    1
+                } else {
+                    model.settings.max_deliveries
+                };
+                if !is_made_of(record, original, &op.group, least..=model.count(*offset)) {
+                    world.fail(format!("{record:?} is not a valid dead letter for {original:?}"));
+                }
+                model.finish(*offset);
+                let group = self
+                    .reference
+                    .consumers
+                    .get(&Key::group(topic.as_str(), op.group.as_str()));
+                if group.is_some_and(|group| group.definition.rules.holds) {
+                    world.count(Count::Parked);
+                    model.account.parked.insert(*offset);
+                }
+            }
+            GroupAction::Ack { offsets } => {
+                if let Some(model) = self.book.groups.get_mut(&Book::name(&record.topic, &op.group)) {
+                    offsets
+                        .iter()
+                        .flat_map(Clone::clone)
+                        .for_each(|offset| model.finish(offset));
+                }
+            }
+            _ => self
+                .book
+                .apply(&record.topic, op, self.log.model.now(&record.topic)),
+        }
+    }
+
+    /// Checks what the reference has chosen in the entry at `index`.
+    pub(in crate::world::oracle) fn audit(&mut self, world: &World, index: u64) {
+        let now_ms = self.reference.clock_ms;
+        for ((topic, name), model) in &mut self.book.groups {
+            let (key, stored) = (
+                Key::group(topic.as_str(), name.as_str()),
+                self.log.model.now(topic),
+            );
+            let Some(group) = self.reference.consumers.get(&key) else {
+                return world.fail(format!("the group {name} of {topic} has vanished"));
+            };
+            model.settings.max_deliveries = group
+                .definition
+                .max_deliveries
+                .and_then(|max| max.try_into().ok())
+                .unwrap_or(0);
+            let pulls = std::mem::take(&mut model.account.pulls);
+            let checked = std::mem::replace(&mut model.account.checked, group.delivered.0);
+            for holder in group
+                .members()
+                .chain(pulls.iter().filter_map(|token| group.holder(*token)))
+            {
+                for Grant {
+                    offset,
+                    attempt,
+                    sequence,
+                } in group.handouts(holder, checked)
+                {
+                    let delivery = u32::try_from(attempt).unwrap_or(u32::MAX);
+                    // An attempt that was never sent is made again.
+                    let count = model.count(offset);
+                    if !model.owes(offset, stored)
+                        || !(count..=count + 1).contains(&delivery)
+                        || delivery > model.settings.max_deliveries
+                    {
+                        world.fail(format!(
+                            "{name} of {topic} makes attempt {delivery} of offset {offset}, which is {:?}",
+                            model.records.get(&offset)
+                        ));
+                    }
+                    if topic == JOBS
+                        && let Some(key) = self.log.stored(topic, offset).and_then(|record| record.key())
+                    {
+                        model.check_order(world, offset, key, stored);
+                        model.account.held.insert(
+                            sequence,
+                            Held {
+                                token: holder.token,
+                                offset,
+                                since_ms: now_ms,
+                            },
+                        );
+                    }
+                    model.records.insert(offset, Status::Out(delivery));
+                    model.account.receipts.insert(offset, sequence);
+                    let hand_out = HandOut {
+                        topic: topic.clone(),
+                        group: name.clone(),
+                        offset,
+                        delivery,
+                    };
+                    *self.book.counted.entry(hand_out).or_default() += 1;
+                }
+            }
+            model.check_pending(world, group, stored, now_ms);
+            // While records need their dead letters, the topic of these has settings that spare it the retention.
+            let dead = key.dead_topic();
+            let settings = self
+                .reference
+                .topics
+                .get(&dead)
+                .and_then(|topic| topic.settings());
+            if settings != self.log.model.now(&dead).settings.as_ref() {
+                self.log.model.edit(&dead, index).settings = settings.cloned();
+                self.log
+                    .model
+                    .retain_after(world, index, self.log.cut.unwrap_or(0));
+            }
+        }
+    }
+
+    /// Compares the groups and NATS consumers of a node that has applied the same entries as the reference.
+    pub(super) fn compare_consumers(&self, world: &World, who: &str, state: &State) {
+        world.count(Count::GroupState);
+        let [found, expected] = [state, &self.reference]
+            .map(|state| state.consumers.starting_at(Bound::Unbounded).collect::<Vec<_>>());
+        if found != expected {
+            let first = found
+                .iter()
+                .zip(&expected)
+                .find(|(found, expected)| found != expected);
+            world.fail(format!(
+                "{who} has other consumers than a node that never restarted: {first:?}"
+            ));
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
+
+use std::{ops::Range, str::FromStr};
+
+use super::{
+    LineError, SubscribeStart,
+    headers::push_encoded_option,
+    publish::check_batch,
+    words::{
+        check, check_group, check_topic, decoded, next_word, number, parse_seconds, push_option, push_time,
+        push_words, take_topic, take_word,
+    },
+};
+use crate::{
+    line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT},
+    pattern::Pattern,
+    work::{
+        GroupChanges, Letters, MAX_DELAY_MS, MAX_NAMED_LETTERS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS,
+        MAX_RECEIPT_BYTES, stored_error,
+    },
+    work_op::Verdict,
+};
+
+const USAGE_SET: &str = "GROUP <topic> <group> --set [--start | --from <offset> | --since <time>] [--ack-timeout <ms>] [--max-deliveries <n>] [--backoff <ms>,... | --backoff none] [--order key|none] [--on-exhausted dead_letter|hold] [--keys <pattern>]";
+const USAGE_SEEK: &str = "GROUP <topic> <group> --since <time>";
+const USAGE_WORK: &str = "WORK <topic> <group> [--max-in-flight <n>]";
+const USAGE_PULL: &str = "PULL <topic> <group> [--max <n>] [--wait <ms>]";
+const USAGE_ACK: &str = "ACK <topic> <group> --receipt <receipt>";
+const USAGE_NACK: &str = "NACK <topic> <group> --receipt <receipt> [--delay <ms>] [--error <text>]";
+const USAGE_EXTEND: &str = "EXTEND <topic> <group> --receipt <receipt>";
+const USAGE_REJECT: &str = "REJECT <topic> <group> --receipt <receipt> [--error <text>]";
+const USAGE_FINISH: &str = "BATCH <n> --ack <topic> <group> --receipt <receipt>, then n PUBLISH commands";
+const USAGE_SETTLE: &str = "REDRIVE|DROP <topic> <group> (--all | --offsets <offset>,...) [--from <offset>] [--before <offset>] [--nats]";
+
+const ONE_TOPIC: LineError = LineError::Usage("a group belongs to a single topic, not to a pattern");
+const BAD_START: LineError = LineError::Usage("a group cannot start after a logical time");
+const BAD_IN_FLIGHT: LineError = LineError::Usage("a worker holds 1 to 1024 records at once");
+const BAD_MAX: LineError = LineError::Usage("the max of a pull is 1 to 1024 records");
+const BAD_WAIT: LineError = LineError::Usage("the wait of a pull is 0 to 300000 milliseconds");
+const BAD_DELAY: LineError = LineError::Usage("the delay of a nack is 0 to 2592000000 milliseconds");
+const BAD_RECEIPT: LineError =
+    LineError::Usage("a receipt is the text of 1 to 256 bytes that came with the record");
+const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of the dead-letter topic");
+const NOT_FOR_CLIENTS: LineError = LineError::Usage("only a node reports a record as unsent");
+
+/// A command about one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkCommand<'a> {
+    pub topic: &'a str,
+    pub group: &'a str,
+    pub request: WorkRequest,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WorkRequest {
+    /// Creates the group at `start`, or changes its settings.
+    Set {
+        start: SubscribeStart,
+        changes: GroupChanges,
+    },
+    /// Moves the group to a cluster time, in microseconds since the Unix epoch.
+    SeekSince(i64),
+    /// Joins an existing group as a member that extends its records.
+    Work {
+        max_in_flight: u64,
+    },
+    /// Asks for no further records for the member on this connection.
+    Drain,
+    Pull {
+        max: u64,
+        wait_ms: u64,
+    },
+    Answer {
+        receipt: String,
+        verdict: Verdict,
+    },
+    /// Announces `count` `PUBLISH` commands, which are stored together with the acknowledgement.
+    Finish {
+        receipt: String,
+        count: usize,
+    },
+    /// Redrives or drops those of the dead letters whose offsets are `within` a range.
+    Settle {
+        redrives: bool,
+        letters: Letters,
+        within: Range<u64>,
+        /// Whether the name means a NATS consumer even if a group has the same name.
+        is_nats: bool,
+    },
+}
+
+/// The options of a command that are not used yet. A flag has an empty value.
+struct Options<'a> {
+    given: Vec<(&'a str, &'a str)>,
+    usage: LineError,
+}
+
+impl<'a> Options<'a> {
+    fn parse(mut rest: &'a str, usage: LineError) -> Result<Self, LineError> {
+        const FLAGS: [&str; 4] = ["--set", "--start", "--all", "--nats"];
+        const MOST: usize = 16;
+        let mut given = Vec::new();
+        while let (name, after) = next_word(rest)
+            && !name.is_empty()
+        {
+            let value;
+            (value, rest) = if FLAGS.contains(&name) {
+                ("", after)
+            } else {
+                take_word(after, usage)?
+            };
+            given.push((name, value));
+            check(given.len() <= MOST, usage)?;
+        }
+        Ok(Self { given, usage })
+    }
+
+    fn take(&mut self, name: &str) -> Option<&'a str> {
+        let at = self.given.iter().position(|(given, _)| *given == name)?;
+        Some(self.given.remove(at).1)
+    }
+
+    fn read<T>(
+        &mut self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, LineError>,
+    ) -> Result<Option<T>, LineError> {
+        self.take(name).map(parse).transpose()
+    }
+
+    fn number(&mut self, name: &str) -> Result<Option<u64>, LineError> {
+        let usage = self.usage;
+        self.read(name, number).map_err(|_| usage)
+    }
+
+    fn numbers(&mut self, name: &str) -> Result<Option<Vec<u64>>, LineError> {
+        let usage = self.usage;
+        let list = |word: &str| word.split(',').filter(|_| word != "none").map(number).collect();
+        self.read(name, list).map_err(|_| usage)
+    }
+
+    fn receipt(&mut self) -> Result<String, LineError> {
+        self.read("--receipt", decoded)?.ok_or(self.usage)
+    }
+
+    fn error(&mut self) -> Result<Option<String>, LineError> {
+        Ok(self
+            .read("--error", decoded)?
+            .map(|error| stored_error(&error).to_owned()))
+    }
+
+    /// Takes the first start. A second one stays, and is refused as unused.
+    fn start(&mut self) -> Result<SubscribeStart, LineError> {
+        Ok(if self.take("--start").is_some() {
+            SubscribeStart::Beginning
+        } else if let Some(offset) = self.number("--from")? {
+            SubscribeStart::From(offset)
+        } else {
+            self.read("--since", parse_seconds)?
+                .map_or(SubscribeStart::New, SubscribeStart::Since)
+        })
+    }
+
+    fn set(&mut self) -> Result<WorkRequest, LineError> {
+        self.take("--set");
+        Ok(WorkRequest::Set {
+            start: self.start()?,
+            changes: GroupChanges {
+                ack_timeout_ms: self.number("--ack-timeout")?,
+                max_deliveries: self.number("--max-deliveries")?,
+                backoff_ms: self.numbers("--backoff")?,
+                order: self.read("--order", FromStr::from_str)?,
+                on_exhausted: self.read("--on-exhausted", FromStr::from_str)?,
+                keys: self.read("--keys", decoded)?,
+            },
+        })
+    }
+
+    fn settle(&mut self, redrives: bool) -> Result<WorkRequest, LineError> {
+        let letters = match self.take("--all") {
+            Some(_) => Letters::All,
+            None => Letters::Offsets(self.numbers("--offsets")?.ok_or(self.usage)?),
+        };
+        Ok(WorkRequest::Settle {
+            redrives,
+            letters,
+            within: self.number("--from")?.unwrap_or(0)..self.number("--before")?.unwrap_or(u64::MAX),
+            is_nats: self.take("--nats").is_some(),
+        })
+    }
+}
+
+impl<'a> WorkCommand<'a> {
+    /// Parses what follows the verb. Returns `None` if the line is no command of this kind.
+    pub(super) fn parse(verb: &str, rest: &'a str) -> Option<Result<Self, LineError>> {
+        let first_option = next_word(next_word(next_word(rest).1).1).0;
+        let by_receipt = || first_option.starts_with("--") && rest.contains("--receipt");
+        let answer = |options: &mut Options<'_>, verdict| {
+            Ok(WorkRequest::Answer {
+                receipt: options.receipt()?,
+                verdict,
+            })
+        };
+        Some(match verb {
+            "GROUP" if first_option == "--set" => Self::read(rest, USAGE_SET, Options::set),
+            "GROUP" if first_option == "--since" => Self::read(rest, USAGE_SEEK, |options| {
+                Ok(WorkRequest::SeekSince(
+                    options.read("--since", parse_seconds)?.ok_or(options.usage)?,
+                ))
+            }),
+            "WORK" => Self::read(rest, USAGE_WORK, |options| {
+                let max_in_flight = options
+                    .number("--max-in-flight")?
+                    .unwrap_or(DEFAULT_IN_FLIGHT.into());
+                Ok(WorkRequest::Work { max_in_flight })
+            }),
+            "DRAIN" => Self::read(rest, "DRAIN <topic> <group>", |_| Ok(WorkRequest::Drain)),
+            "PULL" => Self::read(rest, USAGE_PULL, |options| {
+                Ok(WorkRequest::Pull {
+                    max: options.number("--max")?.unwrap_or(1),
+                    wait_ms: options.number("--wait")?.unwrap_or(0),
+                })
+            }),
+            "ACK" if by_receipt() => Self::read(rest, USAGE_ACK, |options| answer(options, Verdict::Ack)),
+            "NACK" if by_receipt() => Self::read(rest, USAGE_NACK, |options| {
+                let (delay_ms, error) = (options.number("--delay")?, options.error()?);
+                answer(options, Verdict::Nack { delay_ms, error })
+            }),
+            "EXTEND" => Self::read(rest, USAGE_EXTEND, |options| answer(options, Verdict::Extend)),
+            "REJECT" => Self::read(rest, USAGE_REJECT, |options| {
+                let error = options.error()?;
+                answer(options, Verdict::Reject { error })
+            }),
+            "REDRIVE" | "DROP" => Self::read(rest, USAGE_SETTLE, |options| options.settle(verb == "REDRIVE")),
+            _ => return None,
+        })
+    }
+
+    /// Parses what follows `BATCH`. Returns `None` for a batch without an acknowledgement.
+    pub(super) fn parse_finish(rest: &'a str) -> Option<Result<Self, LineError>> {
+        let (count, rest) = next_word(rest);
+        let ("--ack", rest) = next_word(rest) else {
+            return None;
+        };
+        Some(Self::read(rest, USAGE_FINISH, |options| {
+            let count = usize::try_from(number(count)?).unwrap_or(usize::MAX);
+            Ok(WorkRequest::Finish {
+                receipt: options.receipt()?,
+                count,
+            })
+        }))
+    }
+
+    fn read(
+        rest: &'a str,
+        usage: &'static str,
+        request: impl FnOnce(&mut Options<'a>) -> Result<WorkRequest, LineError>,
+    ) -> Result<Self, LineError> {
+        let usage = LineError::Usage(usage);
+        let (topic, rest) = take_topic(rest, usage)?;
+        let (group, rest) = take_word(rest, usage)?;
+        let mut options = Options::parse(rest, usage)?;
+        let request = request(&mut options)?;
+        check(options.given.is_empty(), usage)?;
+        let command = Self {
+            topic,
+            group,
+            request,
+        };
+        command.check().map(|()| command)
+    }
+
+    fn check(&self) -> Result<(), LineError> {
+        let check_receipt =
+            |receipt: &str| check((1..=MAX_RECEIPT_BYTES).contains(&receipt.len()), BAD_RECEIPT);
+        check_topic(self.topic)?;
+        match &self.request {
+            // The name of a NATS consumer may be as long as that of a topic.
+            WorkRequest::Settle { .. } => check_topic(self.group).or_else(|_| check_group(self.group))?,
+            _ => check_group(self.group)?,
+        }
+        match &self.request {
+            WorkRequest::Set { start, changes } => {
+                check(
+                    Pattern::new(self.topic).is_ok_and(|topic| topic.is_literal()),
+                    ONE_TOPIC,
+                )?;
+                check(!matches!(start, SubscribeStart::After(_)), BAD_START)?;
+                changes.check()
+            }
+            WorkRequest::Work { max_in_flight } => {
+                check((1..=MAX_IN_FLIGHT.into()).contains(max_in_flight), BAD_IN_FLIGHT)
+            }
+            WorkRequest::Pull { max, wait_ms } => {
+                check((1..=MAX_PULL_RECORDS).contains(max), BAD_MAX)?;
+                check(*wait_ms <= MAX_PULL_WAIT_MS, BAD_WAIT)
+            }
+            WorkRequest::Answer { receipt, verdict } => check_receipt(receipt).and(match verdict {
+                Verdict::Nack { delay_ms, .. } => check(*delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY),
+                _ => Ok(()),
+            }),
+            WorkRequest::Finish { receipt, count } => check_receipt(receipt).and(check_batch(*count)),
+            WorkRequest::Settle {
+                letters: Letters::Offsets(offsets),
+                ..
+            } => check((1..=MAX_NAMED_LETTERS).contains(&offsets.len()), BAD_OFFSETS),
+            WorkRequest::Drain | WorkRequest::SeekSince(_) | WorkRequest::Settle { .. } => Ok(()),
+        }
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.check()?;
+        let mut begin = |verb: &str| push_words(out, &[verb, self.topic, self.group]);
+        match &self.request {
+            WorkRequest::Set { start, changes } => {
+                begin("GROUP");
+                push_words(out, &["", "--set"]);
+                start.write(out);
+                write_changes(changes, out);
+            }
+            WorkRequest::Drain => begin("DRAIN"),
+            WorkRequest::SeekSince(us) => {
+                begin("GROUP");
+                push_time(out, "since", *us);
+            }
+            WorkRequest::Work { max_in_flight } => {
+                begin("WORK");
+                push_option(out, "max-in-flight", max_in_flight);
+            }
+            WorkRequest::Pull { max, wait_ms } => {
+                begin("PULL");
+                push_option(out, "max", max);
+                push_option(out, "wait", wait_ms);
+            }
+            WorkRequest::Answer { receipt, verdict } => {
+                let (verb, delay_ms, error) = match verdict {
+                    Verdict::Ack => ("ACK", None, None),
+                    Verdict::Nack { delay_ms, error } => ("NACK", *delay_ms, error.as_deref()),
+                    Verdict::Extend => ("EXTEND", None, None),
+                    Verdict::Reject { error } => ("REJECT", None, error.as_deref()),
+                    Verdict::Unsent => return Err(NOT_FOR_CLIENTS),
+                };
+                begin(verb);
+                push_encoded_option(out, "receipt", receipt);
+                if let Some(ms) = delay_ms {
+                    push_option(out, "delay", ms);
+                }
+                if let Some(error) = error.filter(|error| !error.is_empty()) {
+                    push_encoded_option(out, "error", stored_error(error));
+                }
+            }
+            WorkRequest::Finish { receipt, count } => {
+                begin(&format!("BATCH {count} --ack"));
+                push_encoded_option(out, "receipt", receipt);
+            }
+            WorkRequest::Settle {
+                redrives,
+                letters,
+                within,
+                is_nats,
+            } => {
+                begin(if *redrives { "REDRIVE" } else { "DROP" });
+                match letters {
+                    Letters::All => push_words(out, &["", "--all"]),
+                    Letters::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                }
+                if *within != (0..u64::MAX) {
+                    push_option(out, "from", within.start);
+                    push_option(out, "before", within.end);
+                }
+                if *is_nats {
+                    push_words(out, &["", "--nats"]);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn list(numbers: &[u64]) -> String {
+    let words: Vec<_> = numbers.iter().map(u64::to_string).collect();
+    if words.is_empty() {
+        "none".to_owned()
+    } else {
+        words.join(",")
+    }
+}
+
+fn write_changes(changes: &GroupChanges, out: &mut Vec<u8>) {
+    let options = [
+        ("ack-timeout", changes.ack_timeout_ms.map(|ms| ms.to_string())),
+        (
+            "max-deliveries",
+            changes.max_deliveries.map(|max| max.to_string()),
+        ),
+        ("backoff", changes.backoff_ms.as_deref().map(list)),
+        ("order", changes.order.map(|order| order.to_string())),
+        ("on-exhausted", changes.on_exhausted.map(|then| then.to_string())),
+        ("keys", changes.keys.clone()),
+    ];
+    for (name, value) in options {
+        if let Some(value) = value {
+            push_encoded_option(out, name, &value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::line::{Command, CommandError};
+
+    #[test]
+    fn each_command_is_written_as_it_was_parsed() {
+        for line in [
+            "GROUP t g --set",
+            "GROUP t g --set --from 7 --ack-timeout 100 --max-deliveries 2 --backoff 0,50 --order key --on-exhausted hold --keys a%20b.>",
+            "GROUP t g --set --start --backoff none --order none --on-exhausted dead_letter",
+            "GROUP t g --since 12.500000",
+            "WORK t g --max-in-flight 3",
+            "PULL t g --max 10 --wait 500",
+            "DRAIN t g",
+            "ACK t g --receipt r",
+            "NACK t g --receipt r --delay 0 --error no%0Away",
+            "EXTEND t g --receipt r",
+            "REJECT t g --receipt r --error bad",
+            "BATCH 2 --ack t g --receipt r",
+            "REDRIVE t g --all --from 9 --before 20 --nats",
+            "DROP t g --offsets 3,1",
+            "DELAYED t --after id-1 --limit 5",
+        ] {
+            let mut written = Vec::new();
+            Command::parse(line.as_bytes())
+                .unwrap()
+                .write(&mut written)
+                .unwrap();
+            assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
+        }
+    }
+
+    #[test]
+    fn a_wrong_command_is_refused_with_its_cause() {
+        for (line, cause) in [
+            ("GROUP a.* g --set", "single topic"),
+            ("GROUP t g --set --start --from 3", "GROUP <topic>"),
+            ("GROUP t g --set --order key --order key", "GROUP <topic>"),
+            ("GROUP t g --set --order time", "key or none"),
+            ("GROUP t g --set --ack-timeout 99", "100 to"),
+            ("GROUP t g --set --keys >.a", "last part"),
+            ("PULL t g --max 0", "1 to 1024"),
+            ("NACK t g --receipt r --delay soon", "--delay <ms>"),
+            ("NACK t g --receipt r --delay 2592000001", "delay of a nack"),
+            ("EXTEND t g", "--receipt"),
+            ("REDRIVE t g --all --offsets 1", "REDRIVE|DROP"),
+        ] {
+            let error = Command::parse(line.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(cause), "{line}: {error}");
+        }
+        // The messages of a wrong finish must not be stored one by one.
+        assert!(matches!(
+            Command::parse(b"BATCH 1 --ack t g"),
+            Err(CommandError::Batch(_))
+        ));
+    }
+}

@@ -1,0 +1,86 @@
+//! The answers to the commands of workers, beyond those of [`super::Reply`].
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Reply, push_fmt};
+use crate::work::{DelayedRecord, GroupConfig, Settled};
+
+/// A line `OK <word> <JSON>`. The word is the name of the variant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WorkReply {
+    GroupSet(GroupConfig),
+    /// The number of `RECORD` lines before this one.
+    Pulled(u64),
+    /// Whether the connection has such a member.
+    Draining(bool),
+    /// The time until the new deadline, in milliseconds.
+    Extended(u64),
+    /// The offset of the record.
+    Rejected(u64),
+    Redriven(Settled),
+    Dropped(Settled),
+    DelayedRecords(Vec<DelayedRecord>),
+}
+
+impl WorkReply {
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        for (word, document) in serde_json::json!(self).as_object().into_iter().flatten() {
+            push_fmt(out, format_args!("OK {word} {document}\n"));
+        }
+    }
+
+    /// Returns `None` for any other line.
+    pub fn parse(line: &str) -> Option<Self> {
+        let (word, document) = line.strip_prefix("OK ")?.split_once(' ')?;
+        serde_json::from_str(&format!(r#"{{"{word}":{document}}}"#)).ok()
+    }
+}
+
+/// The word that follows `ERR` in a refusal of a worker's command. A sentence with the cause follows the word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WorkRefusal {
+    ReceiptExpired,
+    /// A message of a finish is a duplicate. Its id follows.
+    AlreadyStored,
+    /// The settings of a group contradict each other.
+    BadSettings,
+    /// An offset has no dead letter that the request can use.
+    NoDeadLetter,
+    TooManyMarks,
+    /// A member of the cluster cannot read log format 3.
+    NeedsUpgrade,
+}
+
+const WORDS: [(WorkRefusal, &str); 6] = [
+    (WorkRefusal::ReceiptExpired, "receipt_expired"),
+    (WorkRefusal::AlreadyStored, "already_stored"),
+    (WorkRefusal::BadSettings, "bad_settings"),
+    (WorkRefusal::NoDeadLetter, "no_dead_letter"),
+    (WorkRefusal::TooManyMarks, "too_many_marks"),
+    (WorkRefusal::NeedsUpgrade, "needs_upgrade"),
+];
+
+impl WorkRefusal {
+    pub fn word(self) -> &'static str {
+        WORDS[self as usize].1
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(self, cause: impl fmt::Display, out: &mut Vec<u8>) {
+        let text = &format!("{} {cause}", self.word());
+        Reply::Refused { text }.write(out);
+    }
+
+    /// Returns the refusal in a line, and its cause.
+    pub fn parse(line: &str) -> Option<(Self, &str)> {
+        let (word, cause) = line.strip_prefix("ERR ")?.split_once(' ')?;
+        let (refusal, _) = WORDS.iter().find(|(_, known)| *known == word)?;
+        Some((*refusal, cause))
+    }
+}

@@ -1,0 +1,213 @@
+//! The documents of job queues (`docs/work.md`): the settings of a group, and the answers to workers.
+
+use std::{
+    fmt,
+    ops::{Range, RangeInclusive},
+    str::FromStr,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{line::LineError, pattern::Pattern, record::MAX_KEY_BYTES};
+
+/// The allowed acknowledgement timeouts in milliseconds.
+pub const ACK_TIMEOUT_MS: RangeInclusive<u64> = 100..=86_400_000;
+pub const MAX_DELIVERIES: RangeInclusive<u64> = 1..=1_000_000;
+/// The longest delay of a nack and of a backoff: 30 days.
+pub const MAX_DELAY_MS: u64 = 30 * 86_400_000;
+pub const MAX_BACKOFF_STEPS: usize = 32;
+/// A worker's error is cut to this many bytes.
+pub const MAX_ERROR_BYTES: usize = 1_024;
+/// Maximum number of records of one pull.
+pub const MAX_PULL_RECORDS: u64 = 1_024;
+/// The longest wait of one pull.
+pub const MAX_PULL_WAIT_MS: u64 = 300_000;
+/// Maximum number of dead letters that one request names.
+pub const MAX_NAMED_LETTERS: usize = 10_000;
+/// Maximum length of a receipt's text.
+pub const MAX_RECEIPT_BYTES: usize = 256;
+
+const BAD_TIMEOUT: LineError = LineError::Usage("the ack timeout is 100 to 86400000 milliseconds");
+const BAD_DELIVERIES: LineError = LineError::Usage("the maximum of deliveries is 1 to 1000000");
+const BAD_BACKOFF: LineError =
+    LineError::Usage("a backoff is a list of up to 32 delays, each from 0 to 2592000000 milliseconds");
+const BAD_KEYS: LineError =
+    LineError::Usage("the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part");
+
+/// The order in which a group delivers its records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "GroupOrder")
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Order {
+    /// Any records may be pending together.
+    #[default]
+    None,
+    /// At most one record of a key is pending, and the records of a key are delivered in their order.
+    Key,
+}
+
+/// What happens to a key whose record has become a dead letter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OnExhausted {
+    /// The key's next record is delivered.
+    #[default]
+    DeadLetter,
+    /// The key is parked until the dead letter is redriven or dropped.
+    Hold,
+}
+
+impl FromStr for Order {
+    type Err = LineError;
+
+    fn from_str(word: &str) -> Result<Self, LineError> {
+        match word {
+            "none" => Ok(Self::None),
+            "key" => Ok(Self::Key),
+            _ => Err(LineError::Usage("the order is key or none")),
+        }
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "none",
+            Self::Key => "key",
+        })
+    }
+}
+
+impl FromStr for OnExhausted {
+    type Err = LineError;
+
+    fn from_str(word: &str) -> Result<Self, LineError> {
+        match word {
+            "dead_letter" => Ok(Self::DeadLetter),
+            "hold" => Ok(Self::Hold),
+            _ => Err(LineError::Usage("on_exhausted is dead_letter or hold")),
+        }
+    }
+}
+
+impl fmt::Display for OnExhausted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::DeadLetter => "dead_letter",
+            Self::Hold => "hold",
+        })
+    }
+}
+
+/// New settings for a group. `None` keeps a setting, or gives a new group the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupChanges {
+    pub ack_timeout_ms: Option<u64>,
+    pub max_deliveries: Option<u64>,
+    /// The delays after the first, the second and further nacks. The last one repeats.
+    pub backoff_ms: Option<Vec<u64>>,
+    pub order: Option<Order>,
+    pub on_exhausted: Option<OnExhausted>,
+    /// A pattern of the keys to deliver. `>` stands for all records, also those without a key.
+    pub keys: Option<String>,
+}
+
+impl GroupChanges {
+    /// Checks the range of each setting.
+    pub fn check(&self) -> Result<(), LineError> {
+        let is_pattern =
+            |keys: &String| (1..=MAX_KEY_BYTES).contains(&keys.len()) && Pattern::new(keys).is_ok();
+        let is_backoff =
+            |list: &Vec<u64>| list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| *ms <= MAX_DELAY_MS);
+        let checks = [
+            (
+                self.ack_timeout_ms.is_none_or(|ms| ACK_TIMEOUT_MS.contains(&ms)),
+                BAD_TIMEOUT,
+            ),
+            (
+                self.max_deliveries
+                    .is_none_or(|max| MAX_DELIVERIES.contains(&max)),
+                BAD_DELIVERIES,
+            ),
+            (self.backoff_ms.as_ref().is_none_or(is_backoff), BAD_BACKOFF),
+            (self.keys.as_ref().is_none_or(is_pattern), BAD_KEYS),
+        ];
+        let wrong = checks.into_iter().find(|(is_right, _)| !is_right);
+        wrong.map_or(Ok(()), |(_, error)| Err(error))
+    }
+}
+
+/// The settings of a consumer group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct GroupConfig {
+    pub topic: String,
+    pub group: String,
+    /// Whether this request has created the group. An existing group ignores the requested start.
+    pub created: bool,
+    /// The lowest offset that is not acknowledged.
+    pub next_offset: u64,
+    pub ack_timeout_ms: u64,
+    pub max_deliveries: u64,
+    pub backoff_ms: Vec<u64>,
+    pub order: Order,
+    pub on_exhausted: OnExhausted,
+    /// The pattern of the keys that the group delivers. `null` stands for all records.
+    pub keys: Option<String>,
+}
+
+/// The dead letters that a redrive or a drop concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Letters {
+    /// All of the group that are neither redriven nor dropped.
+    All,
+    /// Those at these offsets of the dead-letter topic.
+    Offsets(Vec<u64>),
+}
+
+/// The result of a redrive or a drop.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Settled {
+    /// The number of dead letters that this request has redriven or dropped.
+    pub count: u64,
+    /// The number of dead letters that cannot be redriven, because their topic has begun at offset 1 again.
+    pub outdated: u64,
+    /// Whether the request stopped early, because the group has too many pending records. Repeat it later.
+    pub is_full: bool,
+    /// If set, the request has used up its time. The next one continues with these offsets of the dead-letter topic.
+    pub rest: Option<Range<u64>>,
+}
+
+/// A message that waits for its time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct DelayedRecord {
+    pub id: String,
+    /// When the message is expected, in milliseconds since the Unix epoch. A delay does not run while the cluster is down.
+    pub due_ms: i64,
+    /// The size of the body.
+    pub bytes: u64,
+}
+
+/// Returns as much of a worker's error as is stored.
+pub fn stored_error(error: &str) -> &str {
+    &error[..error.floor_char_boundary(MAX_ERROR_BYTES)]
+}
+
+/// Returns the offset of the record that a receipt names. Programs outside Wiber must treat receipts as opaque.
+#[doc(hidden)]
+pub fn receipt_offset(receipt: &str) -> Option<u64> {
+    u64::from_str_radix(receipt.split('-').nth(2)?, 16).ok()
+}

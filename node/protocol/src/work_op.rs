@@ -1,0 +1,159 @@
+//! Changes to consumer groups in log format 3. Each is a record in the group's topic.
+//!
+//! A *holder* has records of a group: it is a member, or one pull. Its node names it by a random *token*.
+
+mod form;
+
+use crate::work::GroupChanges;
+
+/// A change to a consumer group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkOp {
+    /// The name under which the group is listed. So it can also name a NATS consumer.
+    pub group: String,
+    pub action: WorkAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WorkAction {
+    /// Changes the settings. With `start`, first creates the group at that offset if it does not exist.
+    Define {
+        start: Option<u64>,
+        changes: GroupChanges,
+    },
+    /// Adds a member on the node that has stamped the record.
+    Join(Joiner),
+    /// Gives up to `max` records to a new holder.
+    Pull {
+        token: u64,
+        max: u64,
+    },
+    /// Gives a member no further records.
+    Drain {
+        token: u64,
+    },
+    Leave {
+        token: u64,
+        parting: Parting,
+    },
+    /// If the record begins an atomic batch, it is a *finish*: the acknowledgement and the messages take effect together.
+    Answer {
+        receipt: Receipt,
+        verdict: Verdict,
+    },
+    /// Gives up an exhausted record that was deleted before its dead letter was written.
+    Abandon {
+        offset: u64,
+    },
+    /// Marks dead letters, and with `redrives` delivers their records again.
+    Settle {
+        redrives: bool,
+        /// The log entry at which the offsets of the dead-letter topic began.
+        scope: u64,
+        letters: Vec<Letter>,
+    },
+}
+
+/// A new member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Joiner {
+    pub token: u64,
+    /// Maximum number of records that the member holds at once.
+    pub max_in_flight: u64,
+    /// Maximum number of records that it receives in total.
+    pub limit: u64,
+    /// Whether it extends its records, so that a timeout shows that it does not run.
+    pub extends: bool,
+    pub address: Option<String>,
+}
+
+/// Why a holder leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parting {
+    /// The client has left. Its node has sent the deliveries up to the number `sent`.
+    Left { sent: u64 },
+    /// Like `Left`, but the node has ended the membership. So no job is to blame.
+    Dismissed { sent: u64 },
+    /// The node is lost. It does not have the log entries from `unsent_from` on.
+    NodeLost { unsent_from: u64 },
+}
+
+/// Names one delivery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Receipt {
+    /// The id of the group. For a NATS consumer, the id's remainder by [`NATS_ID_MODULUS`].
+    pub consumer: u64,
+    pub offset: u64,
+    /// The number of the delivery among all of the group.
+    pub delivery: u64,
+}
+
+/// The reply subject of a NATS delivery has room for the consumer's id only in the nanoseconds of its time. Clients that
+/// round the time as a float still get the right microsecond below this number.
+pub const NATS_ID_MODULUS: u64 = 251;
+
+/// What a worker says about a delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Ack,
+    /// Without a delay, the group's backoff applies.
+    Nack {
+        delay_ms: Option<u64>,
+        error: Option<String>,
+    },
+    Extend,
+    Reject {
+        error: Option<String>,
+    },
+    /// The node could not send the record, so the attempt does not count.
+    Unsent,
+}
+
+/// A dead letter and its original.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Letter {
+    /// The offset in the dead-letter topic. 0 names a parked record whose dead letter is deleted.
+    pub dead_offset: u64,
+    pub offset: u64,
+}
+
+/// The result of a [`WorkOp`]. Only the first four change anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkOutcome {
+    /// The number of pulled records or of marked dead letters, or the acknowledgement timeout of an extension.
+    Done(u64),
+    Created,
+    /// So many dead letters were marked before the group reached its limit of pending records.
+    Full(u64),
+    /// An earlier finish with this receipt has stored the same messages.
+    Repeated,
+    Expired(Expiry),
+    /// The group would park keys without keeping their order.
+    HoldNeedsOrder,
+    TooManyMembers,
+    /// The marks of the dead letters would take too much memory.
+    TooManyMarks,
+}
+
+/// Why a receipt is not current.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Expiry {
+    #[error("the record is done or is a dead letter, or its group was moved")]
+    Done,
+    #[error("the record was delivered again")]
+    Redelivered,
+    #[error("the group was deleted or made anew")]
+    Remade,
+    #[error("this is no receipt of this group in this cluster")]
+    Foreign,
+}
+
+impl WorkOp {
+    /// Returns the receipt and the verdict of an answer.
+    pub fn answer(&self) -> Option<(Receipt, &Verdict)> {
+        match &self.action {
+            WorkAction::Answer { receipt, verdict } => Some((*receipt, verdict)),
+            _ => None,
+        }
+    }
+}

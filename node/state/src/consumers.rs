@@ -1,0 +1,374 @@
+//! The delivery engine: the replicated state of consumer groups and NATS consumers.
+//!
+//! Both are a [`Consumer`]. Applying the log chooses its records (`plan.rs`), counts their attempts and keeps their
+//! deadlines. A NATS consumer delivers when a node asks for messages. A group also has members (`crew.rs`), and gives them
+//! records at the end of each entry that concerns it (`dispatch.rs`). So a publish and an acknowledgement share their
+//! commit with the next delivery.
+//!
+//! This file has the list of all consumers. It files each one by what it waits for, so that idle ones cost no work.
+
+mod answers;
+mod changes;
+mod consumer;
+mod crew;
+mod dispatch;
+mod finish;
+mod form;
+mod letters;
+mod locks;
+mod plan;
+mod report;
+mod selector;
+#[cfg(test)]
+mod tests;
+mod turns;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use wiber_protocol::group_op::{nats_consumer, nats_group};
+
+#[cfg(test)]
+pub(crate) use self::turns::Turns;
+pub(crate) use self::{
+    consumer::Source,
+    finish::Finish,
+    form::{put_changes, read_changes},
+};
+pub use self::{
+    consumer::{Consumer, Delivery, Grant},
+    crew::{Holder, MAX_MEMBERS},
+    letters::{Burial, Failure, dead_letter_topic},
+    plan::{Plan, Wanted},
+    selector::Selector,
+};
+use crate::journal::{Changes, Journaled};
+
+/// Maximum number of groups and NATS consumers together.
+pub const MAX_CONSUMERS: usize = 100_000;
+/// While all consumers together wait for this many acknowledgements, only those with few pending records deliver
+/// new ones.
+const MAX_PENDING: u64 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Group,
+    Nats,
+}
+
+/// The name of a consumer.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    pub topic: Arc<str>,
+    pub kind: Kind,
+    pub name: Arc<str>,
+}
+
+impl Key {
+    pub fn group(topic: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
+        Self {
+            topic: topic.into(),
+            kind: Kind::Group,
+            name: name.into(),
+        }
+    }
+
+    pub fn nats(stream: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
+        Self {
+            kind: Kind::Nats,
+            ..Self::group(stream, name)
+        }
+    }
+
+    /// The inverse of [`Self::listed_name`].
+    pub fn listed(topic: impl Into<Arc<str>>, listed: &str) -> Self {
+        match nats_consumer(listed) {
+            Some(name) => Self::nats(topic, name),
+            None => Self::group(topic, listed),
+        }
+    }
+
+    /// Returns the name under which the consumer is listed as a group.
+    pub fn listed_name(&self) -> String {
+        match self.kind {
+            Kind::Group => self.name.to_string(),
+            Kind::Nats => nats_group(&self.name),
+        }
+    }
+
+    pub fn dead_topic(&self) -> String {
+        dead_letter_topic(&self.topic, &self.name)
+    }
+}
+
+/// What the [`Summary`] knows about one consumer.
+#[derive(Clone, Copy, Default)]
+struct Facts {
+    pending: u64,
+    bytes: u64,
+    expiry_ms: Option<u64>,
+    wake_ms: Option<u64>,
+    burial_ms: Option<u64>,
+    /// Whether the consumer belongs to each of [`Summary::sets`].
+    sets: [bool; 3],
+    needs_letters: bool,
+}
+
+/// The push consumers.
+const PUSHING: usize = 0;
+/// The groups that have members.
+const ATTENDED: usize = 1;
+/// The groups whose members can take more records.
+const HUNGRY: usize = 2;
+
+#[derive(Clone, Debug, Default)]
+struct Summary {
+    pending: u64,
+    bytes: u64,
+    /// The time at which each unused consumer is deleted.
+    expiries: BTreeSet<(u64, Key)>,
+    /// The time of each group's next dispatch.
+    wakes: BTreeSet<(u64, Key)>,
+    /// The time of each consumer's next dead letter.
+    burials: BTreeSet<(u64, Key)>,
+    sets: [BTreeSet<Key>; 3],
+    /// The number of consumers that need the records of each dead-letter topic.
+    pins: BTreeMap<Arc<str>, usize>,
+    /// The dead-letter topics whose number has changed in the current entry.
+    repinned: BTreeSet<Arc<str>>,
+}
+
+/// All consumers, sorted by topic.
+#[derive(Clone, Debug, Default)]
+pub struct Consumers {
+    /// A sealed segment shares the consumers, and each is copied at its next change.
+    all: Journaled<Key, Arc<Consumer>>,
+    summary: Summary,
+    /// The number of NATS consumers of each stream.
+    of_streams: BTreeMap<Arc<str>, usize>,
+    nats_count: usize,
+    /// The tokens of the members for which the current entry has news.
+    woken: Vec<u64>,
+}
+
+impl Facts {
+    fn of(key: &Key, consumer: &Consumer) -> Self {
+        Self {
+            pending: consumer.pending_count(),
+            bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
+            expiry_ms: consumer.expiry_ms(),
+            wake_ms: consumer.wake_ms,
+            burial_ms: consumer.dying.first().map(|(due_ms, _)| *due_ms),
+            sets: [
+                consumer.definition.is_push,
+                consumer.crew.member_count() > 0,
+                consumer.is_hungry,
+            ],
+            needs_letters: consumer.copies > 0,
+        }
+    }
+}
+
+impl Summary {
+    fn update(&mut self, key: &Key, old: Facts, new: Facts) {
+        self.pending = self.pending + new.pending - old.pending;
+        self.bytes = self.bytes + new.bytes - old.bytes;
+        for (set, old, new) in [
+            (&mut self.expiries, old.expiry_ms, new.expiry_ms),
+            (&mut self.wakes, old.wake_ms, new.wake_ms),
+            (&mut self.burials, old.burial_ms, new.burial_ms),
+        ] {
+            if old != new {
+                if let Some(old) = old {
+                    set.remove(&(old, key.clone()));
+                }
+                set.extend(new.map(|new| (new, key.clone())));
+            }
+        }
+        for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
+            match change {
+                (false, true) => _ = set.insert(key.clone()),
+                (true, false) => _ = set.remove(key),
+                _ => {}
+            }
+        }
+        if old.needs_letters != new.needs_letters {
+            let topic: Arc<str> = key.dead_topic().into();
+            recount(&mut self.pins, &topic, new.needs_letters);
+            self.repinned.insert(topic);
+        }
+    }
+}
+
+/// Adds 1 to the count of `name`, or subtracts it.
+fn recount(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>, adds: bool) {
+    let count = counts.entry(name.clone()).or_default();
+    *count = if adds { *count + 1 } else { *count - 1 };
+    if *count == 0 {
+        counts.remove(name);
+    }
+}
+
+impl Consumers {
+    pub(crate) fn new(all: Journaled<Key, Arc<Consumer>>) -> Self {
+        let mut consumers = Self::default();
+        for (key, consumer) in all.iter() {
+            consumers
+                .summary
+                .update(key, Facts::default(), Facts::of(key, consumer));
+            consumers.count(key, true);
+        }
+        consumers.summary.repinned.clear();
+        Self { all, ..consumers }
+    }
+
+    pub fn get(&self, key: &Key) -> Option<&Consumer> {
+        self.all.get(key).map(Arc::as_ref)
+    }
+
+    pub fn nats(&self, stream: &str, name: &str) -> Option<&Consumer> {
+        self.get(&Key::nats(stream, name))
+    }
+
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn nats_count(&self) -> usize {
+        self.nats_count
+    }
+
+    /// Returns the number of NATS consumers of a stream.
+    pub fn count_in(&self, stream: &str) -> usize {
+        self.of_streams.get(stream).copied().unwrap_or(0)
+    }
+
+    pub fn starting_at<'a>(
+        &'a self,
+        start: Bound<&Key>,
+    ) -> impl Iterator<Item = (&'a Key, &'a Consumer)> + use<'a> {
+        let later = self.all.range((start, Bound::Unbounded));
+        later.map(|(key, consumer)| (key, &**consumer))
+    }
+
+    /// Returns the groups of a topic, or its NATS consumers, from the name `first` on.
+    pub fn of_topic(&self, first: Key) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.starting_at(Bound::Included(&first))
+            .take_while(move |(key, _)| key.kind == first.kind && key.topic == first.topic)
+    }
+
+    pub fn pushing(&self) -> impl Iterator<Item = &Key> {
+        self.summary.sets[PUSHING].iter()
+    }
+
+    /// Returns the groups that have members.
+    pub fn attended(&self) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.summary.sets[ATTENDED]
+            .iter()
+            .filter_map(|key| Some((key, self.get(key)?)))
+    }
+
+    /// Returns when each consumer needs its next dead letter, the earliest first.
+    pub fn burials(&self) -> impl Iterator<Item = &(u64, Key)> {
+        self.summary.burials.iter()
+    }
+
+    /// Returns the time of the replicated clock at which a group next has to act on a deadline.
+    pub fn wake_ms(&self) -> Option<u64> {
+        self.summary.wakes.first().map(|(wake_ms, _)| *wake_ms)
+    }
+
+    /// Returns the time of the replicated clock at which the next unused consumer is deleted.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Returns how many more records may wait for an acknowledgement in the cluster.
+    fn pending_room(&self) -> u64 {
+        MAX_PENDING.saturating_sub(self.summary.pending)
+    }
+
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        self.summary.bytes
+    }
+
+    /// Returns the number of consumers that changed in the growing segment.
+    pub(crate) fn changed(&self) -> usize {
+        self.all.changed()
+    }
+
+    pub(crate) fn take_changes(&mut self) -> Changes<Key, Arc<Consumer>> {
+        self.all.take_changes()
+    }
+
+    pub(crate) fn whole(&self) -> Changes<Key, Arc<Consumer>> {
+        self.all.whole()
+    }
+
+    pub(crate) fn take_woken(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.woken)
+    }
+
+    /// Adds a consumer whose name is free.
+    pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
+        self.summary
+            .update(&key, Facts::default(), Facts::of(&key, &consumer));
+        self.count(&key, true);
+        self.all.insert(key, Arc::new(consumer));
+    }
+
+    /// Returns whether the consumer existed.
+    pub(crate) fn remove(&mut self, key: &Key) -> bool {
+        let Some(consumer) = self.all.remove(key) else {
+            return false;
+        };
+        self.summary
+            .update(key, Facts::of(key, &consumer), Facts::default());
+        self.count(key, false);
+        self.woken
+            .extend(consumer.crew.members().map(|(_, member)| member.token));
+        true
+    }
+
+    /// Deletes the groups and the NATS consumers of a topic.
+    pub(crate) fn remove_topic(&mut self, topic: &Arc<str>) {
+        let all = [Key::group(topic.clone(), ""), Key::nats(topic.clone(), "")];
+        let keys: Vec<_> = all
+            .into_iter()
+            .flat_map(|first| self.of_topic(first))
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in &keys {
+            self.remove(key);
+        }
+    }
+
+    /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
+    fn edit<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
+        self.all.edit(key, |consumer| {
+            let consumer = Arc::make_mut(consumer);
+            let old = Facts::of(key, consumer);
+            let result = change(consumer, &mut self.woken);
+            self.summary.update(key, old, Facts::of(key, consumer));
+            result
+        })
+    }
+
+    fn count(&mut self, key: &Key, adds: bool) {
+        if key.kind == Kind::Nats {
+            recount(&mut self.of_streams, &key.topic, adds);
+            self.nats_count = if adds {
+                self.nats_count + 1
+            } else {
+                self.nats_count - 1
+            };
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! What the answer of a worker does to a pending record.
+
+use std::ops::RangeInclusive;
+
+use wiber_protocol::{
+    group_report::GroupEventKind as Event,
+    stream_op::{Ack, AckPolicy},
+    work_op::{Expiry, NATS_ID_MODULUS, Receipt, Verdict},
+};
+
+use super::{
+    Consumer, Failure, Kind, Source,
+    consumer::{Pending, Place},
+    dispatch::Context,
+};
+
+impl Pending {
+    /// Returns whether a worker can answer for the record. A late acknowledgement by offset must not undo a rejection, free
+    /// a parked key or cancel a redrive.
+    fn is_open(&self) -> bool {
+        let is_unseen = self.copy.is_some() && self.attempts == 0;
+        self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
+    }
+}
+
+impl Consumer {
+    /// Returns what a receipt says about the consumer's creation.
+    pub fn receipt_id(&self) -> u64 {
+        match self.kind {
+            Kind::Group => self.id,
+            Kind::Nats => self.id % NATS_ID_MODULUS,
+        }
+    }
+
+    /// Fails unless the receipt is current.
+    pub fn check(&self, receipt: Receipt) -> Result<(), Expiry> {
+        if receipt.consumer != self.receipt_id() {
+            return Err(Expiry::Remade);
+        }
+        match self.pending.get(&receipt.offset) {
+            _ if !(1..=self.delivered.0).contains(&receipt.delivery) => Err(Expiry::Foreign),
+            Some(pending) if pending.is_open() && pending.delivery == receipt.delivery => Ok(()),
+            Some(pending) if pending.is_open() => Err(Expiry::Redelivered),
+            _ => Err(Expiry::Done),
+        }
+    }
+
+    /// Applies the verdict of a current receipt. Returns whether the record is done.
+    pub(super) fn judge(&mut self, offset: u64, verdict: &Verdict, context: &Context<'_>) -> bool {
+        let attempts = self.attempts(offset);
+        let (ack, error) = match verdict {
+            Verdict::Ack => (Ack::Done, &None),
+            Verdict::Nack { delay_ms, error } => {
+                let backoff = (1..=attempts).zip(&self.definition.rules.backoff_ms).last();
+                (
+                    Ack::Retry(delay_ms.or(backoff.map(|(_, ms)| *ms)).unwrap_or(0)),
+                    error,
+                )
+            }
+            Verdict::Extend => (Ack::InProgress, &None),
+            Verdict::Reject { error } => (Ack::Terminate, error),
+            Verdict::Unsent => (Ack::Unsent(attempts), &None),
+        };
+        if let Some((pending, error)) = self.pending.get_mut(&offset).zip(error.as_deref()) {
+            pending.error = Some(error.into());
+        }
+        self.acknowledge(offset, ack, context)
+    }
+
+    /// Applies an answer by offset. Returns whether the record was pending and is done now.
+    pub(crate) fn acknowledge(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
+        let (source, now_ms) = (context.source, context.now_ms);
+        if ack == Ack::Done && self.definition.ack_policy == AckPolicy::All {
+            self.finish_below(offset, source);
+        }
+        if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
+            // The message is pending until it is sent. Otherwise the consumer would skip it.
+            self.take(offset.max(1));
+            self.put(
+                offset.max(1),
+                Pending {
+                    sequence: self.delivered.0.max(1),
+                    ..Pending::default()
+                },
+            );
+            return false;
+        }
+        let Some(pending) = self.pending.get(&offset).filter(|pending| pending.is_open()) else {
+            return false;
+        };
+        let Pending {
+            attempts,
+            holder,
+            delivery,
+            place,
+            failure,
+            ..
+        } = *pending;
+        let has_dead_letters = self.definition.rules.has_dead_letters;
+        let (is_last, timeout_ms) = (
+            has_dead_letters && self.is_exhausted(pending),
+            self.timeout_ms(attempts, now_ms),
+        );
+        if !matches!(ack, Ack::Unsent(_)) {
+            self.crew.heard(holder, delivery, timeout_ms);
+        }
+        match ack {
+            Ack::Terminate if has_dead_letters => self.fail(offset, Failure::Rejected, now_ms),
+            Ack::Done | Ack::Terminate => {
+                self.finish(offset, source);
+                return true;
+            }
+            Ack::Retry(delay_ms) => {
+                self.fail(
+                    offset,
+                    Failure::Nacked,
+                    now_ms.saturating_add(if is_last { 0 } else { delay_ms }),
+                );
+                if self.kind == Kind::Group {
+                    self.note(now_ms, Event::Nacked, [holder, 0], offset);
+                }
+            }
+            // An extension that was overtaken by the nack must not change its delay.
+            Ack::InProgress
+                if place == Place::Held || (self.kind == Kind::Group && failure == Some(Failure::Nacked)) => {
+            }
+            Ack::InProgress => self.change(offset, |pending| pending.due_ms = timeout_ms),
+            Ack::Unsent(attempt) if attempt == attempts => self.refund(offset),
+            Ack::Unsent(_) => {}
+        }
+        false
+    }
+
+    /// Acknowledges the delivered records among `offsets`.
+    pub(super) fn acknowledge_range(&mut self, offsets: &RangeInclusive<u64>, context: &Context<'_>) {
+        let mut next = *offsets.start();
+        while let Some((&offset, _)) = self
+            .pending
+            .range(next..)
+            .next()
+            .filter(|(offset, _)| *offset <= offsets.end())
+        {
+            self.acknowledge(offset, Ack::Done, context);
+            next = offset + 1;
+        }
+    }
+
+    /// Ends a delivery whose worker is alive, so the record is no longer suspected of a crash.
+    fn fail(&mut self, offset: u64, failure: Failure, due_ms: u64) {
+        let failure = self.has_receipts.then_some(failure);
+        self.change(offset, |pending| {
+            (pending.failure, pending.due_ms, pending.losses) = (failure, due_ms, 0);
+        });
+    }
+
+    /// Takes back a delivery that reached no worker.
+    pub(super) fn refund(&mut self, offset: u64) {
+        let Some(&Pending { attempts, holder, .. }) = self.pending.get(&offset) else {
+            return;
+        };
+        self.change(offset, |pending| {
+            (pending.attempts, pending.delivery, pending.due_ms) = (attempts.saturating_sub(1), 0, 0);
+        });
+        if self.kind == Kind::Group {
+            self.redeliveries = self.redeliveries.saturating_sub((attempts > 1).into());
+            self.crew.edit(holder, |holder| {
+                holder.remaining = holder.remaining.saturating_add(1);
+            });
+        }
+    }
+
+    /// Stops waiting for the messages below `offset`. With the policy `all`, a consumer has no rules, and so only one
+    /// schedule.
+    fn finish_below(&mut self, offset: u64, source: Source<'_>) {
+        let earlier = self.pending.range(..offset);
+        if let Some((&last, _)) = earlier.clone().next_back()
+            && earlier.clone().nth(self.pending.len() / 2).is_some()
+        {
+            // Building the index of the rest is quicker than removing the others from it.
+            self.pending = self.pending.split_off(&last);
+            let rest = self.pending.iter();
+            self.by_due = rest.map(|(offset, pending)| (pending.due_ms, *offset)).collect();
+        }
+        while let Some((&earlier, _)) = self.pending.range(..offset).next() {
+            self.finish(earlier, source);
+        }
+    }
+}

@@ -1,0 +1,493 @@
+//! Applies the records that change groups in log format 3, and dispatches at the end of each entry.
+
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp, GroupSettings},
+    pattern::Pattern,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart, WorkRules},
+    work::{GroupChanges, OnExhausted, Order},
+    work_op::{Expiry, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
+};
+
+use super::{
+    Consumer, HUNGRY, Holder, Key, Kind, MAX_CONSUMERS, MAX_MEMBERS, Source,
+    consumer::{Pending, Place},
+    dispatch::Context,
+    locks::Locks,
+};
+use crate::{
+    GroupState, Offsets, State,
+    mutant::{self, Mutant},
+};
+
+/// Maximum number of pending records of a group.
+pub(super) const MAX_GROUP_PENDING: u64 = 65_536;
+/// The dispatches of one entry visit about this many records, and each group counts as [`GROUP_WORK`] of them. The other
+/// groups stay due, and the leader appends further entries.
+const DISPATCH_WORK: u64 = 32_768;
+const GROUP_WORK: u64 = 8;
+
+/// Returns the id of a group that the record at `origin` creates.
+fn group_id(origin: Origin) -> u64 {
+    origin.log_index << 20 | u64::from(origin.ordinal)
+}
+
+fn changes_of(settings: GroupSettings) -> GroupChanges {
+    let mut changes = GroupChanges::default();
+    changes.ack_timeout_ms = Some(settings.ack_timeout_ms);
+    changes.max_deliveries = Some(settings.max_deliveries.into());
+    changes
+}
+
+/// Returns the definition of a group after `changes`. Without `old`, the group is new.
+fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> ConsumerDefinition {
+    let defaults = GroupSettings::default();
+    let mut new = old.cloned().unwrap_or_else(|| ConsumerDefinition {
+        ack_policy: AckPolicy::Explicit,
+        ack_timeouts_ms: vec![defaults.ack_timeout_ms],
+        max_deliveries: Some(defaults.max_deliveries.into()),
+        max_pending: MAX_GROUP_PENDING,
+        rules: WorkRules {
+            has_dead_letters: true,
+            ..WorkRules::default()
+        },
+        ..ConsumerDefinition::default()
+    });
+    if let Some(ms) = changes.ack_timeout_ms {
+        new.ack_timeouts_ms = vec![ms];
+    }
+    if let Some(list) = &changes.backoff_ms {
+        new.rules.backoff_ms.clone_from(list);
+    }
+    if let Some(keys) = &changes.keys {
+        new.filters = Pattern::new(keys)
+            .ok()
+            .filter(|_| keys != ">")
+            .into_iter()
+            .collect();
+    }
+    new.max_deliveries = changes.max_deliveries.or(new.max_deliveries);
+    new.rules.by_key = changes
+        .order
+        .map_or(new.rules.by_key, |order| order == Order::Key);
+    new.rules.holds = changes
+        .on_exhausted
+        .map_or(new.rules.holds, |then| then == OnExhausted::Hold);
+    new
+}
+
+impl Consumer {
+    fn new_group(origin: Origin, definition: ConsumerDefinition, offset: u64) -> Self {
+        let start = ConsumerStart {
+            offset,
+            newest_below: 0,
+        };
+        Self {
+            id: group_id(origin),
+            kind: Kind::Group,
+            has_receipts: true,
+            ..Self::new(origin.log_index, 0, definition.into(), start)
+        }
+    }
+
+    /// Converts a group of an older log format. Its delivered records are treated as after the loss of their node.
+    fn of_old_group(old: &GroupState, origin: Origin, topic: Offsets<'_>, now_ms: u64) -> Self {
+        let highest = old.highest().max(old.next_offset() - 1);
+        let mut group = Self::new_group(origin, changed(None, &changes_of(old.settings)), highest + 1);
+        (group.redeliveries, group.exhausted) = (old.redelivered(), old.dead_letters());
+        let open = topic
+            .stored_from(old.next_offset())
+            .take_while(|offset| *offset <= highest);
+        for offset in open.filter(|offset| !old.is_done(*offset)) {
+            let mut pending = Pending {
+                attempts: old.deliveries(offset).into(),
+                sequence: 1,
+                ..Pending::default()
+            };
+            if group.is_exhausted(&pending) {
+                pending.due_ms = group.timeout_ms(1, now_ms);
+            }
+            group.put(offset, pending);
+        }
+        group
+    }
+
+    /// Gives a NATS consumer the state of log format 3. The number of a delivery is known only for a first attempt.
+    pub(crate) fn start_receipts(&mut self) {
+        self.has_receipts = true;
+        for pending in self.pending.values_mut().filter(|pending| pending.attempts == 1) {
+            pending.delivery = pending.sequence;
+        }
+    }
+
+    /// Replaces the definition of a replicated consumer, and applies its rules to the pending records.
+    pub(crate) fn configure(&mut self, definition: Arc<ConsumerDefinition>, context: &Context<'_>) {
+        let had_order = self.definition.rules.by_key;
+        self.redefine(context.log_index, definition);
+        while let Some(&offset) = self.parked.first().filter(|_| !self.definition.rules.holds) {
+            self.finish(offset, context.source);
+        }
+        if !had_order {
+            self.lock_all(context.source);
+        }
+    }
+
+    /// Moves the group to `next`, and forgets its deliveries. A redriven record stays pending, because its dead letter is
+    /// marked, unless the group will reach the original.
+    fn seek(&mut self, next: u64, source: Source<'_>) {
+        let mut redriven = Vec::new();
+        while let Some(&offset) = self.pending.keys().next()
+            && let Some(pending) = self.take(offset)
+        {
+            let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
+            let is_kept =
+                pending.place != Place::Parked && !is_ahead && offset <= source.topic.high_watermark;
+            redriven.extend(pending.copy.filter(|_| is_kept).map(|copy| (offset, copy)));
+        }
+        (self.next, self.delivered.1, self.locks) = (next, next - 1, Locks::default());
+        for (offset, copy) in redriven {
+            self.revive(offset, Some(copy), source);
+        }
+    }
+}
+
+impl State {
+    /// Changes a consumer. Returns `None` if it does not exist.
+    pub(crate) fn edit_consumer<T>(
+        &mut self,
+        key: &Key,
+        change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let (now_ms, log_index, room) = (
+            self.clock_ms,
+            self.next_index() - 1,
+            self.consumers.pending_room(),
+        );
+        self.consumers.edit(key, |consumer, woken| {
+            let source = Source::of(&self.topics, key, consumer);
+            change(
+                consumer,
+                &mut Context {
+                    source,
+                    now_ms,
+                    log_index,
+                    room,
+                    woken,
+                },
+            )
+        })
+    }
+
+    /// Like [`Self::edit_consumer`], for a change after which a group may have something to deliver.
+    fn stir_consumer<T>(
+        &mut self,
+        key: &Key,
+        change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        if self.stirred.last() != Some(&key.topic) {
+            self.stirred.push(key.topic.clone());
+        }
+        self.edit_consumer(key, |consumer, context| {
+            let result = change(consumer, context);
+            consumer.stir(context.now_ms);
+            result
+        })
+    }
+
+    /// Converts the groups and the NATS consumers at the switch to log format 3.
+    pub(crate) fn convert_consumers(&mut self) {
+        let nats: Vec<_> = self.consumers.all.keys().cloned().collect();
+        for key in &nats {
+            self.consumers.edit(key, |consumer, _| consumer.start_receipts());
+        }
+        let origin = Origin {
+            log_index: self.next_index() - 1,
+            ordinal: 0,
+        };
+        for (topic, name, old) in std::mem::take(&mut self.groups).iter() {
+            let group = Consumer::of_old_group(old, origin, self.offsets(topic), self.clock_ms);
+            self.consumers.insert(Key::group(topic, name), group);
+        }
+    }
+
+    pub(crate) fn change_work(&mut self, origin: Origin, record: &Record, op: &WorkOp) -> PublishOutcome {
+        if !self.is_format_3 {
+            return PublishOutcome::NeedsFormat3;
+        }
+        let key = Key::listed(record.topic.clone(), &op.group);
+        let outcome = match &op.action {
+            WorkAction::Define { start, changes } => return self.define_group(origin, key, *start, changes),
+            WorkAction::Answer { receipt, verdict } => Some(self.answer(&key, *receipt, verdict)),
+            WorkAction::Join(joiner) => self.stir_consumer(&key, |group, context| {
+                if group.crew.member_count() >= MAX_MEMBERS {
+                    return WorkOutcome::TooManyMembers;
+                }
+                if group.crew.number_of(joiner.token).is_none() {
+                    group.join(
+                        Holder::new(joiner, Some(record.node.clone()), context.now_ms),
+                        context.now_ms,
+                    );
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Pull { token, max } => self.stir_consumer(&key, |group, context| {
+                let is_new = group.crew.number_of(*token).is_none() && *max > 0;
+                WorkOutcome::Done(if is_new {
+                    group.pull(*token, *max, context)
+                } else {
+                    0
+                })
+            }),
+            WorkAction::Drain { token } => self.stir_consumer(&key, |group, _| {
+                if let Some(number) = group.crew.number_of(*token) {
+                    group.crew.edit(number, |member| member.remaining = 0);
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Leave { token, parting } => self.stir_consumer(&key, |group, context| {
+                if let Some(number) = group.crew.number_of(*token) {
+                    group.leave(number, *parting, context);
+                    group.is_hungry &= group.crew.member_count() > 0;
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Abandon { offset } => self.stir_consumer(&key, |consumer, context| {
+                let is_deleted = context
+                    .source
+                    .size_of(*offset, consumer.copy_of(*offset))
+                    .is_none();
+                if is_deleted && consumer.needs_burial(*offset, context.now_ms) {
+                    consumer.finish(*offset, context.source);
+                }
+                WorkOutcome::Done(is_deleted.into())
+            }),
+            WorkAction::Settle {
+                redrives,
+                scope,
+                letters,
+            } => self.with_dead_topic(&key, |consumer, dead, context| {
+                let dead = dead.filter(|dead| dead.created_index == *scope);
+                consumer.settle(letters, *redrives, dead, context)
+            }),
+        };
+        outcome.map_or(PublishOutcome::NoSuchGroup, PublishOutcome::Work)
+    }
+
+    /// Like [`Self::stir_consumer`], for a change that concerns the dead-letter topic.
+    fn with_dead_topic<T>(
+        &mut self,
+        key: &Key,
+        change: impl FnOnce(&mut Consumer, Option<&crate::Topic>, &Context<'_>) -> T,
+    ) -> Option<T> {
+        let (name, now_ms, log_index): (Arc<str>, _, _) =
+            (key.dead_topic().into(), self.clock_ms, self.next_index() - 1);
+        self.stirred.push(key.topic.clone());
+        // The topic may have been deleted with its settings.
+        self.consumers.summary.repinned.insert(name.clone());
+        self.consumers.edit(key, |consumer, woken| {
+            let source = Source::of(&self.topics, key, consumer);
+            let result = change(
+                consumer,
+                self.topics.get(&name),
+                &Context {
+                    source,
+                    now_ms,
+                    log_index,
+                    room: 0,
+                    woken,
+                },
+            );
+            consumer.stir(now_ms);
+            result
+        })
+    }
+
+    fn define_group(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        start: Option<u64>,
+        changes: &GroupChanges,
+    ) -> PublishOutcome {
+        let old = self.consumers.get(&key).map(|group| &*group.definition);
+        let new = changed(old, changes);
+        PublishOutcome::Work(match (old, start) {
+            _ if key.kind == Kind::Nats => return PublishOutcome::NoSuchGroup,
+            (None, None) => return PublishOutcome::NoSuchGroup,
+            _ if new.rules.holds && !new.rules.by_key => WorkOutcome::HoldNeedsOrder,
+            (None, Some(_)) if self.consumers.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
+            (None, Some(start)) => {
+                let start = start.clamp(1, self.topics.next_offset(&key.topic));
+                self.consumers
+                    .insert(key, Consumer::new_group(origin, new, start));
+                WorkOutcome::Created
+            }
+            (Some(old), _) => {
+                if new != *old {
+                    self.stir_consumer(&key, |group, context| group.configure(new.into(), context));
+                }
+                WorkOutcome::Done(0)
+            }
+        })
+    }
+
+    /// Fails unless the receipt is current.
+    pub(super) fn check_receipt(&self, key: &Key, receipt: Receipt) -> Result<(), Expiry> {
+        let checked = self.consumers.get(key).ok_or(Expiry::Remade)?.check(receipt);
+        checked.or_else(|expiry| {
+            if mutant::is_broken(Mutant::FinishNotFenced) {
+                Ok(())
+            } else {
+                Err(expiry)
+            }
+        })
+    }
+
+    pub(super) fn answer(&mut self, key: &Key, receipt: Receipt, verdict: &Verdict) -> WorkOutcome {
+        if let Err(expiry) = self.check_receipt(key, receipt) {
+            return WorkOutcome::Expired(expiry);
+        }
+        let judged = self.stir_consumer(key, |consumer, context| {
+            (
+                consumer.judge(receipt.offset, verdict, context),
+                consumer.timeout_ms(1, 0),
+            )
+        });
+        let (is_done, timeout_ms) = judged.unwrap_or_default();
+        if is_done {
+            self.consumed(key, receipt.offset);
+        }
+        WorkOutcome::Done(timeout_ms)
+    }
+
+    /// Applies a change in the form of the older log formats, which the released verbs still use.
+    pub(crate) fn change_group(&mut self, origin: Origin, topic: &Arc<str>, op: &GroupOp) -> PublishOutcome {
+        let (key, end) = (
+            Key::group(topic.clone(), op.group.as_str()),
+            self.topics.next_offset(topic),
+        );
+        let is_changed = match &op.action {
+            GroupAction::Ack { offsets } => self.stir_consumer(&key, |group, context| {
+                let is_delivered = offsets
+                    .iter()
+                    .all(|range| *range.end() <= group.delivered.1 || group.attempts(*range.end()) > 0);
+                for range in offsets.iter().filter(|_| is_delivered) {
+                    group.acknowledge_range(range, context);
+                }
+                is_delivered
+            }),
+            GroupAction::Seek { next_offset } => self.stir_consumer(&key, |group, context| {
+                group.seek((*next_offset).clamp(1, end), context.source);
+                true
+            }),
+            GroupAction::Delete => self.consumers.remove(&key).then(|| {
+                self.stirred.push(topic.clone());
+                true
+            }),
+            // A member has begun to join just before the switch.
+            GroupAction::Create {
+                next_offset,
+                settings,
+            } if self.consumers.get(&key).is_none() => {
+                return match self.define_group(origin, key, Some(*next_offset), &changes_of(*settings)) {
+                    PublishOutcome::Work(_) => PublishOutcome::GroupChanged,
+                    refusal => refusal,
+                };
+            }
+            // These come from a coordinator that has not noticed the switch yet.
+            _ => Some(false),
+        };
+        match is_changed {
+            Some(true) => PublishOutcome::GroupChanged,
+            Some(false) => PublishOutcome::OutOfGroupRange,
+            None => PublishOutcome::NoSuchGroup,
+        }
+    }
+
+    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    pub(crate) fn restart_groups(&mut self, topic: &Arc<str>) {
+        self.groups.restart_topic(topic);
+        let groups = self.consumers.of_topic(Key::group(topic.clone(), ""));
+        for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.stir_consumer(&key, |group, context| group.seek(1, context.source));
+        }
+    }
+
+    /// Returns why the record at `offset` cannot be moved to the dead-letter topic, or `None` if it can.
+    pub(crate) fn burial_refusal(&self, topic: &str, group: &str, offset: u64) -> Option<PublishOutcome> {
+        if !self.is_format_3 {
+            return self.groups.dead_letter_refusal(topic, group, offset);
+        }
+        match self.consumers.get(&Key::listed(topic, group)) {
+            Some(consumer) if consumer.needs_burial(offset, self.clock_ms) => None,
+            Some(_) => Some(PublishOutcome::OutOfGroupRange),
+            None => Some(PublishOutcome::NoSuchGroup),
+        }
+    }
+
+    /// Notes that the dead letter of the record at `offset` was just stored.
+    pub(crate) fn buried(&mut self, topic: &str, group: &str, offset: u64) {
+        let key = Key::listed(topic, group);
+        self.with_dead_topic(&key, |consumer, dead, context| {
+            dead.map(|dead| consumer.bury(offset, dead, context))
+        });
+        self.consumed(&key, offset);
+    }
+
+    /// Deletes the NATS consumers that were unused for too long.
+    pub(crate) fn expire_consumers(&mut self, log_index: u64) {
+        let most = if self.is_format_3 {
+            self.expiries_per_entry()
+        } else {
+            usize::MAX
+        };
+        let due = self
+            .consumers
+            .summary
+            .expiries
+            .iter()
+            .take_while(|(due_ms, _)| *due_ms <= self.clock_ms);
+        for key in due.take(most).map(|(_, key)| key.clone()).collect::<Vec<_>>() {
+            self.consumers.remove(&key);
+            self.streams.consumers_revision = log_index;
+        }
+    }
+
+    /// Dispatches for the groups that are due, and for the hungry groups of the `changed` topics.
+    pub(crate) fn dispatch<'a>(&mut self, changed: impl Iterator<Item = &'a Arc<str>>) {
+        let (summary, now_ms) = (&self.consumers.summary, self.clock_ms);
+        let due = summary.wakes.iter().take_while(|(wake_ms, _)| *wake_ms <= now_ms);
+        let most = usize::try_from(DISPATCH_WORK / GROUP_WORK).unwrap_or(usize::MAX);
+        let mut keys: Vec<Key> = due.take(most).map(|(_, key)| key.clone()).collect();
+        if !summary.sets[HUNGRY].is_empty() {
+            for topic in changed.collect::<BTreeSet<_>>() {
+                let later = summary.sets[HUNGRY]
+                    .range((Bound::Included(Key::group(topic.clone(), "")), Bound::Unbounded));
+                let is_undue = |key: &&Key| {
+                    self.consumers
+                        .get(key)
+                        .is_some_and(|group| group.wake_ms.is_none_or(|ms| ms > now_ms))
+                };
+                keys.extend(
+                    later
+                        .take_while(|key| key.topic == *topic)
+                        .filter(is_undue)
+                        .cloned(),
+                );
+            }
+        }
+        let mut work = 0;
+        for key in keys {
+            if work < DISPATCH_WORK {
+                work += GROUP_WORK + self.edit_consumer(&key, Consumer::dispatch).unwrap_or(0);
+                self.stirred.push(key.topic);
+            } else {
+                self.edit_consumer(&key, |group, _| group.stir(now_ms));
+            }
+        }
+        self.pin_dead_letters();
+    }
+}

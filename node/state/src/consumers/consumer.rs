@@ -1,0 +1,407 @@
+//! The progress of one consumer: where its search for new records stands, and which records are pending.
+//!
+//! The bound is on the number of pending records, so one stuck record stops no other. All times are those of the
+//! replicated clock.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, LazyLock},
+};
+
+use wiber_protocol::{
+    group_events::Events,
+    stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart},
+};
+
+use super::{Failure, Key, Kind, Selector, crew::Crew, letters::Marks, locks::Locks, turns::Turns};
+use crate::{Topic, Topics, topic::Work};
+
+/// A record whose member was lost this often goes alone.
+pub(super) const LOSSES_TO_ISOLATE: u8 = 2;
+
+/// Offsets, each behind the time at which it is due.
+pub(super) type Schedule = BTreeSet<(u64, u64)>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Consumer {
+    /// Tells the consumer from a deleted one of the same name. For a NATS consumer, the log entry that created it.
+    pub id: u64,
+    pub kind: Kind,
+    /// The log entry that last defined the consumer.
+    pub revision: u64,
+    /// The cluster time of the creation, in microseconds since the Unix epoch.
+    pub created_us: i64,
+    pub definition: Arc<ConsumerDefinition>,
+    /// See [`ConsumerStart::newest_below`].
+    pub newest_below: u64,
+    /// The search for the next new message begins at this offset.
+    pub next: u64,
+    /// The number of deliveries, and the highest offset that was delivered.
+    pub delivered: (u64, u64),
+    /// The number of a delivery and an offset, up to which no message is pending.
+    pub ack_floor: (u64, u64),
+    /// The number of deliveries after a message's first.
+    pub redeliveries: u64,
+    /// The number of messages whose last attempt was not acknowledged.
+    pub exhausted: u64,
+    /// The cluster times of the last delivery and of the last acknowledgement. They decide nothing.
+    pub delivered_us: Option<i64>,
+    pub acknowledged_us: Option<i64>,
+    /// When a NATS consumer was last used, and when a group was last pulled.
+    pub active_ms: u64,
+    pub turns: Turns,
+
+    /// Whether the log has format 3. Before that, a consumer has none of the state below the pending records, and these
+    /// have only the fields that format 2 stores.
+    pub(super) has_receipts: bool,
+    /// The records that are not done, by offset. Only [`Self::take`] and [`Self::put`] may change the list.
+    pub(super) pending: BTreeMap<u64, Pending>,
+    /// The waiting records that any holder may get.
+    pub(super) by_due: Schedule,
+    /// The waiting records that must go alone.
+    pub(super) isolated: Schedule,
+    /// The waiting records that become dead letters.
+    pub(super) dying: Schedule,
+    /// The number of pending records with a [`Pending::copy`].
+    pub(super) copies: u64,
+    pub(super) parked: BTreeSet<u64>,
+    pub(super) locks: Locks,
+    pub(super) marks: Marks,
+    pub(super) crew: Crew,
+    /// When the group must dispatch again even if nothing else happens.
+    pub(super) wake_ms: Option<u64>,
+    /// Whether the last dispatch left a member with free capacity.
+    pub(super) is_hungry: bool,
+    /// A rising number, and the first and last offset, of the latest ranges that were deleted before their delivery.
+    pub(super) skips: VecDeque<[u64; 3]>,
+    pub(super) events: Events,
+}
+
+/// Where a pending record is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Place {
+    /// In one of the schedules. A NATS consumer has no holders, so its delivered messages wait, too.
+    #[default]
+    Waiting,
+    /// With a holder, which has its deadline.
+    Held,
+    /// Behind another pending record of its key.
+    Queued,
+    /// It has become a dead letter, and keeps its key locked.
+    Parked,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Pending {
+    pub attempts: u64,
+    /// The [`Grant::sequence`] of the first attempt.
+    pub sequence: u64,
+    /// When a waiting record is delivered again or becomes a dead letter.
+    pub due_ms: u64,
+    pub place: Place,
+    /// The number of the delivery whose receipt is current, or 0.
+    pub delivery: u64,
+    /// The number of the last holder, or 0.
+    pub holder: u64,
+    /// Why the last delivery failed.
+    pub failure: Option<Failure>,
+    /// The number of members that were lost with the record.
+    pub losses: u8,
+    /// The key, if the record has its lock or waits for it.
+    pub key: Option<Arc<str>>,
+    /// The last error that a worker has reported.
+    pub error: Option<Arc<str>>,
+    /// The offset of the dead letter of a redriven or parked record.
+    pub copy: Option<u64>,
+}
+
+/// A counted delivery of one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub offset: u64,
+    /// The delivery attempt, from 1.
+    pub attempt: u64,
+    /// The number of the delivery among all of the consumer, from 1.
+    pub sequence: u64,
+}
+
+/// The result of a [`wiber_protocol::stream_op::DeliveryRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Delivery {
+    pub receiver: u64,
+    pub grants: Vec<Grant>,
+    /// The offset and the attempts of each message whose last attempt was not acknowledged.
+    pub exhausted: Vec<(u64, u64)>,
+    /// [`Consumer::next`] after the delivery.
+    pub next: u64,
+}
+
+/// The records that a consumer can deliver.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub name: &'a str,
+    pub topic: &'a Topic,
+    /// The dead-letter topic, if pending records have copies there.
+    pub dead: Option<&'a Topic>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn of(topics: &'a Topics, key: &'a Key, consumer: &Consumer) -> Self {
+        static UNKNOWN: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
+        let dead = (consumer.copies > 0).then(|| topics.get(&key.dead_topic()));
+        Self {
+            name: &key.topic,
+            topic: topics.get(&key.topic).unwrap_or(&UNKNOWN),
+            dead: dead
+                .flatten()
+                .filter(|dead| dead.created_index == consumer.marks.scope),
+        }
+    }
+
+    /// Returns the size of a record, or `None` if neither the record nor its copy is stored.
+    pub(super) fn size_of(self, offset: u64, copy: Option<u64>) -> Option<u64> {
+        self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
+    }
+
+    pub(super) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
+        let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key.as_ref();
+        key(self.topic, offset).or_else(|| key(self.dead?, copy?))
+    }
+}
+
+impl Consumer {
+    /// Creates a NATS consumer with the state of log format 2.
+    pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
+        let next = start.offset.max(1);
+        Self {
+            id,
+            kind: Kind::Nats,
+            revision: id,
+            created_us,
+            definition,
+            newest_below: start.newest_below,
+            next,
+            delivered: (0, next - 1),
+            ack_floor: (0, next - 1),
+            redeliveries: 0,
+            exhausted: 0,
+            delivered_us: None,
+            acknowledged_us: None,
+            active_ms: 0,
+            turns: Turns::default(),
+
+            has_receipts: false,
+            pending: BTreeMap::new(),
+            by_due: Schedule::new(),
+            isolated: Schedule::new(),
+            dying: Schedule::new(),
+            copies: 0,
+            parked: BTreeSet::new(),
+            locks: Locks::default(),
+            marks: Marks::default(),
+            crew: Crew::default(),
+            wake_ms: None,
+            is_hungry: false,
+            skips: VecDeque::new(),
+            events: Events::default(),
+        }
+    }
+
+    pub fn selector<'a>(&'a self, stream: &'a str) -> Selector<'a> {
+        Selector {
+            newest_below: self.newest_below,
+            needs_key: self.kind == Kind::Group,
+            ..Selector::of(stream, &self.definition.filters)
+        }
+    }
+
+    pub fn pending_count(&self) -> u64 {
+        self.pending.len() as u64
+    }
+
+    /// Counts the pending messages that were delivered more than once.
+    pub fn redelivered_count(&self) -> usize {
+        self.pending
+            .values()
+            .filter(|pending| pending.attempts > 1)
+            .count()
+    }
+
+    /// Returns how often the message at `offset` was delivered, or 0 if it is not pending.
+    pub fn attempts(&self, offset: u64) -> u64 {
+        self.pending.get(&offset).map_or(0, |pending| pending.attempts)
+    }
+
+    /// Returns the offset of the dead letter that stands for a redriven record.
+    pub fn copy_of(&self, offset: u64) -> Option<u64> {
+        self.pending.get(&offset)?.copy
+    }
+
+    /// Returns whether the record at `offset` is pending, and has no dead letter that could stand for it.
+    pub(crate) fn waits_for_original(&self, offset: u64) -> bool {
+        self.pending
+            .get(&offset)
+            .is_some_and(|pending| pending.copy.is_none())
+    }
+
+    /// Returns when the next pending record can be delivered again or times out.
+    pub fn due_ms(&self) -> Option<u64> {
+        let firsts = [self.by_due.first(), self.isolated.first()];
+        firsts.into_iter().flatten().map(|(due_ms, _)| *due_ms).min()
+    }
+
+    /// Returns when the consumer is deleted unless it is used.
+    pub(super) fn expiry_ms(&self) -> Option<u64> {
+        Some(self.active_ms.saturating_add(self.definition.inactive_ms?))
+    }
+
+    /// Replaces the definition. A NATS consumer searches the records again that its old filters skipped since the last
+    /// delivery. With locks it must not, because it has passed the records of locked keys there.
+    pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
+        if self.kind == Kind::Nats && self.locks.is_empty() {
+            self.next = self.delivered.1 + 1;
+        }
+        // The definition decides which records are exhausted.
+        let refiles = (definition.max_deliveries, definition.rules.has_dead_letters)
+            != (
+                self.definition.max_deliveries,
+                self.definition.rules.has_dead_letters,
+            );
+        (self.revision, self.definition) = (revision, definition);
+        if refiles {
+            (self.by_due, self.isolated, self.dying, self.copies) = Default::default();
+            for (offset, pending) in std::mem::take(&mut self.pending) {
+                self.put(offset, pending);
+            }
+        }
+    }
+
+    /// Counts a delivery of the record at `offset`.
+    pub fn grant(&mut self, offset: u64, now_ms: u64) -> Grant {
+        let (grant, pending) = self.count_delivery(offset);
+        if self.definition.ack_policy == AckPolicy::None {
+            self.ack_floor = self.delivered;
+        } else {
+            let due_ms = self.timeout_ms(grant.attempt, now_ms);
+            self.put(offset, Pending { due_ms, ..pending });
+        }
+        grant
+    }
+
+    /// Counts a delivery. The caller must put the record back.
+    pub(super) fn count_delivery(&mut self, offset: u64) -> (Grant, Pending) {
+        let sequence = self.delivered.0 + 1;
+        let mut pending = self.take(offset).unwrap_or_else(|| Pending {
+            sequence,
+            ..Pending::default()
+        });
+        (pending.attempts, pending.failure) = (pending.attempts + 1, None);
+        pending.delivery = if self.has_receipts { sequence } else { 0 };
+        self.delivered.0 = sequence;
+        // A redriven record says nothing about the search.
+        if pending.copy.is_none() {
+            self.delivered.1 = self.delivered.1.max(offset);
+            self.next = self.next.max(offset + 1);
+        }
+        self.redeliveries += u64::from(pending.attempts > 1);
+        (
+            Grant {
+                offset,
+                attempt: pending.attempts,
+                sequence,
+            },
+            pending,
+        )
+    }
+
+    /// Removes a pending record from its place. Its key stays locked.
+    pub(super) fn take(&mut self, offset: u64) -> Option<Pending> {
+        let mut pending = self.pending.remove(&offset)?;
+        self.copies -= u64::from(pending.copy.is_some());
+        match pending.place {
+            Place::Waiting => _ = self.schedule_of(&pending).remove(&(pending.due_ms, offset)),
+            Place::Held => {
+                pending.due_ms = self.crew.release(pending.holder, pending.delivery);
+                pending.place = Place::Waiting;
+            }
+            Place::Parked => _ = self.parked.remove(&offset),
+            Place::Queued => {}
+        }
+        Some(pending)
+    }
+
+    /// Files a pending record. The caller files a held record with its holder, and a queued one with its lock.
+    pub(super) fn put(&mut self, offset: u64, pending: Pending) {
+        match pending.place {
+            Place::Waiting => _ = self.schedule_of(&pending).insert((pending.due_ms, offset)),
+            Place::Parked => _ = self.parked.insert(offset),
+            Place::Held | Place::Queued => {}
+        }
+        self.copies += u64::from(pending.copy.is_some());
+        self.pending.insert(offset, pending);
+    }
+
+    /// Changes a pending record. A held one leaves its holder.
+    pub(super) fn change(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
+        if let Some(mut pending) = self.take(offset) {
+            change(&mut pending);
+            self.put(offset, pending);
+        }
+    }
+
+    fn schedule_of(&mut self, pending: &Pending) -> &mut Schedule {
+        if self.definition.rules.has_dead_letters && self.is_exhausted(pending) {
+            &mut self.dying
+        } else if pending.losses >= LOSSES_TO_ISOLATE {
+            &mut self.isolated
+        } else {
+            &mut self.by_due
+        }
+    }
+
+    /// Stops waiting for the record at `offset`, and frees its key.
+    pub(crate) fn finish(&mut self, offset: u64, source: Source<'_>) {
+        let Some(pending) = self.take(offset) else { return };
+        if let Some(key) = &pending.key {
+            self.unlock(key, offset, source);
+        }
+        match self.pending.first_key_value() {
+            Some((first, _)) if *first < offset => {}
+            Some((first, pending)) => self.ack_floor = (pending.sequence - 1, first - 1),
+            None => self.ack_floor = self.delivered,
+        }
+        if let Some(passed) = self.locks.first_ready() {
+            self.ack_floor.1 = self.ack_floor.1.min(passed - 1);
+        }
+    }
+
+    /// Stops waiting for the records from the offset `first` on that are deleted. If `work` is used up before the end,
+    /// returns the offset at which to go on.
+    pub(crate) fn forget_deleted(&mut self, source: Source<'_>, first: u64, work: &mut Work) -> Option<u64> {
+        let mut next = first;
+        while let Some((&offset, pending)) = self.pending.range(next..).next() {
+            if !work.take(2 * Work::SEARCH) {
+                return Some(offset);
+            }
+            if pending.copy.is_none() && source.topic.next_stored(offset) != Some(offset) {
+                self.finish(offset, source);
+            }
+            next = offset + 1;
+        }
+        None
+    }
+
+    pub(super) fn is_exhausted(&self, pending: &Pending) -> bool {
+        pending.failure == Some(Failure::Rejected)
+            || self
+                .definition
+                .max_deliveries
+                .is_some_and(|max| pending.attempts >= max)
+    }
+
+    /// Returns when a delivery attempt that begins now times out.
+    pub(super) fn timeout_ms(&self, attempt: u64, now_ms: u64) -> u64 {
+        let timeouts = (1..=attempt.max(1)).zip(&self.definition.ack_timeouts_ms);
+        now_ms.saturating_add(timeouts.last().map_or(0, |(_, timeout_ms)| *timeout_ms))
+    }
+}

@@ -1,0 +1,213 @@
+//! The holders of a group, and the deadlines of their records.
+//!
+//! Waiting in a worker's buffer must cost no attempt. So a record's deadline is the latest of its own and those of the
+//! records that its holder received earlier. An answer then restarts all later deadlines with one write, and a holder's
+//! oldest record is always the next to time out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use wiber_protocol::work_op::Joiner;
+
+use crate::mutant::{self, Mutant};
+
+/// Maximum number of members of a group.
+pub const MAX_MEMBERS: usize = 1_024;
+
+/// A member of a group, or a pull.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    pub token: u64,
+    /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
+    pub node: Option<Arc<str>>,
+    pub(super) address: Option<String>,
+    pub(super) joined_ms: u64,
+    pub(super) max_in_flight: u64,
+    /// How many more records the holder may receive.
+    pub(super) remaining: u64,
+    pub(super) received: u64,
+    /// See [`Joiner::extends`].
+    pub(super) extends: bool,
+    /// Whether it has a record that must go alone.
+    pub(super) is_alone: bool,
+    /// When a record first timed out since the holder's last answer.
+    pub(super) silent_since_ms: Option<u64>,
+    /// The number of the group's last skip before the holder joined.
+    pub skips_before: u64,
+    /// The records, by the number of their delivery.
+    pub(super) held: BTreeMap<u64, Held>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Held {
+    pub offset: u64,
+    /// The record's own deadline.
+    pub due_ms: u64,
+    /// The log entry that made the delivery.
+    pub log_index: u64,
+}
+
+/// The holders by their numbers, which are never used again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Crew {
+    holders: BTreeMap<u64, Holder>,
+    numbers: BTreeMap<u64, u64>,
+    members: BTreeSet<u64>,
+    /// The next deadline and the number of each holder that has records.
+    deadlines: BTreeSet<(u64, u64)>,
+    pub last_number: u64,
+    /// The member that received a record last. The one after it has the next turn.
+    pub last_served: u64,
+}
+
+impl Holder {
+    pub(super) fn new(joiner: &Joiner, node: Option<Arc<str>>, joined_ms: u64) -> Self {
+        Self {
+            token: joiner.token,
+            node,
+            address: joiner.address.clone(),
+            joined_ms,
+            max_in_flight: joiner.max_in_flight,
+            remaining: joiner.limit,
+            received: 0,
+            extends: joiner.extends,
+            is_alone: false,
+            silent_since_ms: None,
+            skips_before: 0,
+            held: BTreeMap::new(),
+        }
+    }
+
+    /// Returns how many more records the holder can take if it may hold `most`.
+    pub(super) fn capacity(&self, most: u64) -> u64 {
+        let free = self
+            .max_in_flight
+            .min(most)
+            .saturating_sub(self.held.len() as u64);
+        if self.is_alone {
+            0
+        } else {
+            free.min(self.remaining)
+        }
+    }
+
+    /// Returns the records in the order of their delivery, each with its deadline.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = (u64, Held)> {
+        self.held.iter().scan(0, |latest_ms, (delivery, held)| {
+            *latest_ms = held.due_ms.max(*latest_ms);
+            Some((
+                *delivery,
+                Held {
+                    due_ms: *latest_ms,
+                    ..*held
+                },
+            ))
+        })
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.held.values().next().map(|held| held.due_ms)
+    }
+}
+
+impl Crew {
+    pub(super) fn get(&self, number: u64) -> Option<&Holder> {
+        self.holders.get(&number)
+    }
+
+    pub(super) fn number_of(&self, token: u64) -> Option<u64> {
+        self.numbers.get(&token).copied()
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Holder)> {
+        self.holders.iter().map(|(number, holder)| (*number, holder))
+    }
+
+    pub(super) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the members, beginning with the one whose turn is next.
+    pub(super) fn members(&self) -> impl Iterator<Item = (u64, &Holder)> + Clone {
+        let numbers = self
+            .members
+            .range(self.last_served + 1..)
+            .chain(self.members.range(..=self.last_served));
+        numbers.map(|number| (*number, &self.holders[number]))
+    }
+
+    /// Returns the earliest deadline, and the number of its holder.
+    pub(super) fn next_deadline(&self) -> Option<(u64, u64)> {
+        self.deadlines.first().copied()
+    }
+
+    /// Adds a holder and returns its number.
+    pub(super) fn add(&mut self, holder: Holder) -> u64 {
+        self.last_number += 1;
+        self.put(self.last_number, holder);
+        self.last_number
+    }
+
+    pub(super) fn put(&mut self, number: u64, holder: Holder) {
+        self.numbers.insert(holder.token, number);
+        self.members.extend(holder.node.is_some().then_some(number));
+        self.deadlines
+            .extend(holder.next_deadline().map(|due_ms| (due_ms, number)));
+        self.holders.insert(number, holder);
+    }
+
+    /// Removes a holder that has no records.
+    pub(super) fn remove(&mut self, number: u64) {
+        if let Some(holder) = self.holders.remove(&number) {
+            self.numbers.remove(&holder.token);
+            self.members.remove(&number);
+        }
+    }
+
+    /// Changes a holder, if it exists.
+    pub(super) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Holder)) {
+        let Some(holder) = self.holders.get_mut(&number) else {
+            return;
+        };
+        let old = holder.next_deadline();
+        change(holder);
+        let new = holder.next_deadline();
+        if old != new {
+            if let Some(old) = old {
+                self.deadlines.remove(&(old, number));
+            }
+            self.deadlines.extend(new.map(|new| (new, number)));
+        }
+    }
+
+    /// Takes a record from its holder, and returns its own deadline. The next record inherits that.
+    pub(super) fn release(&mut self, number: u64, delivery: u64) -> u64 {
+        let (mut due_ms, mut has_ended) = (0, false);
+        self.edit(number, |holder| {
+            due_ms = holder.held.remove(&delivery).map_or(0, |held| held.due_ms);
+            if let Some((_, next)) = holder.held.range_mut(delivery..).next()
+                && !mutant::is_broken(Mutant::BufferCostsAttempts)
+            {
+                next.due_ms = next.due_ms.max(due_ms);
+            }
+            holder.is_alone &= !holder.held.is_empty();
+            has_ended = holder.held.is_empty() && holder.node.is_none();
+        });
+        if has_ended {
+            self.remove(number);
+        }
+        due_ms
+    }
+
+    /// Notes an answer to a delivery: its deadline and all later ones of the holder end at `due_ms` at the earliest.
+    pub(super) fn heard(&mut self, number: u64, delivery: u64, due_ms: u64) {
+        self.edit(number, |holder| {
+            holder.silent_since_ms = None;
+            if let Some((_, held)) = holder.held.range_mut(delivery..).next() {
+                held.due_ms = held.due_ms.max(due_ms);
+            }
+        });
+    }
+}

@@ -1,0 +1,338 @@
+//! Gives the records of a group to its holders, and takes them back after a timeout or a leave.
+//!
+//! Members take turns and get one record at a time, up to their limits. Two rules keep a broken worker or job from
+//! spending the attempts of healthy jobs:
+//!
+//! - A record whose member was lost twice goes alone, to a holder that has nothing else. The next crash names its cause.
+//! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member gets
+//!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts.
+
+use std::collections::VecDeque;
+
+use wiber_protocol::{
+    group_report::GroupEventKind as Event,
+    work_op::{Joiner, Parting},
+};
+
+use super::{
+    Consumer, Failure, Holder, Source, Wanted,
+    consumer::{LOSSES_TO_ISOLATE, Pending, Place},
+    crew::Held,
+    plan::plan_steps,
+};
+use crate::mutant::{self, Mutant};
+
+/// A sole silent member gets all that it can hold for this many timeouts. It may collect a batch before it answers.
+const PATIENT_TIMEOUTS: u64 = 3;
+/// A record whose pulls have timed out this often has its last attempt alone. A pull cannot be lost like a member.
+const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
+/// Maximum number of skipped ranges that wait for the members. Older ones are joined.
+const MAX_SKIPS: usize = 16;
+
+/// What a change of a consumer needs to know about the rest of the state.
+pub(crate) struct Context<'a> {
+    pub source: Source<'a>,
+    pub now_ms: u64,
+    pub log_index: u64,
+    /// How many more records may be pending in the cluster.
+    pub room: u64,
+    /// The tokens of the members that have news.
+    pub woken: &'a mut Vec<u64>,
+}
+
+/// Holders in the order of their turns, each with its free capacity.
+type Takers = VecDeque<(u64, u64)>;
+
+impl Consumer {
+    pub(super) fn note(&mut self, now_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
+        let [member, from] = holders.map(|number| Some(number).filter(|number| *number > 0));
+        self.events
+            .note(now_ms.cast_signed(), event, member, from, offset);
+    }
+
+    /// Makes the group dispatch at the end of the entry, if a member could get something.
+    pub(super) fn stir(&mut self, now_ms: u64) {
+        self.wake_ms = if self.crew.member_count() > 0 {
+            Some(self.wake_ms.unwrap_or(now_ms).min(now_ms))
+        } else {
+            self.crew.next_deadline().map(|(due_ms, _)| due_ms)
+        };
+    }
+
+    pub(super) fn join(&mut self, member: Holder, now_ms: u64) {
+        let address = member.address.clone();
+        let skips_before = self.skips.back().map_or(0, |[number, ..]| *number);
+        let number = self.crew.add(Holder {
+            skips_before,
+            ..member
+        });
+        self.events
+            .note_member(now_ms.cast_signed(), Event::Joined, number, address, &[]);
+    }
+
+    /// Removes a holder, and makes its records wait for another one.
+    pub(super) fn leave(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
+        let Some(holder) = self.crew.get(number) else {
+            return;
+        };
+        let (held, now_ms): (Vec<_>, _) = (holder.deadlines().collect(), context.now_ms);
+        let is_unsent = |delivery: u64, held: Held| match parting {
+            Parting::Left { sent } | Parting::Dismissed { sent } => delivery > sent,
+            Parting::NodeLost { unsent_from } => held.log_index >= unsent_from,
+        };
+        if holder.node.is_some() {
+            let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
+            offsets.sort_unstable();
+            context.woken.push(holder.token);
+            let address = holder.address.clone();
+            self.events
+                .note_member(now_ms.cast_signed(), Event::Left, number, address, &offsets);
+        }
+        for (delivery, held) in held {
+            let is_last = self.is_exhausted(&self.pending[&held.offset]);
+            if is_unsent(delivery, held) {
+                self.refund(held.offset);
+            } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
+                self.finish(held.offset, context.source);
+            } else if matches!(parting, Parting::Left { .. }) {
+                self.change(held.offset, |pending| {
+                    (pending.failure, pending.due_ms) = (Some(Failure::MemberLeft), now_ms);
+                    pending.losses = pending.losses.saturating_add(1);
+                });
+            } else {
+                // The worker may still run, and its acknowledgement would spare the record its dead letter.
+                let due_ms = if is_last { held.due_ms } else { now_ms };
+                self.change(held.offset, |pending| pending.due_ms = due_ms);
+            }
+        }
+        self.crew.remove(number);
+    }
+
+    /// Takes back the records whose deadlines have passed.
+    fn expire(&mut self, context: &mut Context<'_>) {
+        let now_ms = context.now_ms;
+        while let Some((_, number)) = self.crew.next_deadline().filter(|(due_ms, _)| *due_ms <= now_ms)
+            && let Some(holder) = self.crew.get(number)
+            && let Some(&Held { offset, .. }) = holder.held.values().next()
+        {
+            let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
+            self.crew
+                .edit(number, |holder| _ = holder.silent_since_ms.get_or_insert(now_ms));
+            let max = self.definition.max_deliveries;
+            self.change(offset, |pending| {
+                let is_suspect = is_pull
+                    && pending.attempts >= PULL_TIMEOUTS_TO_ISOLATE
+                    && Some(pending.attempts + 1) == max;
+                pending.losses = if is_suspect { LOSSES_TO_ISOLATE } else { 0 };
+                (pending.failure, pending.due_ms) = (Some(Failure::Timeout), now_ms);
+            });
+            self.note(now_ms, Event::TimedOut, [number, 0], offset);
+            if extends {
+                // The process is frozen. It joins again when it runs.
+                self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
+            } else if was_alone && !is_pull {
+                // The member may wait for a batch, which single records never fill.
+                while let Some(&(_, offset)) = self.isolated.first() {
+                    self.change(offset, |pending| pending.losses = 0);
+                }
+            }
+        }
+    }
+
+    /// Acts on the deadlines, and gives the members what they can take. Returns the number of visited records.
+    pub(super) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
+        let (now_ms, before) = (context.now_ms, (self.delivered.0, self.next));
+        self.expire(context);
+        let mut wakes = Vec::new();
+        if self.crew.member_count() > 0 {
+            let timeout_ms = self.timeout_ms(1, 0);
+            let pulled_until_ms = Some(self.active_ms + 2 * timeout_ms)
+                .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms);
+            let is_lively = |holder: &Holder| holder.silent_since_ms.is_none() && holder.remaining > 0;
+            let has_rival =
+                pulled_until_ms.is_some() || self.crew.members().any(|(_, holder)| is_lively(holder));
+            let draining = self.hand_out_isolated(has_rival, context);
+            for is_silent in [false, true] {
+                let members = self.crew.members().filter(|(number, holder)| {
+                    holder.silent_since_ms.is_some() == is_silent && Some(*number) != draining
+                });
+                let capacities = members.map(|(number, holder)| {
+                    let is_probed = holder.silent_since_ms.is_some_and(|since_ms| {
+                        has_rival || now_ms >= since_ms + PATIENT_TIMEOUTS * timeout_ms
+                    });
+                    (number, holder.capacity(if is_probed { 1 } else { u64::MAX }))
+                });
+                let takers: Takers = capacities.filter(|(_, capacity)| *capacity > 0).collect();
+                if is_silent && takers.is_empty() {
+                    break;
+                }
+                // A member reads its records page by page, so their size does not matter.
+                let wanted = Wanted {
+                    max_bytes: u64::MAX,
+                    takes_redeliveries: !(is_silent && has_rival),
+                    ..Wanted::records(0, 0)
+                };
+                if self.hand_out(takers, wanted, context) {
+                    wakes.push(now_ms);
+                }
+                wakes.extend(pulled_until_ms.filter(|_| is_silent));
+            }
+            let later = |schedule: &super::consumer::Schedule| {
+                schedule
+                    .range((now_ms + 1, 0)..)
+                    .next()
+                    .map(|(due_ms, _)| *due_ms)
+            };
+            wakes.extend(later(&self.by_due).into_iter().chain(later(&self.isolated)));
+            self.forgive_if_dry();
+        }
+        wakes.extend(self.crew.next_deadline().map(|(due_ms, _)| due_ms));
+        self.wake_ms = wakes.into_iter().min();
+        self.is_hungry = self
+            .crew
+            .members()
+            .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
+        self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
+    }
+
+    /// Ends the silence of the members once nothing is left that they could answer.
+    fn forgive_if_dry(&mut self) {
+        if self.pending.len() == self.parked.len() {
+            let silent = self
+                .crew
+                .members()
+                .filter(|(_, holder)| holder.silent_since_ms.is_some());
+            for number in silent.map(|(number, _)| number).collect::<Vec<_>>() {
+                self.crew.edit(number, |holder| holder.silent_since_ms = None);
+            }
+        }
+    }
+
+    /// Gives up to `max` records to a new holder, and returns their number.
+    pub(super) fn pull(&mut self, token: u64, max: u64, context: &mut Context<'_>) -> u64 {
+        self.expire(context);
+        self.active_ms = context.now_ms.max(1);
+        let joiner = Joiner {
+            token,
+            max_in_flight: max,
+            limit: max,
+            extends: false,
+            address: None,
+        };
+        let number = self.crew.add(Holder::new(&joiner, None, context.now_ms));
+        match self.next_isolated(context) {
+            Some(offset) => self.give(offset, number, context),
+            None => _ = self.hand_out([(number, max)].into(), Wanted::records(0, 0), context),
+        }
+        let count = self.crew.get(number).map_or(0, |holder| holder.received);
+        if count == 0 {
+            self.crew.remove(number);
+        }
+        count
+    }
+
+    /// Returns the next due record that must go alone.
+    fn next_isolated(&mut self, context: &Context<'_>) -> Option<u64> {
+        loop {
+            let &(_, offset) = self
+                .isolated
+                .first()
+                .filter(|(due_ms, _)| *due_ms <= context.now_ms)?;
+            if context.source.size_of(offset, self.copy_of(offset)).is_some() {
+                return Some(offset);
+            }
+            self.finish(offset, context.source);
+        }
+    }
+
+    /// Gives isolated records to idle members. If some are left, returns a member that must become idle for them.
+    fn hand_out_isolated(&mut self, has_rival: bool, context: &mut Context<'_>) -> Option<u64> {
+        loop {
+            let offset = self.next_isolated(context)?;
+            let fit = self.crew.members().filter(|(_, holder)| {
+                holder.remaining > 0 && !(has_rival && holder.silent_since_ms.is_some())
+            });
+            // A member that has an isolated record is the next to become idle, so the others can go on.
+            let (number, holder) = fit.min_by_key(|(_, holder)| (holder.held.len(), !holder.is_alone))?;
+            if !holder.held.is_empty() {
+                return Some(number);
+            }
+            self.give(offset, number, context);
+        }
+    }
+
+    /// Plans for `takers`, and gives them the records in turn. Returns whether another plan could find more.
+    fn hand_out(&mut self, mut takers: Takers, wanted: Wanted, context: &mut Context<'_>) -> bool {
+        let (source, count) = (context.source, takers.iter().map(|(_, capacity)| capacity).sum());
+        let plan = self.plan(source, context.now_ms, Wanted { count, ..wanted }, context.room);
+        let start = source.topic.log_start_offset;
+        let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
+        let deleted = deleted.chain([self.next, start - 1].into_iter().filter(|_| self.next < start));
+        if let Some((first, last)) = deleted.clone().min().zip(deleted.max()) {
+            self.note_skip(first, last, context);
+        }
+        self.prepare(&plan, source);
+        self.next = self.next.max(start);
+        self.delivered.1 = self.delivered.1.max(start - 1);
+        for offset in &plan.offsets {
+            // The last holder gets the record again only if no other one can take it.
+            let last = self.pending.get(offset).map(|pending| pending.holder);
+            let at = takers.iter().position(|(number, _)| Some(*number) != last);
+            let (number, capacity) = takers
+                .remove(at.unwrap_or(0))
+                .expect("the plan has no more records than the holders can take");
+            takers.extend((capacity > 1).then(|| (number, capacity - 1)));
+            self.give(*offset, number, context);
+        }
+        !takers.is_empty() && (plan.is_unfinished || plan.has_other_effects())
+    }
+
+    fn note_skip(&mut self, first: u64, last: u64, context: &mut Context<'_>) {
+        let number = self.skips.back().map_or(0, |[number, ..]| *number) + 1;
+        self.skips.push_back([number, first, last]);
+        if self.skips.len() > MAX_SKIPS
+            && let Some([_, oldest, _]) = self.skips.pop_front()
+        {
+            self.skips[0][1] = self.skips[0][1].min(oldest);
+        }
+        context
+            .woken
+            .extend(self.crew.members().map(|(_, member)| member.token));
+    }
+
+    fn give(&mut self, offset: u64, number: u64, context: &mut Context<'_>) {
+        if let Some(pending) = self.pending.get(&offset).filter(|pending| pending.attempts > 0) {
+            let has_left = matches!(pending.failure, None | Some(Failure::MemberLeft)) && pending.holder > 0;
+            let event = if has_left {
+                Event::TookOver
+            } else {
+                Event::Redelivered
+            };
+            self.note(context.now_ms, event, [number, pending.holder], offset);
+        }
+        let (grant, pending) = self.count_delivery(offset);
+        let held = Held {
+            offset,
+            due_ms: self.timeout_ms(grant.attempt, context.now_ms),
+            log_index: context.log_index,
+        };
+        self.crew.edit(number, |holder| {
+            holder.held.insert(grant.sequence, held);
+            (holder.received, holder.remaining) = (holder.received + 1, holder.remaining - 1);
+            holder.is_alone = pending.losses >= LOSSES_TO_ISOLATE;
+            if context.woken.last() != Some(&holder.token) {
+                context.woken.push(holder.token);
+            }
+        });
+        self.crew.last_served = number;
+        self.put(
+            offset,
+            Pending {
+                place: Place::Held,
+                holder: number,
+                ..pending
+            },
+        );
+        self.lock_delivered(offset, context.source);
+    }
+}

@@ -1,0 +1,291 @@
+//! Dead letters: when a record needs one, and how it is redriven or dropped.
+//!
+//! The state has no bodies, so the leader reads an exhausted record and publishes its copy. That one record stores the dead
+//! letter and finishes the original. A redrive deletes nothing: it marks the dead letter, and makes the original's offset
+//! pending again. If the original is deleted, the dead letter stands in for it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{
+    group_op::MAX_GROUP_BYTES,
+    group_report::GroupEventKind as Event,
+    record::MAX_TOPIC_BYTES,
+    topic_op::TopicSettings,
+    work_op::{Letter, WorkOutcome},
+};
+
+use super::{
+    Consumer, Kind, Source,
+    consumer::{Pending, Place},
+    dispatch::Context,
+};
+use crate::{State, Topic};
+
+/// The length of the hash in a shortened name, in hexadecimal digits.
+const HASH_DIGITS: usize = 16;
+/// Maximum number of separate ranges of marks.
+const MAX_MARKED_RANGES: usize = 65_536;
+/// The description of a dead-letter topic that has settings only to be spared by the cluster's retention.
+const PINNED: &str = "kept while redriven or parked records need these dead letters";
+
+/// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If the name is too long, a hash replaces
+/// the end of `<topic>`, and also of the long name of a NATS consumer.
+pub fn dead_letter_topic(topic: &str, group: &str) -> String {
+    let name = format!("dead.{topic}.{group}");
+    if name.len() <= MAX_TOPIC_BYTES {
+        return name;
+    }
+    let shortened = |text: &str, bytes: usize| {
+        if text.len() <= bytes {
+            return text.to_owned();
+        }
+        let (kept, hash) = (
+            text.floor_char_boundary(bytes - "~".len() - HASH_DIGITS),
+            blake3::hash(text.as_bytes()).to_hex(),
+        );
+        format!("{}~{}", &text[..kept], &hash[..HASH_DIGITS])
+    };
+    let group = shortened(group, MAX_GROUP_BYTES);
+    format!(
+        "dead.{}.{group}",
+        shortened(topic, MAX_TOPIC_BYTES - "dead..".len() - group.len())
+    )
+}
+
+/// Why a delivery failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    Timeout,
+    Nacked,
+    MemberLeft,
+    Rejected,
+}
+
+impl Failure {
+    /// Returns the header `dead-reason`. The cause is unknown if the node of the last member was lost.
+    pub fn reason(failure: Option<Self>) -> &'static str {
+        match failure {
+            Some(Self::Timeout) => "ack_timeout",
+            Some(Self::Nacked) => "nack",
+            Some(Self::MemberLeft) => "member_left",
+            Some(Self::Rejected) => "reject",
+            None => "not_acknowledged",
+        }
+    }
+}
+
+/// A record that needs its dead letter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Burial {
+    pub offset: u64,
+    pub attempts: u64,
+    pub failure: Option<Failure>,
+    pub error: Option<Arc<str>>,
+}
+
+/// The dead letters that were redriven or dropped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Marks {
+    /// The [`Topic::created_index`] of the dead-letter topic to which the offsets belong.
+    pub scope: u64,
+    /// The last offset of each range by its first.
+    pub ranges: BTreeMap<u64, u64>,
+    /// The number of marks, including those of deleted dead letters.
+    pub count: u64,
+}
+
+impl Marks {
+    /// Returns the last offset of the range that contains `offset`.
+    fn end_of_range(&self, offset: u64) -> Option<u64> {
+        let (_, last) = self.ranges.range(..=offset).next_back()?;
+        Some(*last).filter(|last| *last >= offset)
+    }
+
+    fn insert(&mut self, offset: u64) {
+        let last = self.ranges.remove(&(offset + 1)).unwrap_or(offset);
+        let before = self
+            .ranges
+            .range(..offset)
+            .next_back()
+            .filter(|(_, end)| **end + 1 == offset);
+        self.ranges
+            .insert(before.map_or(offset, |(first, _)| *first), last);
+        self.count += 1;
+    }
+}
+
+impl Consumer {
+    /// Returns the records whose dead letters are due.
+    pub fn burials(&self, now_ms: u64) -> impl Iterator<Item = Burial> {
+        let due = self.dying.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms);
+        due.map(|&(_, offset)| {
+            let pending = &self.pending[&offset];
+            Burial {
+                offset,
+                attempts: pending.attempts,
+                failure: pending
+                    .failure
+                    .or((self.kind == Kind::Nats).then_some(Failure::Timeout)),
+                error: pending.error.clone(),
+            }
+        })
+    }
+
+    pub fn needs_burial(&self, offset: u64, now_ms: u64) -> bool {
+        let pending = self.pending.get(&offset);
+        pending
+            .is_some_and(|pending| pending.due_ms <= now_ms && self.dying.contains(&(pending.due_ms, offset)))
+    }
+
+    /// Returns the first offset of the topic `dead` from `offset` on that was neither redriven nor dropped.
+    pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
+        let last = self
+            .marks
+            .end_of_range(offset)
+            .filter(|_| self.marks.scope == dead.created_index);
+        last.map_or(offset, |last| last + 1)
+    }
+
+    /// Returns the parked records.
+    pub fn parked(&self) -> impl Iterator<Item = (Letter, &str)> {
+        self.parked.iter().map(|&offset| {
+            let pending = &self.pending[&offset];
+            (
+                Letter {
+                    dead_offset: pending.copy.unwrap_or(0),
+                    offset,
+                },
+                pending.key.as_deref().unwrap_or_default(),
+            )
+        })
+    }
+
+    /// Notes that the record at `offset` has its dead letter, which is the newest record of `dead`.
+    pub(super) fn bury(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
+        self.enter_scope(dead);
+        self.exhausted += 1;
+        self.note(context.now_ms, Event::DeadLettered, [0, 0], offset);
+        if self.definition.rules.holds
+            && self
+                .pending
+                .get(&offset)
+                .is_some_and(|pending| pending.key.is_some())
+        {
+            self.change(offset, |pending| {
+                (pending.place, pending.copy) = (Place::Parked, Some(dead.high_watermark));
+            });
+        } else {
+            self.finish(offset, context.source);
+        }
+    }
+
+    /// Forgets the offsets of an earlier dead-letter topic, and the marks of deleted dead letters.
+    fn enter_scope(&mut self, dead: &Topic) {
+        if std::mem::replace(&mut self.marks.scope, dead.created_index) != dead.created_index {
+            self.marks.ranges.clear();
+            self.pending.values_mut().for_each(|pending| pending.copy = None);
+            self.copies = 0;
+        }
+        while let Some(first) = self
+            .marks
+            .ranges
+            .first_entry()
+            .filter(|first| *first.get() < dead.log_start_offset)
+        {
+            first.remove();
+        }
+    }
+
+    /// Marks the dead letters that have no mark yet, and with `redrives` makes their records pending.
+    pub(super) fn settle(
+        &mut self,
+        letters: &[Letter],
+        redrives: bool,
+        dead: Option<&Topic>,
+        context: &Context<'_>,
+    ) -> WorkOutcome {
+        let (source, mut count) = (
+            Source {
+                dead,
+                ..context.source
+            },
+            0,
+        );
+        if let Some(dead) = dead {
+            self.enter_scope(dead);
+        }
+        if self.marks.ranges.len() >= MAX_MARKED_RANGES {
+            return WorkOutcome::TooManyMarks;
+        }
+        for &Letter { dead_offset, offset } in letters {
+            let is_stored = dead.is_some_and(|dead| dead.size_of(dead_offset).is_some());
+            let is_parked = self.parked.contains(&offset);
+            if (is_stored && self.marks.end_of_range(dead_offset).is_some()) || !(is_stored || is_parked) {
+                continue;
+            }
+            let copy = is_stored.then_some(dead_offset);
+            if !redrives {
+                if is_parked && (!is_stored || self.copy_of(offset) == copy) {
+                    self.finish(offset, source);
+                }
+            } else if is_parked || self.needs_redrive(offset, source) {
+                if !is_parked && self.pending_count() >= self.definition.max_pending {
+                    return WorkOutcome::Full(count);
+                }
+                self.revive(offset, copy, source);
+            }
+            if is_stored {
+                self.marks.insert(dead_offset);
+            }
+            count += 1;
+        }
+        WorkOutcome::Done(count)
+    }
+
+    /// Returns false for a record that is on its way anyhow, because the group was moved back.
+    fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
+        let is_ahead = offset >= self.next && source.topic.size_of(offset).is_some();
+        offset > 0 && !is_ahead && !self.pending.contains_key(&offset)
+    }
+
+    /// Makes a record pending from attempt 1.
+    pub(super) fn revive(&mut self, offset: u64, copy: Option<u64>, source: Source<'_>) {
+        let key = self.take(offset).and_then(|parked| parked.key);
+        self.put(
+            offset,
+            Pending {
+                sequence: self.delivered.0 + 1,
+                key,
+                copy,
+                ..Pending::default()
+            },
+        );
+        if self.definition.rules.by_key {
+            self.lock_or_queue(offset, source);
+        }
+    }
+}
+
+impl State {
+    /// Spares dead-letter topics the cluster's retention while records need them, and no longer. A topic with settings of
+    /// its own keeps these.
+    pub(super) fn pin_dead_letters(&mut self) {
+        for name in std::mem::take(&mut self.consumers.summary.repinned) {
+            let pinned = TopicSettings {
+                description: PINNED.to_owned(),
+                ..TopicSettings::default()
+            };
+            let Some(topic) = self.topics.existing(&name) else {
+                continue;
+            };
+            let is_needed = self.consumers.summary.pins.contains_key(&name);
+            if is_needed && topic.settings().is_none() {
+                self.topics.edit(&name, 0, |topic| topic.configure(pinned));
+            } else if !is_needed && topic.settings() == Some(&pinned) {
+                let expired = self.ages.expired_index();
+                self.topics
+                    .edit(&name, 0, |topic| topic.follow_retention(expired));
+            }
+        }
+    }
+}

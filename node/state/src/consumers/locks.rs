@@ -1,0 +1,239 @@
+//! Order by key: at most one record of a key is pending, and the search passes the others.
+//!
+//! A lock notes only where its key's undelivered records begin. When the key becomes free, the topic's table has the next
+//! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
+//! goes on, so there are never more locks than the consumer may have pending records.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{Consumer, Source, consumer::Place};
+use crate::{
+    Topic, Versions,
+    mutant::{self, Mutant},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lock {
+    /// The key's records from this offset on are not delivered.
+    pub from: u64,
+    /// Whether a pending record has the lock. Otherwise the key is *ready*, and `from` is its next record.
+    pub is_taken: bool,
+    /// The pending records that wait for the lock.
+    pub queued: BTreeSet<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Locks {
+    by_key: BTreeMap<Arc<str>, Lock>,
+    ready: BTreeSet<(u64, Arc<str>)>,
+}
+
+impl Locks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: &str) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Lock)> {
+        self.by_key.iter()
+    }
+
+    /// Returns the ready keys, the one with the oldest record first.
+    pub(super) fn ready(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+        self.ready.iter()
+    }
+
+    pub(super) fn first_ready(&self) -> Option<u64> {
+        self.ready.first().map(|(from, _)| *from)
+    }
+
+    fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
+        let lock = self.by_key.remove(key)?;
+        if !lock.is_taken {
+            self.ready.remove(&(lock.from, key.clone()));
+        }
+        Some(lock)
+    }
+
+    pub(super) fn put(&mut self, key: Arc<str>, lock: Lock) {
+        if !lock.is_taken {
+            self.ready.insert((lock.from, key.clone()));
+        }
+        self.by_key.insert(key, lock);
+    }
+}
+
+impl Consumer {
+    /// Returns the first record of `key` from the offset `from` on that the search has passed.
+    pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
+        let table = source
+            .topic
+            .table()
+            .filter(|_| from < self.next && self.selector(source.name).matches(key))?;
+        let mut passed = table.versions_in(key, from..self.next);
+        if mutant::is_broken(Mutant::KeyOvertaken) {
+            passed.next_back()
+        } else {
+            passed.next()
+        }
+    }
+
+    /// Locks the key of a record that was just delivered. After the order is turned off, a key keeps its lock until its
+    /// passed records are done.
+    pub(super) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) {
+        let by_key = self.definition.rules.by_key;
+        if (by_key || !self.locks.is_empty())
+            && let Some(pending) = self
+                .pending
+                .get_mut(&offset)
+                .filter(|pending| pending.key.is_none() && pending.copy.is_none())
+            && let Some(key) = source.key_of(offset, None)
+            && (self.locks.take(key).is_some() || by_key)
+        {
+            pending.key = Some(key.clone());
+            self.locks.put(
+                key.clone(),
+                Lock {
+                    from: offset + 1,
+                    is_taken: true,
+                    queued: BTreeSet::new(),
+                },
+            );
+        }
+    }
+
+    /// Gives a pending record that the search has not chosen the lock of its key, or queues it for the lock.
+    pub(super) fn lock_or_queue(&mut self, offset: u64, source: Source<'_>) {
+        let Some(pending) = self
+            .pending
+            .get_mut(&offset)
+            .filter(|pending| pending.key.is_none())
+        else {
+            return;
+        };
+        let Some(key) = source.key_of(offset, pending.copy) else {
+            return;
+        };
+        pending.key = Some(key.clone());
+        let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
+            from: self.next,
+            ..Lock::default()
+        });
+        if std::mem::replace(&mut lock.is_taken, true) {
+            lock.queued.insert(offset);
+            self.change(offset, |pending| pending.place = Place::Queued);
+        }
+        self.locks.put(key.clone(), lock);
+    }
+
+    /// Puts the pending records into order, if the consumer has one.
+    pub(super) fn lock_all(&mut self, source: Source<'_>) {
+        if self.definition.rules.by_key {
+            for offset in self.pending.keys().copied().collect::<Vec<_>>() {
+                self.lock_or_queue(offset, source);
+            }
+        }
+    }
+
+    /// Notes that the record at `offset`, which has the lock of `key` or waits for it, is done.
+    pub(super) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) {
+        let Some(lock) = self.locks.by_key.get_mut(key) else {
+            return;
+        };
+        if lock.queued.remove(&offset) {
+            return;
+        }
+        match lock.queued.pop_first() {
+            Some(next) => self.change(next, |pending| {
+                (pending.place, pending.due_ms) = (Place::Waiting, 0);
+            }),
+            None => self.reconsider(key, source),
+        }
+    }
+
+    /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
+    pub(super) fn reconsider(&mut self, key: &Arc<str>, source: Source<'_>) {
+        if let Some(from) = self
+            .locks
+            .take(key)
+            .and_then(|lock| self.first_passed(key, lock.from, source))
+        {
+            self.locks.put(
+                key.clone(),
+                Lock {
+                    from,
+                    ..Lock::default()
+                },
+            );
+        }
+    }
+
+    /// Counts the records that the search has passed, and returns the lowest offset among them.
+    pub(super) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+        let (mut count, mut lowest) = (0, None);
+        for (key, lock) in self.locks.iter() {
+            if let Some(first) = self.first_passed(key, lock.from, source)
+                && let Some(versions) = source.topic.table().and_then(|table| table.of_key(key))
+            {
+                count += versions.count_from(first) - versions.count_from(self.next);
+                lowest = lowest.into_iter().chain([first]).min();
+            }
+        }
+        (count, lowest)
+    }
+}
+
+/// The locked keys of the records that a search has just passed. With them, it leaps over a long backlog: a range has no
+/// other key if these keys have as many records there as the topic.
+#[derive(Default)]
+pub(super) struct Passed<'a> {
+    keys: BTreeSet<&'a str>,
+    records: usize,
+}
+
+impl<'a> Passed<'a> {
+    /// Notes a passed record of `key`. Sometimes returns an offset above `next`, below which all records have locked keys.
+    /// Adds the work for that to `steps`.
+    pub(super) fn leap(&mut self, topic: &Topic, key: &'a str, next: u64, steps: &mut usize) -> Option<u64> {
+        const MOST_KEYS: usize = 64;
+        if self.keys.len() < MOST_KEYS {
+            self.keys.insert(key);
+        }
+        self.records += 1;
+        let shortest = if mutant::has_tiny_steps() { 2 } else { 32 } + 4 * self.keys.len();
+        if self.records < shortest {
+            return None;
+        }
+        self.records = 0;
+        let table = topic.table()?;
+        let all: Vec<&Versions> = self.keys.iter().filter_map(|key| table.of_key(key)).collect();
+        let locked_from = |offset| {
+            all.iter()
+                .map(|versions| versions.count_from(offset))
+                .sum::<u64>()
+        };
+        let (locked, last) = (locked_from(next), topic.high_watermark + 1);
+        let mut is_locked_up_to = |end: u64| {
+            *steps += all.len();
+            locked - locked_from(end) == topic.count(next..end)
+        };
+        // The distance doubles while all is locked, and then the rest is halved.
+        let (mut end, mut distance) = (next, shortest as u64);
+        while end < last && is_locked_up_to((end + distance).min(last)) {
+            (end, distance) = ((end + distance).min(last), distance * 2);
+        }
+        while end > next && end < last && distance > 1 {
+            distance /= 2;
+            if is_locked_up_to((end + distance).min(last)) {
+                end = (end + distance).min(last);
+            }
+        }
+        (end > next).then_some(end)
+    }
+}

@@ -1,0 +1,218 @@
+//! Chooses the next records of a consumer: redeliveries first, then the oldest records of keys that became free, then new
+//! ones. Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::{record::Record, stream_op::AckPolicy};
+
+use super::{Consumer, Delivery, Key, Source, dispatch::Context, locks::Passed};
+use crate::{
+    State,
+    mutant::{self, Mutant},
+};
+
+/// One plan visits at most this many records, so that it holds the lock of the state only briefly.
+pub(super) fn plan_steps() -> usize {
+    if mutant::has_tiny_steps() { 8 } else { 16_384 }
+}
+
+/// A plan for a request takes no further message once its messages have this size.
+const PLAN_BYTES: u64 = 2 << 20;
+/// A consumer may have this many pending messages even if others have used up the room of the cluster.
+const ASSURED_PENDING: u64 = 1_000;
+
+/// What a plan may contain.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    pub count: u64,
+    /// The caller has found no new record for the consumer below this offset.
+    pub skip_to: u64,
+    pub(super) max_bytes: u64,
+    pub(super) takes_redeliveries: bool,
+}
+
+impl Wanted {
+    pub fn records(count: u64, skip_to: u64) -> Self {
+        Self {
+            count,
+            skip_to,
+            max_bytes: PLAN_BYTES,
+            takes_redeliveries: true,
+        }
+    }
+}
+
+/// What a consumer would do next.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The records to deliver.
+    pub offsets: Vec<u64>,
+    /// The pending records that are deleted, or have had their last attempt and get no dead letter.
+    pub abandoned: Vec<u64>,
+    /// The consumer has no new record below this offset.
+    pub skip_to: u64,
+    /// Whether the search stopped at [`plan_steps`]. The next plan continues it.
+    pub is_unfinished: bool,
+    /// Whether the search reached the end of the topic.
+    pub is_at_end: bool,
+    /// Whether the next plan can continue only after this one is applied: keys may become free meanwhile, so
+    /// [`Self::skip_to`] cannot pass their records.
+    must_apply: bool,
+    /// The free keys whose passed records are deleted.
+    emptied: Vec<Arc<str>>,
+    bytes: u64,
+    next: u64,
+}
+
+impl Plan {
+    /// Returns whether applying the plan has an effect besides its deliveries.
+    pub fn has_other_effects(&self) -> bool {
+        !self.abandoned.is_empty() || self.must_apply
+    }
+
+    fn add(&mut self, offset: u64, size: u64) {
+        self.offsets.push(offset);
+        self.bytes += size;
+    }
+}
+
+impl State {
+    /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
+    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
+        let source = Source::of(&self.topics, key, consumer);
+        consumer.plan(source, now_ms, wanted, self.consumers.pending_room())
+    }
+}
+
+impl Consumer {
+    /// At most `room` records may become pending.
+    pub(super) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
+        let has_order = self.definition.rules.by_key || !self.locks.is_empty();
+        let next = if has_order {
+            self.next
+        } else {
+            self.next.max(wanted.skip_to)
+        };
+        let mut plan = Plan {
+            skip_to: next,
+            next,
+            ..Plan::default()
+        };
+        let due = self
+            .by_due
+            .iter()
+            .take_while(|(due_ms, _)| *due_ms <= now_ms && wanted.takes_redeliveries);
+        for &(_, offset) in due.take(plan_steps()) {
+            let pending = &self.pending[&offset];
+            match source
+                .size_of(offset, pending.copy)
+                .filter(|_| !self.is_exhausted(pending))
+            {
+                None => plan.abandoned.push(offset),
+                Some(_) if plan.offsets.len() as u64 >= wanted.count || plan.bytes >= wanted.max_bytes => {
+                    return plan;
+                }
+                Some(size) => plan.add(offset, size),
+            }
+        }
+        let redeliveries = plan.offsets.len();
+        let mut left = wanted.count - redeliveries as u64;
+        if self.definition.ack_policy != AckPolicy::None {
+            let pending = self.pending_count() - plan.abandoned.len() as u64;
+            left = left
+                .min(self.definition.max_pending.saturating_sub(pending))
+                .min(room.max(ASSURED_PENDING.saturating_sub(pending)));
+        }
+        let is_full = |plan: &Plan| {
+            (plan.offsets.len() - redeliveries) as u64 >= left || plan.bytes >= wanted.max_bytes
+        };
+        for (from, key) in self.locks.ready() {
+            if is_full(&plan) {
+                break;
+            }
+            match self.first_passed(key, *from, source) {
+                Some(offset) => plan.add(offset, source.size_of(offset, None).unwrap_or(0)),
+                None => plan.emptied.push(key.clone()),
+            }
+        }
+        self.search(source, &mut plan, is_full);
+        plan.is_at_end = source.topic.next_stored(plan.next).is_none();
+        if has_order {
+            plan.must_apply = plan.is_unfinished || !plan.emptied.is_empty();
+        } else {
+            plan.skip_to = plan.offsets.get(redeliveries).copied().unwrap_or(plan.next);
+        }
+        plan
+    }
+
+    /// Adds new records. Passes those of locked keys, and keeps no note of them.
+    fn search(&self, source: Source<'_>, plan: &mut Plan, is_full: impl Fn(&Plan) -> bool) {
+        let (by_key, selector) = (self.definition.rules.by_key, self.selector(source.name));
+        let (mut steps, mut taken, mut passed) = (0, BTreeSet::new(), Passed::default());
+        let mut records = selector.scan_keys(source.topic, plan.next);
+        while let Some((offset, key, size)) = records.next() {
+            plan.is_unfinished = steps >= plan_steps();
+            if plan.is_unfinished || is_full(plan) {
+                return;
+            }
+            (steps, plan.next) = (steps + 1, offset + 1);
+            let is_locked = |key: &&str| self.locks.contains(key) || taken.contains(key);
+            if let Some(key) = key
+                .filter(is_locked)
+                .filter(|_| !mutant::is_broken(Mutant::KeyNotLocked))
+            {
+                if let Some(end) = passed.leap(source.topic, key, plan.next, &mut steps) {
+                    (plan.next, records) = (end, selector.scan_keys(source.topic, end));
+                }
+            } else if let Some(size) = size {
+                plan.add(offset, size);
+                taken.extend(key.filter(|_| by_key));
+                passed = Passed::default();
+            }
+        }
+    }
+
+    /// Carries out a plan that was made for the current state, except for its deliveries. Returns the offset and the
+    /// attempts of each exhausted record.
+    pub(super) fn prepare(&mut self, plan: &Plan, source: Source<'_>) -> Vec<(u64, u64)> {
+        let exhausted = plan
+            .abandoned
+            .iter()
+            .map(|offset| (*offset, &self.pending[offset]));
+        let exhausted: Vec<_> = exhausted
+            .filter(|(_, pending)| self.is_exhausted(pending))
+            .map(|(offset, pending)| (offset, pending.attempts))
+            .collect();
+        self.exhausted += exhausted.len() as u64;
+        self.next = plan.next;
+        for offset in &plan.abandoned {
+            self.finish(*offset, source);
+        }
+        for key in &plan.emptied {
+            self.reconsider(key, source);
+        }
+        exhausted
+    }
+
+    /// Delivers for the request in `record` to a NATS consumer.
+    pub(crate) fn serve(&mut self, wanted: Wanted, record: &Record, context: &Context<'_>) -> Delivery {
+        let (source, now_ms) = (context.source, context.now_ms);
+        let plan = &self.plan(source, now_ms, wanted, context.room);
+        self.turns.note(&record.node, !plan.offsets.is_empty());
+        if !plan.offsets.is_empty() {
+            self.delivered_us = Some(record.corrected_us);
+        }
+        let exhausted = self.prepare(plan, source);
+        let grant = |offset: &u64| {
+            let grant = self.grant(*offset, now_ms);
+            self.lock_delivered(*offset, source);
+            grant
+        };
+        Delivery {
+            receiver: 0,
+            grants: plan.offsets.iter().map(grant).collect(),
+            exhausted,
+            next: self.next,
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! What a consumer tells its node and the listings. Nothing here decides anything.
+
+use wiber_protocol::{
+    group_report::{GroupMember, GroupReport, OffsetRange, ParkedKey, PendingRecords},
+    line::GroupLine,
+    work::{GroupConfig, OnExhausted, Order},
+};
+
+use super::{Consumer, Grant, Holder, Key, Kind, Source, consumer::Place};
+use crate::State;
+
+/// Maximum number of ranges of pending records in a report, and of marks.
+const MAX_RANGES: usize = 1_024;
+const MAX_PARKED: usize = 100;
+
+impl Consumer {
+    pub fn holder(&self, token: u64) -> Option<&Holder> {
+        self.crew.get(self.crew.number_of(token)?)
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = &Holder> {
+        self.crew.members().map(|(_, member)| member)
+    }
+
+    /// Returns the number of members. The pulls of the last two timeouts count as one.
+    pub fn workers(&self, now_ms: u64) -> u64 {
+        let is_pulled = self.active_ms > 0 && now_ms < self.active_ms + 2 * self.timeout_ms(1, 0);
+        (self.crew.member_count() as u64).max(is_pulled.into())
+    }
+
+    /// Returns the records that `holder` has received after the delivery with the number `after`, in this order.
+    pub fn handouts<'a>(&'a self, holder: &'a Holder, after: u64) -> impl Iterator<Item = Grant> {
+        holder.held.range(after + 1..).map(|(&sequence, held)| Grant {
+            offset: held.offset,
+            attempt: self.attempts(held.offset),
+            sequence,
+        })
+    }
+
+    /// Returns the number of the delivery with which the holder `token` has the record at `offset`.
+    pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
+        let pending = self.pending.get(&offset)?;
+        (pending.place == Place::Held && self.crew.number_of(token) == Some(pending.holder))
+            .then_some(pending.delivery)
+    }
+
+    /// Returns the number, the first and the last offset of each skipped range after the one with the number `after`.
+    pub fn skips(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
+        self.skips
+            .iter()
+            .copied()
+            .filter(move |[number, ..]| *number > after)
+    }
+
+    /// Returns the offset and the attempts of each pending record that is not parked.
+    pub fn open_records(&self) -> impl Iterator<Item = (u64, u64)> {
+        let open = self
+            .pending
+            .iter()
+            .filter(|(_, pending)| pending.place != Place::Parked);
+        open.map(|(offset, pending)| (*offset, pending.attempts))
+    }
+
+    /// Returns whether a pull at `now_ms` would get a record that must go alone, or find one timed out.
+    pub fn has_overdue(&self, now_ms: u64) -> bool {
+        let firsts = self
+            .isolated
+            .first()
+            .copied()
+            .into_iter()
+            .chain(self.crew.next_deadline());
+        firsts.min().is_some_and(|(due_ms, _)| due_ms <= now_ms)
+    }
+
+    /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.
+    pub fn unsettled(&self) -> u64 {
+        self.exhausted.saturating_sub(self.marks.count)
+    }
+
+    fn pending_ranges(&self, now_ms: u64) -> Vec<PendingRecords> {
+        let held = self.crew.iter().flat_map(|(_, holder)| holder.deadlines());
+        let deadlines: std::collections::BTreeMap<_, _> =
+            held.map(|(_, held)| (held.offset, held.due_ms)).collect();
+        let mut ranges = Vec::<PendingRecords>::new();
+        for (&offset, pending) in self
+            .pending
+            .iter()
+            .filter(|(_, pending)| pending.place != Place::Parked)
+        {
+            let (is_held, due_ms) = (
+                pending.place == Place::Held,
+                deadlines.get(&offset).map_or(pending.due_ms, |ms| *ms),
+            );
+            let next = PendingRecords {
+                offsets: OffsetRange::single(offset),
+                delivery: pending.attempts.try_into().unwrap_or(u32::MAX),
+                member: is_held.then_some(pending.holder),
+                remaining_ms: due_ms.saturating_sub(now_ms),
+                has_failed: match self.kind {
+                    Kind::Group => !is_held,
+                    Kind::Nats => due_ms <= now_ms && !self.is_exhausted(pending),
+                },
+            };
+            let traits = |of: &PendingRecords| (of.delivery, of.member, of.remaining_ms, of.has_failed);
+            if let Some(last) = ranges
+                .last_mut()
+                .filter(|last| last.offsets.last + 1 == offset && traits(last) == traits(&next))
+            {
+                last.offsets.last = offset;
+            } else if ranges.len() == MAX_RANGES {
+                break;
+            } else {
+                ranges.push(next);
+            }
+        }
+        ranges
+    }
+}
+
+impl State {
+    /// Counts the records that wait for their keys behind the search of a consumer.
+    pub fn passed_count(&self, key: &Key) -> u64 {
+        let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
+        self.consumers.get(key).map_or(0, passed)
+    }
+
+    /// Describes a consumer without its members, as if the topic ended where the consumer's search stands.
+    pub fn searched_line(&self, key: &Key, consumer: &Consumer) -> GroupLine {
+        let source = Source::of(&self.topics, key, consumer);
+        let (passed, first_passed) = consumer.passed_records(source);
+        let first_open = consumer.open_records().next().map(|(offset, _)| offset);
+        let open = consumer.pending_count() - consumer.parked.len() as u64;
+        let (mut lag, mut outstanding) = (open + passed, open);
+        if consumer.kind == Kind::Group {
+            let below_start = consumer.pending.range(..source.topic.log_start_offset);
+            lag -= below_start
+                .filter(|(_, pending)| pending.copy.is_none() && pending.place != Place::Parked)
+                .count() as u64;
+            // The released meaning includes the acknowledged records behind the oldest pending one.
+            if consumer.definition.filters.is_empty() && consumer.copies == 0 {
+                let delivered = first_open.map_or(0, |first| source.topic.count(first..consumer.next));
+                outstanding = open.max(delivered.saturating_sub(passed));
+            }
+        }
+        let definition = &consumer.definition;
+        GroupLine {
+            topic: key.topic.to_string(),
+            group: key.listed_name(),
+            next_offset: first_open
+                .into_iter()
+                .chain(first_passed)
+                .min()
+                .unwrap_or(u64::MAX),
+            outstanding,
+            lag,
+            redelivered: consumer.redeliveries,
+            dead_letters: consumer.exhausted,
+            ack_timeout_ms: definition.ack_timeouts_ms.first().copied().unwrap_or(0),
+            max_deliveries: definition
+                .max_deliveries
+                .unwrap_or(0)
+                .try_into()
+                .unwrap_or(u32::MAX),
+            members: None,
+        }
+    }
+
+    /// Describes a consumer without its members. The lag counts all new records, even if a filter will skip some.
+    pub fn consumer_line(&self, key: &Key, consumer: &Consumer) -> GroupLine {
+        let (mut line, topic) = (self.searched_line(key, consumer), self.offsets(&key.topic));
+        line.lag += topic.count_from(consumer.next);
+        line.next_offset = line.next_offset.min(topic.skip_gap(consumer.next));
+        line
+    }
+
+    pub fn group_config(&self, key: &Key, group: &Consumer) -> GroupConfig {
+        let (line, definition, mut config) = (
+            self.consumer_line(key, group),
+            &group.definition,
+            GroupConfig::default(),
+        );
+        (config.topic, config.group, config.next_offset) = (line.topic, line.group, line.next_offset);
+        (config.ack_timeout_ms, config.max_deliveries) = (line.ack_timeout_ms, line.max_deliveries.into());
+        config.backoff_ms.clone_from(&definition.rules.backoff_ms);
+        config.order = if definition.rules.by_key {
+            Order::Key
+        } else {
+            Order::None
+        };
+        config.on_exhausted = if definition.rules.holds {
+            OnExhausted::Hold
+        } else {
+            OnExhausted::DeadLetter
+        };
+        config.keys = definition.filters.first().map(ToString::to_string);
+        config
+    }
+
+    /// Describes a consumer at the time `now_ms`, without its summary. The times are those of the replicated clock.
+    pub fn consumer_report(&self, key: &Key, consumer: &Consumer, now_ms: u64) -> GroupReport {
+        let has_dead_topic = consumer.definition.rules.has_dead_letters;
+        let dead_topic = if has_dead_topic {
+            key.dead_topic()
+        } else {
+            String::new()
+        };
+        let has_marks = self
+            .topics
+            .get(&dead_topic)
+            .is_some_and(|dead| dead.created_index == consumer.marks.scope);
+        let marks = consumer
+            .marks
+            .ranges
+            .iter()
+            .rev()
+            .take(if has_marks { MAX_RANGES } else { 0 })
+            .rev();
+        let members = consumer.crew.iter().filter(|(_, holder)| holder.node.is_some());
+        let parked = consumer.parked().take(MAX_PARKED);
+        GroupReport {
+            undelivered_from: consumer.next,
+            pending: consumer.pending_ranges(now_ms),
+            members: members
+                .map(|(number, member)| GroupMember {
+                    number,
+                    address: member.address.clone(),
+                    joined_ms: member.joined_ms.cast_signed(),
+                    max_in_flight: member.max_in_flight,
+                    received: member.received,
+                })
+                .collect(),
+            events: consumer.events.0.clone(),
+            dead_topic,
+            config: (consumer.kind == Kind::Group).then(|| self.group_config(key, consumer)),
+            parked: parked
+                .map(|(letter, key)| ParkedKey {
+                    key: key.to_owned(),
+                    offset: letter.offset,
+                    dead_offset: letter.dead_offset,
+                })
+                .collect(),
+            settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
+            ..GroupReport::default()
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Selects the records of a stream by subject. A record's subject is its key, or else the name of its topic.
+
+use wiber_protocol::pattern::Pattern;
+
+use crate::{Row, Topic, Versions};
+
+/// The records of a stream that a consumer or a request wants.
+#[derive(Clone, Copy, Debug)]
+pub struct Selector<'a> {
+    /// The name of the stream.
+    pub stream: &'a str,
+    /// The wanted subjects. An empty list stands for all subjects.
+    pub filters: &'a [Pattern],
+    /// Below this offset, only the newest record of each key is wanted.
+    pub newest_below: u64,
+    /// Whether a filter never matches a record without a key. This is the rule for groups.
+    pub needs_key: bool,
+}
+
+impl<'a> Selector<'a> {
+    /// Selects all records with these subjects.
+    pub fn of(stream: &'a str, filters: &'a [Pattern]) -> Self {
+        Self {
+            stream,
+            filters,
+            newest_below: 0,
+            needs_key: false,
+        }
+    }
+
+    pub fn matches(&self, subject: &str) -> bool {
+        self.filters.is_empty() || self.filters.iter().any(|filter| filter.matches(subject))
+    }
+
+    pub fn matches_without_key(&self) -> bool {
+        self.filters.is_empty() || (!self.needs_key && self.matches(self.stream))
+    }
+
+    /// Returns whether every record from the offset `from` on is wanted.
+    pub fn wants_all_from(&self, from: u64) -> bool {
+        self.filters.is_empty() && from >= self.newest_below
+    }
+
+    /// Visits the stored records from `from` on. Returns the offset of each, and its size if it is wanted.
+    pub fn scan(self, topic: &Topic, from: u64) -> impl Iterator<Item = (u64, Option<u64>)> {
+        self.scan_keys(topic, from)
+            .map(|(offset, _, size)| (offset, size))
+    }
+
+    /// Like [`Self::scan`], with the key of each record.
+    pub(super) fn scan_keys<'t>(
+        self,
+        topic: &'t Topic,
+        from: u64,
+    ) -> impl Iterator<Item = (u64, Option<&'t str>, Option<u64>)> + use<'a, 't> {
+        topic.records_from(from).map(move |(offset, row)| {
+            let key = row.and_then(|row| row.key.as_deref());
+            let is_newest = || {
+                let newest = key
+                    .zip(topic.table())
+                    .and_then(|(key, table)| table.versions_in(key, 0..self.newest_below).next_back());
+                newest == Some(offset)
+            };
+            let is_wanted = key.map_or_else(|| self.matches_without_key(), |key| self.matches(key))
+                && (offset >= self.newest_below || is_newest());
+            let bytes = || {
+                row.map(|Row { bytes, .. }| u64::from(*bytes))
+                    .or_else(|| topic.average_bytes(offset))
+            };
+            (offset, key, is_wanted.then(|| bytes().unwrap_or(0)))
+        })
+    }
+
+    /// Counts the wanted records of one matching key, from the offset `from` on.
+    pub fn count_of(&self, versions: &Versions, from: u64) -> u64 {
+        let has_newest =
+            from < self.newest_below && versions.within(from..self.newest_below).next().is_some();
+        u64::from(has_newest) + versions.count_from(from.max(self.newest_below))
+    }
+}

@@ -1,0 +1,149 @@
+//! Which failures cost a record an attempt.
+
+use super::*;
+
+#[test]
+fn waiting_in_a_buffer_costs_no_attempt_but_a_hung_job_times_out() {
+    let mut case = Case::new("------", |_| {});
+    case.join(1, 64);
+    for (offset, verdict) in [
+        (1, Verdict::Ack),
+        (2, Verdict::Extend),
+        (2, REJECT),
+        (3, Verdict::Ack),
+        (5, Verdict::Ack),
+    ] {
+        case.wait(TIMEOUT_MS - 1);
+        case.answer(offset, verdict);
+    }
+    assert_eq!(case.held(1), [(4, 1), (6, 1)]);
+    case.wait(1);
+    assert_eq!(case.held(1), [(6, 1), (4, 2)]);
+}
+
+/// Works through the records of a holder until the one at `poison`. Returns the highest attempt of a healthy one.
+fn work_until(case: &mut Case, token: u64, poison: u64) -> u64 {
+    let mut highest = 0;
+    while let Some(&(offset, attempt)) = case.held(token).first().filter(|(offset, _)| *offset != poison) {
+        highest = attempt.max(highest);
+        case.answer(offset, Verdict::Ack);
+    }
+    highest
+}
+
+#[test]
+fn a_crashing_job_costs_its_neighbours_at_most_two_attempts() {
+    for (poison, max_deliveries) in [(1, 5), (7, 5), (1, 3)] {
+        let mut case = Case::new(&"-".repeat(20), |changes| {
+            changes.max_deliveries = Some(max_deliveries);
+        });
+        let mut dead = Vec::new();
+        for token in 0..6 {
+            case.join(token, 8);
+            assert!(work_until(&mut case, token, poison) <= 3);
+            case.crash(token);
+            dead.extend(case.bury());
+        }
+        assert_eq!(
+            (dead, case.group().pending_count(), case.group().next),
+            (vec![poison], 0, 21)
+        );
+    }
+}
+
+#[test]
+fn a_job_that_crashes_or_hangs_a_puller_takes_no_neighbour_with_it() {
+    for max_deliveries in [5, 4] {
+        let mut case = Case::new("------", |changes| changes.max_deliveries = Some(max_deliveries));
+        let mut dead = Vec::new();
+        for token in 0..12 {
+            case.act(WorkAction::Pull { token, max: 6 });
+            work_until(&mut case, token, 1);
+            case.wait(TIMEOUT_MS);
+            dead.extend(case.bury());
+        }
+        assert_eq!((dead, case.group().pending_count()), (vec![1], 0));
+    }
+}
+
+#[test]
+fn a_frozen_member_spends_no_attempts_that_another_one_could_use() {
+    let mut case = Case::new("----", |_| {});
+    case.join(1, 3);
+    case.join(2, 1);
+    for _ in 0..12 {
+        case.wait(TIMEOUT_MS - 1);
+        case.answer(4, Verdict::Extend);
+    }
+    assert_eq!(work_until(&mut case, 2, 0), 2);
+    assert_eq!(case.group().pending_count(), 0);
+}
+
+#[test]
+fn a_timeout_ends_the_isolation_and_a_lost_node_starts_none() {
+    let mut case = Case::new("---", |changes| changes.max_deliveries = Some(20));
+    for token in 0..3 {
+        case.join(token, 3);
+        case.act(WorkAction::Leave {
+            token,
+            parting: Parting::NodeLost {
+                unsent_from: u64::MAX,
+            },
+        });
+    }
+    for token in 3..5 {
+        case.join(token, 3);
+        assert_eq!(case.held(token).len(), 3);
+        case.crash(token);
+    }
+    case.join(5, 3);
+    assert_eq!(case.held(5).len(), 1);
+    case.wait(TIMEOUT_MS);
+    assert_eq!(case.held(5).len(), 3);
+}
+
+#[test]
+fn a_record_that_was_never_sent_keeps_its_attempt() {
+    let mut case = Case::new("--", |_| {});
+    case.join(1, 2);
+    case.act(WorkAction::Leave {
+        token: 1,
+        parting: Parting::Left { sent: 1 },
+    });
+    case.join(2, 2);
+    assert_eq!(case.held(2), [(1, 2), (2, 1)]);
+}
+
+#[test]
+fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
+    let mut case = Case::new("-", |changes| changes.backoff_ms = Some(vec![10, 5_000]));
+    case.join(1, 1);
+    for (attempt, (delay_ms, waits_ms)) in (2..).zip([(None, 10), (None, 5_000), (Some(7), 7), (None, 5_000)])
+    {
+        case.answer(
+            1,
+            Verdict::Nack {
+                delay_ms,
+                error: None,
+            },
+        );
+        case.wait(waits_ms - 1);
+        assert_eq!(case.held(1), []);
+        case.wait(1);
+        assert_eq!(case.held(1), [(1, attempt)]);
+    }
+    case.answer(1, NACK);
+    assert_eq!(case.bury(), [1]);
+}
+
+#[test]
+fn one_stuck_record_stops_no_other() {
+    let mut case = Case::new(&"-".repeat(3_001), |_| {});
+    case.join(1, 101);
+    for first in (2..3_001).step_by(100) {
+        case.act_as_released(GroupAction::Ack {
+            offsets: vec![first..=first + 99],
+        });
+    }
+    assert_eq!((case.held(1), case.group().next), (vec![(1, 1)], 3_002));
+}

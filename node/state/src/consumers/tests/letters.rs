@@ -1,0 +1,103 @@
+//! Dead letters, redrive and finish.
+
+use super::*;
+
+fn count(marked: u64) -> PublishOutcome {
+    PublishOutcome::Work(WorkOutcome::Done(marked))
+}
+
+#[test]
+fn a_redriven_record_waits_for_its_key_and_outlives_its_original() {
+    let mut case = Case::new("aaa", by_key);
+    case.join(1, 8);
+    case.answer(1, REJECT);
+    assert_eq!(
+        (case.held(1), case.bury(), case.held(1)),
+        (vec![], vec![1], vec![(2, 1)])
+    );
+    case.purge(2);
+    assert_eq!(
+        [case.settle(true, 1, 1), case.settle(true, 1, 1)],
+        [count(1), count(0)]
+    );
+    let is_kept = |case: &Case| case.state.topics.get("dead.t.g").unwrap().settings().is_some();
+    for (offset, needs_letter) in [(2, true), (1, true), (3, false)] {
+        assert_eq!((case.held(1), is_kept(&case)), (vec![(offset, 1)], needs_letter));
+        case.answer(offset, Verdict::Ack);
+    }
+    assert_eq!(case.group().unsettled(), 0);
+}
+
+#[test]
+fn a_parked_key_waits_for_a_redrive_or_a_drop() {
+    let hold = |changes: &mut GroupChanges| changes.on_exhausted = Some(OnExhausted::Hold);
+    let mut case = Case::new("abab", |_| {});
+    assert_eq!(case.set(hold), PublishOutcome::Work(WorkOutcome::HoldNeedsOrder));
+    case.set(by_key);
+    case.set(hold);
+    case.join(1, 8);
+    case.answer(1, REJECT);
+    case.answer(2, REJECT);
+    case.bury();
+    case.act_as_released(GroupAction::Ack { offsets: vec![1..=2] });
+    case.wait(10 * TIMEOUT_MS);
+    assert_eq!(case.held(1), []);
+    case.settle(true, 1, 1);
+    case.settle(false, 2, 2);
+    assert_eq!(case.held(1), [(1, 1), (4, 1)]);
+}
+
+#[test]
+fn a_finish_is_all_or_nothing_and_only_its_repeat_gets_the_first_answer() {
+    let mut case = Case::new("-", |_| {});
+    case.join(1, 1);
+    let overtaken = case.receipt(1);
+    case.wait(TIMEOUT_MS);
+    let current = case.receipt(1);
+    let finish = |case: &mut Case, receipt, body: &'static str, expect| {
+        let mut ack = work(
+            "g",
+            WorkAction::Answer {
+                receipt,
+                verdict: Verdict::Ack,
+            },
+        );
+        ack.extras.get_or_insert_default().with_next = true;
+        case.apply(vec![
+            ack,
+            Record {
+                body: body.into(),
+                expect,
+                ..record("out", Extras::default())
+            },
+        ])
+    };
+    assert_eq!(
+        finish(&mut case, overtaken, "x", None)[0],
+        expired(Expiry::Redelivered)
+    );
+    assert_eq!(
+        finish(&mut case, current, "x", Some(9))[1],
+        PublishOutcome::OffsetMismatch { end: 0 }
+    );
+    assert_eq!(case.held(1), [(1, 2)]);
+    assert!(matches!(
+        finish(&mut case, current, "x", None)[1],
+        PublishOutcome::Published { offset: 1, .. }
+    ));
+    assert_eq!(
+        finish(&mut case, current, "x", None),
+        [
+            PublishOutcome::Work(WorkOutcome::Repeated),
+            PublishOutcome::Duplicate { offset: 1 }
+        ]
+    );
+    assert_eq!(
+        finish(&mut case, current, "other", None)[0],
+        expired(Expiry::Done)
+    );
+    assert_eq!(finish(&mut case, overtaken, "x", None)[0], expired(Expiry::Done));
+    case.wait(crate::WindowLimits::DEFAULT.age_ms + 1);
+    assert_eq!(finish(&mut case, current, "x", None)[0], expired(Expiry::Done));
+    assert_eq!(case.state.topics.high_watermark("out"), 1);
+}

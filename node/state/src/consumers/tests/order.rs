@@ -1,0 +1,87 @@
+//! Order by key, and filters.
+
+use proptest::prelude::*;
+
+use super::*;
+
+#[test]
+fn the_backlog_of_a_locked_key_costs_neither_entries_nor_state() {
+    let costs = [200, 20_000].map(|backlog| {
+        let mut case = Case::new(&format!("{}b--", "a".repeat(backlog)), by_key);
+        case.join(1, 8);
+        let end = backlog as u64;
+        assert_eq!(case.held(1), [(1, 1), (end + 1, 1), (end + 2, 1), (end + 3, 1)]);
+        assert_eq!(
+            case.state.consumer_line(&Key::group("t", "g"), case.group()).lag,
+            end + 3
+        );
+        (case.state.next_index(), case.group().encoded_bytes())
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
+fn a_filter_leaves_out_other_keys_and_records_without_one() {
+    let mut case = Case::new("a-tbt", |changes| changes.keys = Some("t".to_owned()));
+    case.join(1, 8);
+    assert_eq!(case.held(1), [(3, 1), (5, 1)]);
+}
+
+#[test]
+fn an_acknowledgement_by_offset_is_refused_for_a_record_that_waits_for_its_key() {
+    let mut case = Case::new("aab", by_key);
+    case.join(1, 8);
+    for offsets in [2..=2, 1..=2] {
+        assert_eq!(
+            case.act_as_released(GroupAction::Ack {
+                offsets: vec![offsets]
+            }),
+            PublishOutcome::OutOfGroupRange
+        );
+    }
+    case.act_as_released(GroupAction::Ack { offsets: vec![1..=3] });
+    assert_eq!(case.held(1), [(2, 1)]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+
+    /// With `changes_order`, the order is turned off and on in between, and only nothing may get lost.
+    #[test]
+    fn every_record_is_done_once_and_in_the_order_of_its_key(
+        changes_order: bool,
+        steps in proptest::collection::vec((0..12_u8, 0..3_u64, "a{0,12}[a-d]{1,4}"), 1..50),
+    ) {
+        let mut case = Case::new("", by_key);
+        case.set(|changes| changes.max_deliveries = Some(1_000));
+        (0..3).for_each(|token| case.join(token, 1 + 2 * token));
+        let (mut keys, mut open) = (" ".to_owned(), BTreeMap::new());
+        let rest = (0..3).cycle().take(3_000).map(|token| (0, token, String::new()));
+        for (step, token, letters) in steps.into_iter().chain(rest) {
+            match (step, case.held(token).pop()) {
+                (0..4, Some((offset, _))) => {
+                    case.answer(offset, Verdict::Ack);
+                    prop_assert!(open.remove(&offset).is_some(), "{offset} is done twice");
+                }
+                (4, Some((offset, _))) => case.answer(offset, NACK),
+                (5, _) => case.wait(TIMEOUT_MS * token / 2),
+                (6, _) => {
+                    case.crash(token);
+                    case.join(token, 2);
+                }
+                (7, _) if changes_order => _ = case.set(|changes| changes.order = Some(if token == 0 { Order::Key } else { Order::None })),
+                (8.., _) => {
+                    open.extend((keys.len() as u64..).zip(letters.chars()));
+                    keys += &letters;
+                    case.fill(&letters);
+                }
+                _ => continue,
+            }
+            for (offset, _) in (0..3).flat_map(|token| case.held(token)).filter(|_| !changes_order) {
+                prop_assert!(open.range(..offset).all(|(_, key)| *key != open[&offset]), "{offset} overtakes");
+            }
+            prop_assert_eq!(case.state.consumer_line(&Key::group("t", "g"), case.group()).lag, open.len() as u64);
+        }
+        prop_assert!(open.is_empty() && case.group().locks.is_empty(), "{open:?}");
+    }
+}

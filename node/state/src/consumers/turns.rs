@@ -1,0 +1,46 @@
+//! The order in which nodes should get a consumer's next messages.
+//!
+//! The leader learns of a new message first, so its clients would get all messages of a quiet stream. To prevent this,
+//! a node waits a moment for each node that is ahead of it. The order decides only these waits.
+
+use std::sync::Arc;
+
+/// Maximum number of nodes in the order. Beyond it, the first one is forgotten.
+const MAX_NODES: usize = 16;
+/// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
+const MAX_MISSED: u64 = 2;
+
+/// The nodes that have asked for messages, each with the turns that it has missed since. The next one is first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Turns(pub(crate) Vec<(Arc<str>, u64)>);
+
+impl Turns {
+    /// Returns the number of nodes that are ahead of `node`.
+    pub fn ahead_of(&self, node: &str) -> usize {
+        self.position(node).unwrap_or(0)
+    }
+
+    /// Returns the number of nodes that want messages, including `node`.
+    pub fn count_with(&self, node: &str) -> usize {
+        self.0.len() + usize::from(self.position(node).is_none())
+    }
+
+    /// Notes that `node` has asked for messages.
+    pub(crate) fn note(&mut self, node: &Arc<str>, is_served: bool) {
+        let at = self.position(node).unwrap_or_else(|| {
+            self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_NODES));
+            self.0.insert(0, (node.clone(), 0));
+            0
+        });
+        self.0[at].1 = 0;
+        if is_served {
+            self.0[..at].iter_mut().for_each(|(_, missed)| *missed += 1);
+            self.0[at..].rotate_left(1);
+            self.0.retain(|(_, missed)| *missed < MAX_MISSED);
+        }
+    }
+
+    fn position(&self, node: &str) -> Option<usize> {
+        self.0.iter().position(|(name, _)| **name == *node)
+    }
+}

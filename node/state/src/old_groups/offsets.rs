@@ -1,0 +1,84 @@
+//! The offsets of a topic, as its consumer groups see them.
+//!
+//! A group passes gaps silently, and they take no place in its window. Offsets below the topic's start count like stored
+//! records until the leader skips them, because the members must be told. So no decision about a topic without gaps
+//! depends on its start, which can differ between nodes in log format 1.
+
+use super::GROUP_WINDOW;
+use crate::{State, Topic};
+
+/// Which offsets of a topic have records.
+#[derive(Clone, Copy, Debug)]
+pub struct Offsets<'a> {
+    pub log_start_offset: u64,
+    pub high_watermark: u64,
+    /// The topic, if it has gaps.
+    with_gaps: Option<&'a Topic>,
+}
+
+impl<'a> Offsets<'a> {
+    pub(crate) fn of(topic: Option<&'a Topic>) -> Self {
+        Self {
+            log_start_offset: topic.map_or(1, |topic| topic.log_start_offset),
+            high_watermark: topic.map_or(0, |topic| topic.high_watermark),
+            with_gaps: topic.filter(|topic| topic.has_gaps()),
+        }
+    }
+
+    pub fn is_gap(self, offset: u64) -> bool {
+        self.skip_gap(offset) != offset
+    }
+
+    /// Returns the first offset from `offset` on that is not in a gap.
+    pub(crate) fn skip_gap(self, offset: u64) -> u64 {
+        match self.with_gaps {
+            Some(topic) if (self.log_start_offset..=self.high_watermark).contains(&offset) => {
+                topic.next_stored(offset).unwrap_or(self.high_watermark + 1)
+            }
+            _ => offset,
+        }
+    }
+
+    /// Returns the offsets of the stored records from `first` on.
+    pub fn stored_from(self, first: u64) -> impl Iterator<Item = u64> {
+        let whole = self
+            .with_gaps
+            .is_none()
+            .then(|| first.max(self.log_start_offset)..self.high_watermark + 1);
+        let parts = self
+            .with_gaps
+            .into_iter()
+            .flat_map(move |topic| topic.stored_from(first));
+        whole
+            .into_iter()
+            .chain(parts.map(|stored| stored.offsets))
+            .flatten()
+    }
+
+    pub(crate) fn count_from(self, first: u64) -> u64 {
+        match self.with_gaps {
+            Some(topic) => topic.count(first..u64::MAX),
+            None => (self.high_watermark + 1).saturating_sub(first.max(self.log_start_offset)),
+        }
+    }
+
+    /// Returns the last offset of the window that begins at `first`.
+    pub fn window_end(self, first: u64) -> u64 {
+        let without_gaps = first + (GROUP_WINDOW - 1);
+        if self.with_gaps.is_none() || without_gaps >= self.high_watermark {
+            return without_gaps.min(self.high_watermark);
+        }
+        let mut counted = (first..self.log_start_offset)
+            .chain(self.stored_from(first))
+            .zip(1..);
+        counted
+            .find(|(_, count)| *count == GROUP_WINDOW)
+            .map_or(self.high_watermark, |(offset, _)| offset)
+    }
+}
+
+impl State {
+    pub fn offsets(&self, topic: &str) -> Offsets<'_> {
+        Offsets::of(self.topics.get(topic))
+    }
+}

@@ -1,0 +1,319 @@
+//! The routes that create, change, move and delete a group, and redrive or drop its dead letters.
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_client::{GroupChanges, GroupConfig, GroupSetup, Letters, OnExhausted, Order, SubscribeStart};
+use wiber_protocol::{
+    group_op::GroupSettings,
+    work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
+};
+
+use super::body::JsonBody;
+use crate::{
+    messages::CHANGE_TIMEOUT,
+    openapi::{Route, Routes, Section},
+    request::{
+        ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, StoredResult, from_params,
+    },
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    const GROUP: &str = "/api/groups/{topic}/{group}";
+    let setting = |route: Route| {
+        route
+            .summary(Section::Groups, "Create or change a group")
+            .details("Changes only the named settings. `null` restores the default. An existing group ignores the start.")
+            .errors(&[504, 507])
+    };
+    let post = |verb: &str, id, summary| {
+        Route::post(&format!("{GROUP}/{verb}"), id).summary(Section::Groups, summary)
+    };
+    Routes::new()
+        .add(set, setting(Route::put(GROUP, "put_group")))
+        .add(set, setting(Route::patch(GROUP, "set_group")))
+        .add(
+            delete,
+            Route::delete(GROUP, "delete_group")
+                .summary(Section::Groups, "Delete a group")
+                .errors(&[504]),
+        )
+        .add(seek, post("seek", "seek_group", "Move a group").errors(&[504]))
+        .add(
+            redrive,
+            post("redrive", "redrive", "Deliver dead letters again")
+                .details("Only this group gets them, from attempt 1. Repeating the request is harmless.")
+                .errors(&[409, 504]),
+        )
+        .add(
+            drop_letters,
+            post("drop", "drop_dead_letters", "Drop dead letters")
+                .details("Marks them as handled and frees their parked keys. They stay in their topic.")
+                .errors(&[409, 504]),
+        )
+}
+
+pub(super) type GroupPath = PathOf<(String, String)>;
+
+/// The answer to a successful change of a group.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Changed {
+    topic: String,
+    group: String,
+    /// `acked`, `nacked`, `extended`, `rejected`, `moved` or `deleted`.
+    action: &'static str,
+    /// After a seek, the next offset that the group delivers. After an answer, the offset of its last record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
+    /// After an extension, the time until the new deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ack_timeout_ms: Option<u64>,
+    /// After a finish, the stored results in the order of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) messages: Option<Vec<StoredResult>>,
+}
+
+impl Changed {
+    pub(super) fn new(
+        (topic, group): (String, String),
+        action: &'static str,
+        offset: Option<u64>,
+    ) -> Json<Self> {
+        Json(Self {
+            topic,
+            group,
+            action,
+            offset,
+            ack_timeout_ms: None,
+            messages: None,
+        })
+    }
+}
+
+#[derive(JsonSchema)]
+struct Settings {
+    /// Whether a new group starts with the oldest record. Only one of `start`, `from` and `since` is allowed. If all are
+    /// missing, it starts with the next record that is published.
+    #[schemars(with = "Option<bool>")]
+    start: bool,
+    /// The first offset of a new group.
+    from: Option<u64>,
+    /// The time of the first record of a new group, in Unix seconds.
+    #[schemars(with = "Option<f64>")]
+    since: Option<i64>,
+    /// A record without an answer is delivered again after this time. The default is 30,000.
+    #[schemars(range(min = 100, max = 86_400_000))]
+    ack_timeout_ms: Option<u64>,
+    /// After this many attempts, a record becomes a dead letter. The default is 5.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    max_deliveries: Option<u64>,
+    /// Up to 32 delays after the first and further nacks. The last one repeats.
+    backoff_ms: Option<Vec<u64>>,
+    order: Option<Order>,
+    on_exhausted: Option<OnExhausted>,
+    /// Only the records whose keys match this pattern are delivered.
+    keys: Option<String>,
+}
+
+impl FromParams for Settings {
+    const NAMES: &'static [&'static str] = &[
+        "start",
+        "from",
+        "since",
+        "ack_timeout_ms",
+        "max_deliveries",
+        "backoff_ms",
+        "order",
+        "on_exhausted",
+        "keys",
+    ];
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        /// Reads a setting. `null` stands for its default.
+        macro_rules! setting {
+            ($name:literal, $read:ident($($how:expr),*), $default:expr) => {
+                params.$read($name, $($how),*)?.or_else(|| params.has($name).then(|| $default))
+            };
+        }
+        let defaults = GroupSettings::default();
+        let thens = [
+            ("dead_letter", OnExhausted::DeadLetter),
+            ("hold", OnExhausted::Hold),
+        ];
+        Ok(Self {
+            start: params.flag("start")?,
+            from: params.number("from")?,
+            since: params.seconds("since")?,
+            ack_timeout_ms: setting!(
+                "ack_timeout_ms",
+                number_in(ACK_TIMEOUT_MS),
+                defaults.ack_timeout_ms
+            ),
+            max_deliveries: setting!(
+                "max_deliveries",
+                number_in(MAX_DELIVERIES),
+                defaults.max_deliveries.into()
+            ),
+            backoff_ms: setting!("backoff_ms", numbers(), Vec::new()),
+            order: setting!(
+                "order",
+                one_of(&[("key", Order::Key), ("none", Order::None)]),
+                Order::None
+            ),
+            on_exhausted: setting!("on_exhausted", one_of(&thens), OnExhausted::DeadLetter),
+            keys: setting!("keys", text(), ">".to_owned()),
+        })
+    }
+}
+
+async fn set(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(settings): JsonBody<Settings>,
+) -> Result<Json<GroupConfig>, ApiError> {
+    let start = match (settings.start, settings.from, settings.since) {
+        (false, None, None) => SubscribeStart::New,
+        (true, None, None) => SubscribeStart::Beginning,
+        (false, Some(offset), None) => SubscribeStart::From(offset),
+        (false, None, Some(us)) => SubscribeStart::Since(us),
+        _ => {
+            return Err(ApiError::invalid(
+                "`start`, `from` and `since` exclude each other.",
+            ));
+        }
+    };
+    let mut changes = GroupChanges::default();
+    (changes.ack_timeout_ms, changes.max_deliveries) = (settings.ack_timeout_ms, settings.max_deliveries);
+    (changes.backoff_ms, changes.keys) = (settings.backoff_ms, settings.keys);
+    (changes.order, changes.on_exhausted) = (settings.order, settings.on_exhausted);
+    let setup = GroupSetup::from(changes).start(start);
+    Ok(Json(gateway.messages.group(&topic, &group)?.set(&setup).await?))
+}
+
+async fn delete(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+) -> Result<Json<Changed>, ApiError> {
+    let client = gateway.messages.running_client()?;
+    client.delete_group(&names.0, &names.1, CHANGE_TIMEOUT).await?;
+    Ok(Changed::new(names, "deleted", None))
+}
+
+#[derive(JsonSchema)]
+struct Seek {
+    /// The offset at which the group continues.
+    next_offset: Option<u64>,
+    /// Instead of `next_offset`, the time of the record at which it continues, in Unix seconds.
+    #[schemars(with = "Option<f64>")]
+    since: Option<i64>,
+}
+
+from_params!(Seek {
+    next_offset: number(),
+    since: seconds(),
+});
+
+async fn seek(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(seek): JsonBody<Seek>,
+) -> Result<Json<Changed>, ApiError> {
+    let (messages, (topic, group)) = (&gateway.messages, &names);
+    let next_offset = match (seek.next_offset, seek.since) {
+        (Some(offset), None) => {
+            messages
+                .running_client()?
+                .seek_group(topic, group, offset, CHANGE_TIMEOUT)
+                .await?;
+            offset
+        }
+        (None, Some(us)) => messages.group(topic, group)?.seek_since(us).await?,
+        (None, None) => {
+            return Err(ApiError::invalid(
+                "`next_offset` is missing: it must be a whole number of at least 0. Or give `since`.",
+            ));
+        }
+        _ => return Err(ApiError::invalid("`next_offset` and `since` exclude each other.")),
+    };
+    Ok(Changed::new(names, "moved", Some(next_offset)))
+}
+
+#[derive(JsonSchema)]
+struct DeadLetters {
+    /// 1 to 10,000 offsets of the dead-letter topic.
+    offsets: Option<Vec<u64>>,
+    /// Instead of `offsets`, all dead letters of the group that are neither redriven nor dropped.
+    #[schemars(with = "Option<bool>")]
+    all: bool,
+}
+
+from_params!(DeadLetters {
+    offsets: numbers(),
+    all: flag(),
+});
+
+impl DeadLetters {
+    fn chosen(self) -> Result<Letters, ApiError> {
+        match (self.offsets, self.all) {
+            (Some(offsets), false) => Ok(Letters::Offsets(offsets)),
+            (None, true) => Ok(Letters::All),
+            _ => Err(ApiError::invalid(
+                r#"Expected either `offsets`, such as {"offsets":[1,2]}, or {"all":true}."#,
+            )),
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RedriveResult {
+    /// The number of dead letters that this request has redriven.
+    redriven: u64,
+    /// The number of dead letters that were left out, because they come from a deleted topic of the same name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outdated: Option<u64>,
+    /// True if the group has no room for further pending records. Repeat the request later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more: Option<bool>,
+}
+
+async fn redrive(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(letters): JsonBody<DeadLetters>,
+) -> Result<Json<RedriveResult>, ApiError> {
+    let letters = letters.chosen()?;
+    let settled = gateway.messages.group(&topic, &group)?.redrive(letters).await?;
+    Ok(Json(RedriveResult {
+        redriven: settled.count,
+        outdated: Some(settled.outdated).filter(|count| *count > 0),
+        more: settled.is_full.then_some(true),
+    }))
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Dropped {
+    /// The number of dead letters that this request has dropped.
+    dropped: u64,
+}
+
+async fn drop_letters(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(letters): JsonBody<DeadLetters>,
+) -> Result<Json<Dropped>, ApiError> {
+    let letters = letters.chosen()?;
+    let settled = gateway
+        .messages
+        .group(&topic, &group)?
+        .drop_dead_letters(letters)
+        .await?;
+    Ok(Json(Dropped {
+        dropped: settled.count,
+    }))
+}

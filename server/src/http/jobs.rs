@@ -1,0 +1,276 @@
+//! The routes of a worker: it pulls the records of a group, and answers each by its receipt.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_client::{RecordDetails, WorkError};
+use wiber_protocol::work::{MAX_DELAY_MS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS, receipt_offset};
+
+use super::{
+    body::JsonBody,
+    groups::{Changed, GroupPath},
+};
+use crate::{
+    messages::CHANGE_TIMEOUT,
+    openapi::{Route, Routes, Section},
+    request::{
+        ApiError, BatchMessage, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params,
+    },
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    let post = |verb: &str, summary, details| {
+        Route::post(&format!("/api/groups/{{topic}}/{{group}}/{verb}"), verb)
+            .summary(Section::Groups, summary)
+            .details(details)
+            .errors(&[409, 504])
+    };
+    let finishes = "With `messages`, the acknowledgement and the messages are one commit, and a repeat gets the first answer. \
+                    Repeating an acknowledgement by offset is harmless.";
+    Routes::new()
+        .add(
+            pull,
+            post(
+                "pull",
+                "Take records",
+                "A long poll: the list is empty when the time is over.",
+            )
+            .errors(&[]),
+        )
+        .add(
+            ack,
+            post("ack", "Acknowledge records", finishes).errors(&[409, 504, 507]),
+        )
+        .add(
+            nack,
+            post(
+                "nack",
+                "Ask for another attempt",
+                "After the last attempt, the record becomes a dead letter.",
+            ),
+        )
+        .add(
+            extend,
+            post(
+                "extend",
+                "Extend a deadline",
+                "The acknowledgement timeout starts again.",
+            ),
+        )
+        .add(
+            reject,
+            post(
+                "reject",
+                "Reject a record",
+                "The record becomes a dead letter now.",
+            ),
+        )
+}
+
+#[derive(JsonSchema)]
+struct Pull {
+    /// Maximum number of records. The default is 1.
+    #[schemars(with = "Option<u64>", range(min = 1, max = "MAX_PULL_RECORDS"))]
+    max: u64,
+    /// How long to wait for the first record. The default is 0.
+    #[schemars(with = "Option<u64>", range(max = "MAX_PULL_WAIT_MS"))]
+    wait_ms: u64,
+}
+
+impl FromParams for Pull {
+    const NAMES: &'static [&'static str] = &["max", "wait_ms"];
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            max: params.number_in("max", 1..=MAX_PULL_RECORDS)?.unwrap_or(1),
+            wait_ms: params.number_in("wait_ms", 0..=MAX_PULL_WAIT_MS)?.unwrap_or(0),
+        })
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Pulled {
+    /// Each has `delivery` and `receipt`.
+    records: Vec<RecordDetails>,
+}
+
+async fn pull(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Pull { max, wait_ms }): JsonBody<Pull>,
+) -> Result<Json<Pulled>, ApiError> {
+    let pulled = gateway
+        .messages
+        .group(&topic, &group)?
+        .pull(max, Duration::from_millis(wait_ms))
+        .await;
+    // The worker has no records, so it does not matter whether a node has tried to deliver some.
+    let records = pulled.map_err(|error| match error {
+        WorkError::Unknown(reason) => WorkError::Unavailable(reason),
+        other => other,
+    })?;
+    Ok(Json(Pulled { records }))
+}
+
+#[derive(JsonSchema)]
+struct Ack {
+    /// The receipt that came with the record.
+    receipt: Option<String>,
+    /// With `receipt`, up to 1,000 results of the job, as in `/api/batch`.
+    messages: Option<Vec<BatchMessage>>,
+    /// Instead of `receipt`, the offset to acknowledge. This also counts after the record was delivered again.
+    offset: Option<u64>,
+    /// With `offset`, every offset from there to this one is acknowledged, both included.
+    through: Option<u64>,
+}
+
+from_params!(Ack {
+    receipt: text(),
+    messages: optional_objects(),
+    offset: number(),
+    through: number(),
+});
+
+async fn ack(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(ack): JsonBody<Ack>,
+) -> Result<Json<Changed>, ApiError> {
+    let (topic, group) = &names;
+    match ack {
+        Ack {
+            receipt: Some(receipt),
+            messages,
+            offset: None,
+            through: None,
+        } => {
+            let is_finish = messages.is_some();
+            let results: Vec<_> = messages
+                .into_iter()
+                .flatten()
+                .map(BatchMessage::into_publish)
+                .collect();
+            let stored = gateway
+                .messages
+                .group(topic, group)?
+                .finish(&receipt, &results)
+                .await?;
+            let mut answer = Changed::new(names, "acked", receipt_offset(&receipt));
+            answer.messages = is_finish.then(|| stored.into_iter().map(Into::into).collect());
+            Ok(answer)
+        }
+        Ack {
+            receipt: None,
+            messages: None,
+            offset: Some(first),
+            through,
+        } => {
+            let last = through.unwrap_or(first);
+            gateway
+                .messages
+                .running_client()?
+                .ack(topic, group, first..=last, CHANGE_TIMEOUT)
+                .await?;
+            Ok(Changed::new(names, "acked", Some(last)))
+        }
+        Ack {
+            receipt: None,
+            messages: None,
+            ..
+        } => Err(ApiError::invalid(
+            "`offset` is missing: it must be a whole number of at least 0. Or give `receipt`.",
+        )),
+        _ => Err(ApiError::invalid(
+            "Expected either `receipt`, perhaps with `messages`, or `offset`, perhaps with `through`.",
+        )),
+    }
+}
+
+#[derive(JsonSchema)]
+struct Nack {
+    receipt: String,
+    /// The time until the next attempt. Without it, the group's `backoff_ms` applies.
+    #[schemars(range(max = "MAX_DELAY_MS"))]
+    delay_ms: Option<u64>,
+    /// What went wrong, for the dead letter. The first 1,024 bytes are kept.
+    error: Option<String>,
+}
+
+from_params!(Nack {
+    receipt: required_text(),
+    delay_ms: number_in(0..=MAX_DELAY_MS),
+    error: text(),
+});
+
+async fn nack(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Nack {
+        receipt,
+        delay_ms,
+        error,
+    }): JsonBody<Nack>,
+) -> Result<Json<Changed>, ApiError> {
+    let group = gateway.messages.group(&names.0, &names.1)?;
+    group
+        .nack(&receipt, delay_ms.map(Duration::from_millis), error.as_deref())
+        .await?;
+    Ok(Changed::new(names, "nacked", receipt_offset(&receipt)))
+}
+
+#[derive(JsonSchema)]
+struct Extend {
+    receipt: String,
+}
+
+from_params!(Extend {
+    receipt: required_text()
+});
+
+async fn extend(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Extend { receipt }): JsonBody<Extend>,
+) -> Result<Json<Changed>, ApiError> {
+    let timeout = gateway
+        .messages
+        .group(&names.0, &names.1)?
+        .extend(&receipt)
+        .await?;
+    let mut answer = Changed::new(names, "extended", receipt_offset(&receipt));
+    answer.ack_timeout_ms = timeout.as_millis().try_into().ok();
+    Ok(answer)
+}
+
+#[derive(JsonSchema)]
+struct Reject {
+    receipt: String,
+    /// What went wrong, for the dead letter. The first 1,024 bytes are kept.
+    error: Option<String>,
+}
+
+from_params!(Reject {
+    receipt: required_text(),
+    error: text(),
+});
+
+async fn reject(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Reject { receipt, error }): JsonBody<Reject>,
+) -> Result<Json<Changed>, ApiError> {
+    gateway
+        .messages
+        .group(&names.0, &names.1)?
+        .reject(&receipt, error.as_deref())
+        .await?;
+    Ok(Changed::new(names, "rejected", receipt_offset(&receipt)))
+}

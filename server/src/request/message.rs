@@ -1,0 +1,104 @@
+//! A message in a batch or in a finish.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use schemars::JsonSchema;
+use serde::{Deserialize as _, Serialize};
+use wiber_client::{Publish, PublishOptions};
+use wiber_protocol::line::{check_id, check_key};
+
+use super::{ApiError, from_params};
+use crate::openapi::schemas::{MessageId, TopicName};
+
+/// One message of a batch.
+#[derive(Debug, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub(crate) struct BatchMessage {
+    #[schemars(with = "TopicName")]
+    topic: String,
+    /// The message. Without `text` and `data`, it is empty.
+    text: Option<String>,
+    /// The message in base64, instead of `text`.
+    #[schemars(with = "Option<String>")]
+    data: Option<Vec<u8>>,
+    headers: Option<BTreeMap<String, String>>,
+    /// A message is stored once per id within ten minutes. Without an id, the gateway makes one.
+    #[schemars(with = "Option<MessageId>")]
+    pub(crate) id: Option<String>,
+    /// The offset that the topic's newest record must have.
+    expect: Option<u64>,
+    /// The key of the record: any text of 1 to 256 bytes.
+    key: Option<String>,
+    /// Makes the record a tombstone: its key has no value afterwards.
+    #[schemars(with = "Option<bool>")]
+    end_key: bool,
+    /// The offset that the key's value must have. 0 stands for no value.
+    expect_key: Option<u64>,
+    /// The record is deleted after this many milliseconds.
+    #[schemars(range(min = 1))]
+    ttl_ms: Option<u64>,
+}
+
+from_params!(BatchMessage {
+    topic: required_text(),
+    text: text(),
+    data: parsed("base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok()),
+    headers: parsed("an object of strings", |all| BTreeMap::deserialize(all).ok()),
+    id: checked(check_id),
+    expect: number(),
+    key: checked(check_key),
+    end_key: flag(),
+    expect_key: number(),
+    ttl_ms: number_in(1..=u64::MAX),
+} then has_one_body);
+
+fn has_one_body(message: &BatchMessage) -> Result<(), ApiError> {
+    if message.text.is_some() && message.data.is_some() {
+        return Err(ApiError::invalid("`text` and `data` exclude each other."));
+    }
+    Ok(())
+}
+
+impl BatchMessage {
+    pub(crate) fn into_publish(self) -> Publish {
+        let body = self
+            .text
+            .map(String::into_bytes)
+            .or(self.data)
+            .unwrap_or_default();
+        let mut publish = Publish::new(self.topic, body).options(PublishOptions {
+            key: self.key,
+            ends_key: self.end_key,
+            expect_key: self.expect_key,
+            ttl_ms: self.ttl_ms,
+            delay: None,
+        });
+        for (key, value) in self.headers.into_iter().flatten() {
+            publish = publish.header(key, value);
+        }
+        if let Some(id) = self.id {
+            publish = publish.id(id);
+        }
+        if let Some(end) = self.expect {
+            publish = publish.expect(end);
+        }
+        publish
+    }
+}
+
+/// A stored result of a job. A repeated finish gets the same values.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct StoredResult {
+    id: String,
+    offset: Option<u64>,
+}
+
+impl From<wiber_client::Published> for StoredResult {
+    fn from(published: wiber_client::Published) -> Self {
+        Self {
+            id: published.id,
+            offset: published.offset,
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Parses what a member sends over its WebSocket.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use wiber_client::Publish;
+use wiber_protocol::work::MAX_DELAY_MS;
+
+use crate::request::{ApiError, BatchMessage, Params, from_params};
+
+/// How a command names its record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    /// The newest delivery of this offset on the socket.
+    Offset(u64),
+    Receipt(String),
+}
+
+/// What a member says about a delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// An acknowledgement, perhaps with the job's results.
+    Finish(Option<Vec<Publish>>),
+    Nack(Option<Duration>, Option<String>),
+    Extend,
+    Reject(Option<String>),
+}
+
+/// A valid command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum MemberCommand {
+    /// The first two need no receipt, so they work in every log format.
+    Ack {
+        first: u64,
+        last: u64,
+    },
+    Nack {
+        offset: u64,
+    },
+    Answer(Target, Answer),
+}
+
+/// The keys of a JSON message.
+#[derive(Debug)]
+struct MemberMessage {
+    ack: Option<Target>,
+    /// If set, every offset from `ack` to this one is acknowledged, both included.
+    through: Option<u64>,
+    nack: Option<Target>,
+    extend: Option<Target>,
+    reject: Option<Target>,
+    messages: Option<Vec<BatchMessage>>,
+    delay_ms: Option<u64>,
+    error: Option<String>,
+}
+
+const TARGET: &str = "an offset or a receipt";
+
+fn target(value: &Value) -> Option<Target> {
+    match value {
+        // This is an offset in quotes, and no receipt.
+        Value::String(text) if text.parse::<u64>().is_ok() => None,
+        Value::String(receipt) => Some(Target::Receipt(receipt.clone())),
+        other => other.as_u64().map(Target::Offset),
+    }
+}
+
+from_params!(MemberMessage {
+    ack: parsed(TARGET, target),
+    through: number(),
+    nack: parsed(TARGET, target),
+    extend: parsed(TARGET, target),
+    reject: parsed(TARGET, target),
+    messages: optional_objects(),
+    delay_ms: number_in(0..=MAX_DELAY_MS),
+    error: text(),
+});
+
+impl MemberCommand {
+    pub(super) fn parse(text: &str) -> Result<Self, ApiError> {
+        let MemberMessage {
+            ack,
+            through,
+            nack,
+            extend,
+            reject,
+            messages,
+            delay_ms,
+            error,
+        } = Params::read_json(text.as_bytes())?;
+        let results = messages.map(|all| all.into_iter().map(BatchMessage::into_publish).collect());
+        Ok(
+            match ([ack, nack, extend, reject], through, results, delay_ms, error) {
+                ([Some(Target::Offset(first)), None, None, None], through, None, None, None) => Self::Ack {
+                    first,
+                    last: through.unwrap_or(first),
+                },
+                ([None, Some(Target::Offset(offset)), None, None], None, None, None, None) => {
+                    Self::Nack { offset }
+                }
+                ([Some(target), None, None, None], None, results, None, None) => {
+                    Self::Answer(target, Answer::Finish(results))
+                }
+                ([None, Some(target), None, None], None, None, delay_ms, error) => {
+                    Self::Answer(target, Answer::Nack(delay_ms.map(Duration::from_millis), error))
+                }
+                ([None, None, Some(target), None], None, None, None, None) => {
+                    Self::Answer(target, Answer::Extend)
+                }
+                ([None, None, None, Some(target)], None, None, None, error) => {
+                    Self::Answer(target, Answer::Reject(error))
+                }
+                _ => {
+                    return Err(ApiError::invalid(
+                        "Expected one of `ack` (with `through` or `messages`), `nack` (with `delay_ms` and `error`), `extend` \
+                     and `reject` (with `error`).",
+                    ));
+                }
+            },
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_one_answer_and_nothing_else() {
+        let parse = |text| MemberCommand::parse(text).ok();
+        assert_eq!(
+            parse(r#"{"ack":3}"#),
+            Some(MemberCommand::Ack { first: 3, last: 3 })
+        );
+        assert_eq!(
+            parse(r#"{"ack":3,"through":5}"#),
+            Some(MemberCommand::Ack { first: 3, last: 5 })
+        );
+        assert_eq!(parse(r#"{"nack":3}"#), Some(MemberCommand::Nack { offset: 3 }));
+        assert_eq!(
+            parse(r#"{"extend":"r"}"#),
+            Some(MemberCommand::Answer(
+                Target::Receipt("r".to_owned()),
+                Answer::Extend
+            ))
+        );
+        for text in [
+            "",
+            "hello",
+            "{}",
+            r#"{"ack":3,"nack":3}"#,
+            r#"{"nack":3,"through":4}"#,
+            r#"{"through":4}"#,
+            r#"{"ack":-1}"#,
+            r#"{"ack":"3"}"#,
+            r#"{"ack":3,"why":1}"#,
+            r#"{"ack":"r","through":4}"#,
+            r#"{"reject":3,"delay_ms":1}"#,
+        ] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+}
