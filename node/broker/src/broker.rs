@@ -3,6 +3,7 @@
 #[cfg(feature = "lab")]
 mod blank;
 mod flushes;
+mod grants;
 mod groups;
 mod life;
 mod listings;
@@ -37,6 +38,7 @@ use crate::{
 };
 
 pub use self::{
+    grants::{GrantError, Granted, Grants},
     groups::{GroupRefusal, Groups, Joined, Joining},
     peers::Peer,
     start::Start,

@@ -27,10 +27,10 @@ mod upkeep;
 pub mod write;
 
 pub use self::{
-    applied::deliveries::{Deliveries, Mailbox},
+    applied::deliveries::Deliveries,
     broker::{
-        Broker, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED, Peer, Pending, Route, Start,
-        Write,
+        Broker, GrantError, Granted, Grants, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED,
+        Peer, Pending, Route, Start, Write,
     },
     cluster::{
         membership::operator::{ChangeError, Operator},

@@ -72,16 +72,6 @@ impl JetStream {
 
     /// Commits a change, and returns the number of records that it deleted.
     async fn commit(&self, stream: &str, op: StreamOp) -> Result<u64, ApiError> {
-        self.commit_to(Route::Working, stream, op).await
-    }
-
-    /// Like [`Self::commit`], on another route.
-    async fn commit_to(
-        &self,
-        route: fn(Instant) -> Route,
-        stream: &str,
-        op: StreamOp,
-    ) -> Result<u64, ApiError> {
         let records = vec![self.broker.stamper().stream_op(stream, op)];
         let write = Write {
             records,
@@ -89,7 +79,7 @@ impl JetStream {
         };
         let pending = self
             .broker
-            .submit(write, route(Instant::now() + LEADER_TIMEOUT))
+            .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
             .await;
         let outcomes = ApiError::unless_committed(pending.result().await.0)?;
         match outcomes[..] {

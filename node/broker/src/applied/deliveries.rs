@@ -33,7 +33,7 @@ pub struct Deliveries {
 }
 
 /// Receives the results of one task's requests.
-pub struct Mailbox {
+pub(crate) struct Mailbox {
     id: u64,
     requests: u64,
     results: mpsc::Receiver<Delivery>,
@@ -42,16 +42,12 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Returns the receiver for a new request.
-    pub fn next_receiver(&mut self) -> u64 {
+    pub(crate) fn next_receiver(&mut self) -> u64 {
         self.requests += 1;
         self.id | (self.requests & SERIAL_MASK)
     }
 
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "the sender lives as long as the mailbox"
-    )]
-    pub async fn next(&mut self) -> Delivery {
+    pub(crate) async fn next(&mut self) -> Delivery {
         let result = self.results.recv().await;
         result.expect("the sender lives as long as the mailbox")
     }
@@ -64,7 +60,7 @@ impl Drop for Mailbox {
 }
 
 impl Deliveries {
-    pub fn mailbox(self: &Arc<Self>) -> Mailbox {
+    pub(crate) fn mailbox(self: &Arc<Self>) -> Mailbox {
         let (id, (sender, results)) = (
             mailbox_of(runtime::rng().random()),
             mpsc::channel(QUEUED_DELIVERIES),
@@ -80,7 +76,7 @@ impl Deliveries {
     }
 
     /// Passes on the results of a log entry. Those for other nodes have no mailbox here.
-    pub fn applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
+    pub(crate) fn applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
         let mut clock = self.clock.lock();
         if clock.is_none_or(|(known_ms, _)| known_ms < clock_ms) {
             *clock = Some((clock_ms, Instant::now()));
@@ -94,7 +90,7 @@ impl Deliveries {
     }
 
     /// Returns the offset and the attempt of each grant of another node's request, if this node knows them.
-    pub fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+    pub(crate) fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
         let recent = self.recent.lock();
         let grants = recent.grants(receiver)?.iter();
         Some(grants.map(|grant| (grant.offset, grant.attempt)).collect())

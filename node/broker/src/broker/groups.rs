@@ -182,7 +182,11 @@ impl Groups<'_> {
         effect(*outcomes.first().ok_or(GroupRefusal::Unknown)?)
     }
 
-    async fn commit(self, records: Vec<Record>, route: Route) -> Result<Vec<PublishOutcome>, GroupRefusal> {
+    pub(super) async fn commit(
+        self,
+        records: Vec<Record>,
+        route: Route,
+    ) -> Result<Vec<PublishOutcome>, GroupRefusal> {
         let pending = self
             .0
             .submit(

@@ -12,14 +12,13 @@ use tokio::{
 use wiber_protocol::{
     group_report::{GroupReport, NatsConsumer},
     line::GroupLine,
-    rpc::{GRANTS_FRAMES, Request, Response},
     stream_op::AckPolicy,
 };
 use wiber_state::{Consumer, Key, Kind, Selector, State};
 
 use crate::{
     applied::summary::{Backlog, Row, Summary},
-    replica::{Replica, leader::Leader},
+    replica::Replica,
 };
 
 /// The shortest pause between two summaries.
@@ -136,27 +135,6 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
 type Step = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
-    /// Returns the offset and the attempt of each grant of a request, if the leader knows them.
-    pub async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
-        let Leader::Other { id, member, .. } = self.followed() else {
-            return None;
-        };
-        let link = self.links.get(&member)?;
-        if link.connected()?.frames() < GRANTS_FRAMES {
-            return None;
-        }
-        match link
-            .call(Request::Grants { receiver }, Some(id), self.timings.comparison)
-            .await
-        {
-            Ok(Response::Grants(grants)) => grants,
-            other => {
-                tracing::debug!(target: "nats", "the leader did not name the grants of a request: {other:?}");
-                None
-            }
-        }
-    }
-
     /// Visits one step of consumers, as long as their topics `continue`. Returns the wanted ones, and where to go on.
     fn some_consumers(
         &self,

@@ -6,7 +6,6 @@
 
 pub(super) mod acks;
 mod delivery;
-mod grants;
 mod outgoing;
 mod pulls;
 mod request;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use wiber_broker::{NO_LEADER, read::fetch::FetchError, write::PublishResult};
+use wiber_broker::{GrantError, NO_LEADER, read::fetch::FetchError, write::PublishResult};
 use wiber_protocol::{
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
@@ -83,11 +83,6 @@ impl ApiError {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
 
-    /// Returns whether a change with this error had no effect, and may succeed later.
-    pub(super) fn is_worth_repeating(&self) -> bool {
-        self.code == 503 && *self != Self::UNKNOWN_RESULT
-    }
-
     /// Returns the outcomes of a submission, or why it has none.
     pub(super) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
@@ -108,6 +103,12 @@ pub(super) fn require(
     text: &'static str,
 ) -> Result<(), ApiError> {
     condition.then_some(()).ok_or(fixed(code, err_code, text))
+}
+
+impl From<GrantError> for ApiError {
+    fn from(error: GrantError) -> Self {
+        Self::unavailable(&error.to_string())
+    }
 }
 
 impl From<FetchError> for ApiError {

@@ -3,15 +3,16 @@
 //! Each round plans the next messages from this node's state and reads them. A local consumer then counts and sends
 //! them. For a replicated consumer, the node commits a request for that many messages, and sends those that applying
 //! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
-//! it is sent, and no two nodes send the same attempt. `grants.rs` makes the requests.
+//! it is sent, and no two nodes send the same attempt. [`Grants`] makes the requests.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use serde_json::json;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout},
 };
-use wiber_broker::observe::counters::count;
+use wiber_broker::{Granted, Grants, observe::counters::count};
 use wiber_protocol::{
     record::Record,
     stream_op::{ConsumerDefinition, DeliveryRequest},
@@ -23,11 +24,10 @@ use wiber_state::{
 
 use super::{
     Served,
-    grants::{Granted, Grants},
     outgoing::Outgoing,
     pulls::{Demand, Pull},
 };
-use crate::nats::jetstream::error::ApiError;
+use crate::nats::jetstream::{error::ApiError, time_text};
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
@@ -68,9 +68,10 @@ struct Courier<'a> {
 impl Served {
     /// Runs until the consumer is deleted.
     pub(super) async fn deliver(&self) {
+        let advise = |offset, attempts| self.advise(offset, attempts);
         let mut courier = Courier {
             served: self,
-            grants: Grants::new(self),
+            grants: Grants::new(&self.jetstream.broker, &self.replica, &self.name, &advise),
             searched: (0, 0),
             counted: None,
             has_waited_turn: false,
@@ -92,6 +93,22 @@ impl Served {
                 }
             }
         }
+    }
+
+    /// Publishes the advisory for a message whose last attempt was not acknowledged.
+    fn advise(&self, offset: u64, attempts: u64) {
+        let (jetstream, (stream, name)) = (&self.jetstream, &self.key);
+        let advisory = json!({
+            "type": "io.nats.jetstream.advisory.v1.max_deliver",
+            "id": format!("{}-{offset}", self.id),
+            "timestamp": time_text(Some(jetstream.broker.stamper().moment().corrected_us)),
+            "stream": **stream,
+            "consumer": **name,
+            "stream_seq": offset,
+            "deliveries": attempts,
+        });
+        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
+        jetstream.answer(&subject, 0, advisory.to_string().as_bytes());
     }
 
     /// Reads messages. A redriven one may be left only as its dead letter.
@@ -213,7 +230,12 @@ impl Courier<'_> {
 
     async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
         let (served, (ahead, nodes)) = (self.served, round.turns);
-        if !served.is_local && self.grants.catch_up().await? {
+        if !served.is_local
+            && self
+                .grants
+                .catch_up(served.jetstream.standing.is_behind())
+                .await?
+        {
             return Ok(());
         }
         // With enough messages for everybody, no node needs to wait.

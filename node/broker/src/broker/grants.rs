@@ -1,0 +1,287 @@
+//! Requests the grants of a replicated NATS consumer, and returns those that this node does not send.
+//!
+//! A grant spends a delivery attempt as soon as it is committed, but this node learns of it only by applying the
+//! request. So a task has one open request at a time. If the result is overdue, the task asks the leader for the grants,
+//! returns them unsent, and requests no more until this node has caught up.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use wiber_protocol::{
+    rpc::{GRANTS_FRAMES, PublishOutcome, Request, Response},
+    stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
+};
+use wiber_state::{
+    Delivery, Grant, Key,
+    mutant::{self, Mutant},
+};
+
+use super::{Broker, GroupRefusal, NO_LEADER, Route};
+use crate::{
+    applied::deliveries::Mailbox,
+    read::ReadIndexError,
+    replica::{Replica, leader::Leader},
+};
+
+/// A request waits this long for a leader, which covers an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why this node cannot deliver now.
+#[derive(Debug, thiserror::Error)]
+pub enum GrantError {
+    #[error("this node does not keep up with the leader")]
+    Behind,
+    #[error(transparent)]
+    Unconfirmed(#[from] ReadIndexError),
+    #[error("{0}, so nothing was stored")]
+    NotStored(&'static str),
+    #[error("the request was not confirmed in time")]
+    Unknown,
+    #[error("the consumer was deleted")]
+    Deleted,
+}
+
+/// A request that is committed, or may be, and whose result this node does not have.
+#[derive(Clone, Copy)]
+struct Open {
+    receiver: u64,
+    added: u64,
+}
+
+/// The result of a request.
+pub struct Granted {
+    pub delivery: Delivery,
+    /// The number of pulls that were added before the request. Only these may get the messages: a later pull may have
+    /// begun after another client has acknowledged them.
+    pub added: u64,
+}
+
+/// The requests of one consumer's task.
+pub struct Grants<'a> {
+    broker: &'a Broker,
+    replica: &'a Replica,
+    key: &'a Key,
+    /// Takes the offset and the attempts of each message whose last attempt was not acknowledged.
+    on_exhausted: &'a (dyn Fn(u64, u64) + Sync),
+    mailbox: Mailbox,
+    open: Option<Open>,
+    /// The last request whose grants came from the leader. They must not be returned again when it is applied.
+    fetched: Option<u64>,
+    must_catch_up: bool,
+    /// The grants to return. No request is made while there are any, so they belong to a few requests at most.
+    unsent: Vec<(u64, Ack)>,
+}
+
+impl<'a> Grants<'a> {
+    pub fn new(
+        broker: &'a Broker,
+        replica: &'a Replica,
+        key: &'a Key,
+        on_exhausted: &'a (dyn Fn(u64, u64) + Sync),
+    ) -> Self {
+        Self {
+            broker,
+            replica,
+            key,
+            on_exhausted,
+            mailbox: replica.deliveries.mailbox(),
+            open: None,
+            fetched: None,
+            must_catch_up: false,
+            unsent: Vec::new(),
+        }
+    }
+
+    /// Returns whether [`Self::settle`] has work.
+    pub fn is_unsettled(&self) -> bool {
+        self.open.is_some() || !self.unsent.is_empty()
+    }
+
+    /// Returns the unsent grants to the consumer, or else waits for the result of the open request.
+    pub async fn settle(&mut self) -> Result<Option<Granted>, GrantError> {
+        if self.unsent.is_empty() {
+            return self.await_result().await;
+        }
+        let returned = commit(
+            self.broker,
+            Route::Reachable,
+            self.key,
+            ConsumerOp::Acknowledge(self.unsent.clone()),
+        )
+        .await;
+        // If the result is unknown, a repetition could return an attempt that another node has sent in the meantime.
+        if !matches!(returned, Err(GrantError::NotStored(_))) {
+            self.unsent.clear();
+        }
+        returned.map(|()| None)
+    }
+
+    /// Fails if this node is behind. Returns `true` if it has just caught up, so that an earlier plan is outdated.
+    pub async fn catch_up(&mut self, is_behind: bool) -> Result<bool, GrantError> {
+        if mutant::is_broken(Mutant::BehindNodePulls) {
+            return Ok(false);
+        }
+        if is_behind {
+            return Err(GrantError::Behind);
+        }
+        if self.must_catch_up {
+            self.replica.await_read_index().await?;
+        }
+        Ok(std::mem::take(&mut self.must_catch_up))
+    }
+
+    /// Commits `request` for the first `added` pulls, and waits for its result. Sets the request's receiver.
+    pub async fn request(
+        &mut self,
+        request: DeliveryRequest,
+        added: u64,
+    ) -> Result<Option<Granted>, GrantError> {
+        let (broker, key, receiver) = (self.broker, self.key, self.mailbox.next_receiver());
+        self.open = Some(Open { receiver, added });
+        let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
+        let committed = tokio::select! {
+            biased;
+            granted = self.receive() => return Ok(Some(granted)),
+            committed = commit(broker, Route::Working, key, op) => committed,
+        };
+        if let Err(error) = committed {
+            self.open = self.open.filter(|_| matches!(error, GrantError::Unknown));
+            return Err(error);
+        }
+        self.await_result().await
+    }
+
+    pub fn give_back(&mut self, grants: impl IntoIterator<Item = Grant>) {
+        let unsent = grants
+            .into_iter()
+            .map(|grant| (grant.offset, Ack::Unsent(grant.attempt)));
+        self.unsent.extend(unsent);
+    }
+
+    /// Waits for the next result that this node applies. Returns it if it belongs to the open request. The grants of an
+    /// earlier request are given back.
+    pub async fn receive_any(&mut self) -> Option<Granted> {
+        let delivery = self.mailbox.next().await;
+        for &(offset, attempts) in &delivery.exhausted {
+            (self.on_exhausted)(offset, attempts);
+        }
+        if let Some(Open { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
+            return Some(Granted { delivery, added });
+        }
+        if self
+            .fetched
+            .take_if(|fetched| *fetched == delivery.receiver)
+            .is_none()
+        {
+            self.give_back(delivery.grants);
+        }
+        None
+    }
+
+    /// Waits until this node applies the open request.
+    async fn receive(&mut self) -> Granted {
+        loop {
+            if let Some(granted) = self.receive_any().await {
+                return granted;
+            }
+        }
+    }
+
+    /// Waits for the result of the open request. Fails if the request is still open after a while.
+    async fn await_result(&mut self) -> Result<Option<Granted>, GrantError> {
+        let Some(Open { receiver, .. }) = self.open else {
+            return Ok(None);
+        };
+        let (replica, patience) = (self.replica, self.patience());
+        let overdue = async {
+            sleep(patience).await;
+            if mutant::is_broken(Mutant::BehindNodePulls) {
+                return Ok(None);
+            }
+            match replica.leaders_grants(receiver).await {
+                Some(grants) => Ok(Some(grants)),
+                // If this node catches up without the result, the request was lost, or a snapshot has replaced it.
+                None => replica.await_read_index().await.map(|()| None),
+            }
+        };
+        let fetched = tokio::select! {
+            biased;
+            granted = self.receive() => return Ok(Some(granted)),
+            fetched = overdue => fetched?,
+        };
+        self.open = None;
+        if let Some(grants) = fetched {
+            let unsent = grants
+                .into_iter()
+                .map(|(offset, attempt)| (offset, Ack::Unsent(attempt)));
+            self.unsent.extend(unsent);
+            (self.fetched, self.must_catch_up) = (Some(receiver), true);
+        }
+        Ok(None)
+    }
+
+    /// Returns how long this node may take to apply a committed request. A message's last attempt must be returned
+    /// before it times out.
+    fn patience(&self) -> Duration {
+        let timeout_ms = self
+            .replica
+            .state
+            .read()
+            .consumers
+            .get(self.key)
+            .and_then(|consumer| {
+                let definition = &consumer.definition;
+                definition
+                    .max_deliveries
+                    .and(definition.ack_timeouts_ms.iter().copied().min())
+            });
+        let timings = self.replica.timings();
+        let half = timeout_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms / 2));
+        half.clamp(timings.heartbeat, timings.read_index)
+    }
+}
+
+async fn commit(
+    broker: &Broker,
+    route: fn(Instant) -> Route,
+    key: &Key,
+    op: ConsumerOp,
+) -> Result<(), GrantError> {
+    let record = broker
+        .stamper
+        .stream_op(&key.topic, StreamOp::Consumer(key.name.to_string(), op));
+    let committed = broker
+        .groups()
+        .commit(vec![record], route(Instant::now() + LEADER_TIMEOUT))
+        .await;
+    match committed.as_deref() {
+        Ok([PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic]) => Err(GrantError::Deleted),
+        Ok([PublishOutcome::TopicChanged { .. }]) => Ok(()),
+        Ok(_) | Err(GroupRefusal::Unknown) => Err(GrantError::Unknown),
+        Err(GroupRefusal::NoRoom) => Err(GrantError::NotStored("a node's disk is full")),
+        Err(_) => Err(GrantError::NotStored(NO_LEADER)),
+    }
+}
+
+impl Replica {
+    /// Returns the offset and the attempt of each grant of a request, if the leader knows them.
+    async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let Leader::Other { id, member, .. } = self.followed() else {
+            return None;
+        };
+        let link = self.links.get(&member)?;
+        if link.connected()?.frames() < GRANTS_FRAMES {
+            return None;
+        }
+        match link
+            .call(Request::Grants { receiver }, Some(id), self.timings.comparison)
+            .await
+        {
+            Ok(Response::Grants(grants)) => grants,
+            other => {
+                tracing::debug!(target: "nats", "the leader did not name the grants of a request: {other:?}");
+                None
+            }
+        }
+    }
+}
