@@ -16,7 +16,7 @@ use wiber_protocol::{
 
 use super::{
     Age, Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RunRange, SegmentMeta, Snapshot, State, Topic,
-    delta::put_topic,
+    delta::{Sum, put_topic},
     extent::{SegmentTopic, TopicEnd},
     topic::Since,
     weight::weight,
@@ -104,6 +104,21 @@ impl State {
         self.is_format_2() && name.starts_with(CONVERSATION_PREFIX)
     }
 
+    /// Returns how much of an entry counts for the cluster's `retention`, if `of_topics` bytes of it belong to topics without
+    /// settings. In format 1, every entry counts whole.
+    pub(super) fn retained_bytes(&self, entry_bytes: u64, of_topics: u64) -> u64 {
+        if self.is_format_2() {
+            of_topics
+        } else {
+            entry_bytes
+        }
+    }
+
+    /// Returns the one time that format 1 gives all records of a sealed segment.
+    pub(super) fn segment_clock_ms(&self) -> Option<u64> {
+        (!self.is_format_2()).then_some(self.clock_ms)
+    }
+
     /// Fills in what the files of the first release lack. In format 1, the log is cleaned exactly as far as it is expired.
     pub(super) fn complete_restored(&mut self) {
         if !self.is_format_2() {
@@ -125,6 +140,21 @@ impl Snapshot {
             (false, true) => 2,
             (false, false) => 1,
         }
+    }
+}
+
+impl Sum {
+    /// Returns what a snapshot of format 1 has instead of a delta.
+    pub(super) fn into_topic_ends(mut self) -> Result<Vec<TopicEnd>, DecodeError> {
+        let mut ends = Vec::new();
+        while let Some((name, topic)) = self.next_topic()? {
+            ends.push(TopicEnd {
+                name,
+                high_watermark: topic.high_watermark,
+                last_log_index: topic.last_log_index,
+            });
+        }
+        Ok(ends)
     }
 }
 

@@ -270,8 +270,8 @@ impl State {
             self.growing.uncleaned = self.chunks.uncleaned;
         }
         self.growing.push(log_id.index, entry_bytes, self.lamport);
-        if !self.is_format_2() {
-            self.growing.retained_bytes += entry_bytes;
+        if !matches!(change, Change::Records(_)) {
+            self.growing.retained_bytes += self.retained_bytes(entry_bytes, 0);
         }
         let mut applied = Applied::default();
         match change {
@@ -322,9 +322,7 @@ impl State {
             segment: grown.first_index,
             uncleaned: grown.uncleaned,
         };
-        let (topics, runs) = self
-            .topics
-            .seal(since, (!self.is_format_2()).then_some(self.clock_ms));
+        let (topics, runs) = self.topics.seal(since, self.segment_clock_ms());
         let age = (grown.retained_bytes > 0).then_some(Age {
             last_index: last.index,
             bytes: grown.retained_bytes,

@@ -115,12 +115,12 @@ impl State {
                 run.iter().map(|record| record.stored_bytes() as u64).sum(),
             );
             all += of_run;
-            if self.is_format_2() && self.topics.get(&run[0].topic).and_then(Topic::settings).is_none() {
+            if self.topics.get(&run[0].topic).and_then(Topic::settings).is_none() {
                 retained += of_run;
             }
         }
         self.growing.weight += all;
-        self.growing.retained_bytes += share(entry_bytes, retained, all);
+        self.growing.retained_bytes += self.retained_bytes(entry_bytes, share(entry_bytes, retained, all));
     }
 
     fn apply_record(

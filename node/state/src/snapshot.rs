@@ -9,7 +9,6 @@ use std::ops::Bound;
 use super::{
     Checkpoint, Delta, Remembered, State,
     delta::{Sum, put_topic},
-    extent::TopicEnd,
     topic::Since,
 };
 use bytes::{BufMut, Bytes, BytesMut};
@@ -85,15 +84,7 @@ impl Snapshot {
                 _ => sum()?.into_delta()?.put(&mut out),
             }
         } else {
-            let (mut sum, mut ends) = (sum()?, Vec::new());
-            while let Some((name, topic)) = sum.next_topic()? {
-                ends.push(TopicEnd {
-                    name,
-                    high_watermark: topic.high_watermark,
-                    last_log_index: topic.last_log_index,
-                });
-            }
-            self.checkpoint.put(&mut out, Some(&ends));
+            self.checkpoint.put(&mut out, Some(&sum()?.into_topic_ends()?));
         }
         put_varint(&mut out, self.ids.len() as u64);
         for id in &self.ids {
