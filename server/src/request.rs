@@ -21,7 +21,7 @@ pub(crate) use self::{
     error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
     message::{BatchMessage, StoredResult},
-    params::{FromParams, NoParams, Params, from_params},
+    params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 
 /// The state that the handlers of all routes share.

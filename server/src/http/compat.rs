@@ -9,7 +9,7 @@ use wiber_api::service::{
 use super::{body::JsonBody, rest::act};
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf},
+    request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
 
 /// The response header that says whether a conversation's history comes from a `strong` or a `local` read.
@@ -64,19 +64,12 @@ async fn restart(
     act(gateway, PathOf((id, "restart".to_owned()))).await
 }
 
-impl FromParams for PublishRequest {
-    const NAMES: &'static [&'static str] = &["message", "sender", "message_id"];
-    const IGNORES_UNKNOWN: bool = true;
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            message: params.required_text("message")?,
-            sender: params.text("sender")?,
-            message_id: params.text("message_id")?,
-            exact: false,
-        })
-    }
-}
+from_params!(PublishRequest {
+    message: required_text(),
+    sender: text(),
+    message_id: text();
+    exact = false
+} with IGNORES_UNKNOWN);
 
 async fn publish(
     State(gateway): State<GatewayState>,

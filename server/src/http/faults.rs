@@ -10,7 +10,7 @@ use wiber_protocol::status::{Fault, FaultKind};
 use super::body::JsonBody;
 use crate::{
     openapi::{Route, Routes, Section},
-    request::{ApiError, FromParams, GatewayState, NoParams, Params, QueryOf},
+    request::{ApiError, GatewayState, NoParams, QueryOf, TextRule, from_params},
 };
 
 const KINDS: [(&str, FaultKind); 6] = [
@@ -86,56 +86,33 @@ async fn play(
     Ok(Json(gateway.player.play(scenario).await?))
 }
 
-fn missing(name: &str) -> ApiError {
-    ApiError::invalid(format!("`{name}` is missing."))
+from_params!(Fault {
+    kind: one_of(&KINDS) => given,
+    node: required_text(),
+    to: text(),
+    amount: parsed("a whole number of 32 bits", |value| value.as_i64()?.try_into().ok()) => given,
+} then check_fault);
+
+fn check_fault(fault: &Fault) -> Result<(), ApiError> {
+    fault.check().map_err(|why| ApiError::invalid(format!("{why}.")))
 }
 
-impl FromParams for Fault {
-    const NAMES: &'static [&'static str] = &["kind", "node", "to", "amount"];
+const SHORT: TextRule = ("a string of at most 1,000 characters", |text| {
+    text.chars().count() <= MAX_TEXT_CHARS
+});
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let amount = params.parsed("amount", "a whole number of 32 bits", |value| {
-            value.as_i64()?.try_into().ok()
-        })?;
-        let fault = Self {
-            kind: params.one_of("kind", &KINDS)?.ok_or_else(|| missing("kind"))?,
-            node: params.required_text("node")?,
-            to: params.text("to")?,
-            amount: amount.ok_or_else(|| missing("amount"))?,
-        };
-        fault
-            .check()
-            .map_err(|why| ApiError::invalid(format!("{why}.")))?;
-        Ok(fault)
+from_params!(Scenario {
+    title: text_that(SHORT) => given,
+    watch: text_that(SHORT),
+    seconds: number_in(1..=MAX_SECONDS) => given,
+    faults: objects(),
+} then has_few_faults);
+
+fn has_few_faults(scenario: &Scenario) -> Result<(), ApiError> {
+    if scenario.faults.len() > MAX_FAULTS {
+        return Err(ApiError::invalid(format!(
+            "A scenario has at most {MAX_FAULTS} faults."
+        )));
     }
-}
-
-impl FromParams for Scenario {
-    const NAMES: &'static [&'static str] = &["title", "watch", "seconds", "faults"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let accepted = format!("a string of at most {MAX_TEXT_CHARS} characters");
-        let text = |name| {
-            params.parsed(name, &accepted, |value| {
-                value
-                    .as_str()
-                    .filter(|text| text.chars().count() <= MAX_TEXT_CHARS)
-                    .map(str::to_owned)
-            })
-        };
-        let faults = params.objects("faults")?;
-        if faults.len() > MAX_FAULTS {
-            return Err(ApiError::invalid(format!(
-                "A scenario has at most {MAX_FAULTS} faults."
-            )));
-        }
-        Ok(Self {
-            title: text("title")?.ok_or_else(|| missing("title"))?,
-            watch: text("watch")?,
-            seconds: params
-                .number_in("seconds", 1..=MAX_SECONDS)?
-                .ok_or_else(|| missing("seconds"))?,
-            faults,
-        })
-    }
+    Ok(())
 }

@@ -13,9 +13,7 @@ use super::body::JsonBody;
 use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section},
-    request::{
-        ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, StoredResult, from_params,
-    },
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, StoredResult, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -115,57 +113,22 @@ struct Settings {
     keys: Option<String>,
 }
 
-impl FromParams for Settings {
-    const NAMES: &'static [&'static str] = &[
-        "start",
-        "from",
-        "since",
-        "ack_timeout_ms",
-        "max_deliveries",
-        "backoff_ms",
-        "order",
-        "on_exhausted",
-        "keys",
-    ];
-    const IS_OPTIONAL: bool = true;
+const THENS: [(&str, OnExhausted); 2] = [
+    ("dead_letter", OnExhausted::DeadLetter),
+    ("hold", OnExhausted::Hold),
+];
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        /// Reads a setting. `null` stands for its default.
-        macro_rules! setting {
-            ($name:literal, $read:ident($($how:expr),*), $default:expr) => {
-                params.$read($name, $($how),*)?.or_else(|| params.has($name).then(|| $default))
-            };
-        }
-        let defaults = GroupSettings::default();
-        let thens = [
-            ("dead_letter", OnExhausted::DeadLetter),
-            ("hold", OnExhausted::Hold),
-        ];
-        Ok(Self {
-            start: params.flag("start")?,
-            from: params.number("from")?,
-            since: params.seconds("since")?,
-            ack_timeout_ms: setting!(
-                "ack_timeout_ms",
-                number_in(ACK_TIMEOUT_MS),
-                defaults.ack_timeout_ms
-            ),
-            max_deliveries: setting!(
-                "max_deliveries",
-                number_in(MAX_DELIVERIES),
-                defaults.max_deliveries.into()
-            ),
-            backoff_ms: setting!("backoff_ms", numbers(), Vec::new()),
-            order: setting!(
-                "order",
-                one_of(&[("key", Order::Key), ("none", Order::None)]),
-                Order::None
-            ),
-            on_exhausted: setting!("on_exhausted", one_of(&thens), OnExhausted::DeadLetter),
-            keys: setting!("keys", text(), ">".to_owned()),
-        })
-    }
-}
+from_params!(Settings {
+    start: flag(),
+    from: number(),
+    since: seconds(),
+    ack_timeout_ms: number_in(ACK_TIMEOUT_MS) [null GroupSettings::default().ack_timeout_ms],
+    max_deliveries: number_in(MAX_DELIVERIES) [null GroupSettings::default().max_deliveries.into()],
+    backoff_ms: numbers() [null Vec::new()],
+    order: one_of(&[("key", Order::Key), ("none", Order::None)]) [null Order::None],
+    on_exhausted: one_of(&THENS) [null OnExhausted::DeadLetter],
+    keys: text() [null ">".to_owned()],
+} with IS_OPTIONAL);
 
 async fn set(
     State(gateway): State<GatewayState>,

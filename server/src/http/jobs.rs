@@ -15,9 +15,7 @@ use super::{
 use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section},
-    request::{
-        ApiError, BatchMessage, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params,
-    },
+    request::{ApiError, BatchMessage, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -79,17 +77,10 @@ struct Pull {
     wait_ms: u64,
 }
 
-impl FromParams for Pull {
-    const NAMES: &'static [&'static str] = &["max", "wait_ms"];
-    const IS_OPTIONAL: bool = true;
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            max: params.number_in("max", 1..=MAX_PULL_RECORDS)?.unwrap_or(1),
-            wait_ms: params.number_in("wait_ms", 0..=MAX_PULL_WAIT_MS)?.unwrap_or(0),
-        })
-    }
-}
+from_params!(Pull {
+    max: number_in(1..=MAX_PULL_RECORDS).unwrap_or(1),
+    wait_ms: number_in(0..=MAX_PULL_WAIT_MS).unwrap_or(0),
+} with IS_OPTIONAL);
 
 #[derive(Serialize, JsonSchema)]
 struct Pulled {

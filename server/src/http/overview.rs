@@ -23,7 +23,7 @@ use self::cache::Cache;
 use crate::{
     openapi::{Route, Routes, Section},
     own_cluster::OwnCluster,
-    request::{ApiError, FromParams, GatewayState, Params, QueryOf},
+    request::{ApiError, GatewayState, QueryOf, TextRule, from_params},
 };
 
 /// How long a busy node may take to scan all topics. Then the next node is asked.
@@ -83,28 +83,15 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         )
 }
 
-impl FromParams for OverviewQuery {
-    const NAMES: &'static [&'static str] = &["filter", "sort", "after"];
+const SHORT: TextRule = ("a text of at most 1,024 bytes", |text| {
+    text.len() <= MAX_QUERY_BYTES
+});
 
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let text = |name| {
-            let text = params.parsed(name, "a text of at most 1,024 bytes", |value| {
-                value
-                    .as_str()
-                    .filter(|text| text.len() <= MAX_QUERY_BYTES)
-                    .map(str::to_owned)
-            });
-            text.map(Option::unwrap_or_default)
-        };
-        Ok(Self {
-            filter: text("filter")?,
-            sort: params
-                .one_of("sort", &TopicOrder::ALL.map(|order| (order.name(), order)))?
-                .unwrap_or_default(),
-            after: text("after")?,
-        })
-    }
-}
+from_params!(OverviewQuery {
+    filter: text_that(SHORT).unwrap_or_default(),
+    sort: one_of(&TopicOrder::ALL.map(|order| (order.name(), order))).unwrap_or_default(),
+    after: text_that(SHORT).unwrap_or_default(),
+});
 
 async fn overview(
     State(reports): State<Reports>,

@@ -22,22 +22,16 @@ from_params!(ChangeQuery {
 
 #[derive(JsonSchema)]
 pub(super) struct CreateQuery {
-    #[schemars(flatten)]
-    pub(super) change: ChangeQuery,
+    #[schemars(flatten, with = "ChangeQuery")]
+    pub(super) id: Option<String>,
     /// Starts at offset 1, even if a topic of this name was deleted within the last week.
     pub(super) from_one: bool,
 }
 
-impl FromParams for CreateQuery {
-    const NAMES: &'static [&'static str] = &["id", "from_one"];
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        Ok(Self {
-            change: ChangeQuery::from_params(params)?,
-            from_one: params.flag("from_one")?,
-        })
-    }
-}
+from_params!(CreateQuery {
+    id: checked(check_id),
+    from_one: flag(),
+});
 
 /// The settings that a request names. `null` stands for the default.
 #[derive(JsonSchema)]

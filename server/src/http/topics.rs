@@ -121,7 +121,7 @@ async fn create(
         settings: named.into_iter().collect(),
         from_one: query.from_one,
     };
-    change(&gateway, topic, op, query.change.id).await.map(Json)
+    change(&gateway, topic, op, query.id).await.map(Json)
 }
 
 async fn set(

@@ -16,6 +16,9 @@ use super::error::{self, ApiError};
 /// Maximum length of an invalid value in an error message, in characters. The rest is cut off.
 const MAX_SHOWN_CHARS: usize = 60;
 
+/// The words for the accepted texts, and their test.
+pub(crate) type TextRule = (&'static str, fn(&str) -> bool);
+
 /// A type that can be read from the named parameters of a request.
 pub(crate) trait FromParams: Sized {
     /// The names of all parameters that the type accepts.
@@ -29,22 +32,31 @@ pub(crate) trait FromParams: Sized {
 }
 
 /// Implements [`FromParams`] for a struct whose fields are its parameters. Each field names the method of [`Params`] that
-/// reads it, and may go on with methods of the value. After `then`, a function checks the whole struct.
+/// reads it, and may go on with methods of the value. `null` gives the value for JSON's `null`, and `=> given` refuses a
+/// missing value. `with` turns on a constant of the trait. After `then`, a function checks the whole struct.
 macro_rules! from_params {
-    ($type:ty { $($field:ident: $read:ident($($how:expr),*) $(.$map:ident($($with:expr),*))*),+ $(,)? } $(then $check:expr)?) => {
+    ($type:ty {
+        $($field:ident: $read:ident($($how:expr),*) $(.$map:ident($($with:expr),*))* $([null $null:expr])? $(=> $required:ident)?),+ $(,)?
+        $(; $fixed:ident = $value:expr)?
+    } $(with $flag:ident)? $(then $check:expr)?) => {
         impl $crate::request::FromParams for $type {
             const NAMES: &'static [&'static str] = &[$(stringify!($field)),+];
+            $(const $flag: bool = true;)?
 
             fn from_params(params: &$crate::request::Params) -> Result<Self, $crate::request::ApiError> {
-                let read = Self {
-                    $($field: params.$read(stringify!($field), $($how),*)?$(.$map($($with),*))*),+
-                };
+                $(
+                    let $field = params.$read(stringify!($field), $($how),*)?$(.$map($($with),*))*;
+                    $(let $field = $field.or_else(|| params.has(stringify!($field)).then_some($null));)?
+                    $(let $field = $crate::request::Params::$required(stringify!($field), $field)?;)?
+                )+
+                let read = Self { $($field,)+ $($fixed: $value)? };
                 $($check(&read)?;)?
                 Ok(read)
             }
         }
     };
 }
+
 pub(crate) use from_params;
 
 /// For routes without parameters: any parameter is an error.
@@ -185,6 +197,21 @@ impl Params {
 
     fn required<T>(name: &str, accepted: &str, value: Option<T>) -> Result<T, ApiError> {
         value.ok_or_else(|| ApiError::invalid(format!("`{name}` is missing: it must be {accepted}.")))
+    }
+
+    pub(crate) fn given<T>(name: &str, value: Option<T>) -> Result<T, ApiError> {
+        value.ok_or_else(|| ApiError::invalid(format!("`{name}` is missing.")))
+    }
+
+    /// Returns a parameter that must be a string that `fits`.
+    pub(crate) fn text_that(
+        &self,
+        name: &str,
+        (accepted, fits): TextRule,
+    ) -> Result<Option<String>, ApiError> {
+        self.parsed(name, accepted, |value| {
+            value.as_str().filter(|text| fits(text)).map(str::to_owned)
+        })
     }
 
     pub(crate) fn text(&self, name: &str) -> Result<Option<String>, ApiError> {
@@ -345,21 +372,15 @@ mod tests {
         since: Option<i64>,
     }
 
-    impl FromParams for Kinds {
-        const NAMES: &'static [&'static str] = &["text", "topic", "number", "few", "flag", "word", "since"];
-
-        fn from_params(params: &Params) -> Result<Self, ApiError> {
-            Ok(Self {
-                text: params.text("text")?,
-                topic: params.checked("topic", check_topic)?,
-                number: params.number("number")?,
-                few: params.number_in("few", 1..=9)?,
-                flag: params.flag("flag")?,
-                word: params.one_of("word", &[("one", 1), ("two", 2)])?,
-                since: params.seconds("since")?,
-            })
-        }
-    }
+    from_params!(Kinds {
+        text: text(),
+        topic: checked(check_topic),
+        number: number(),
+        few: number_in(1..=9),
+        flag: flag(),
+        word: one_of(&[("one", 1), ("two", 2)]),
+        since: seconds(),
+    });
 
     fn query(pairs: &[(&str, &str)]) -> Result<Kinds, String> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
@@ -459,17 +480,11 @@ mod tests {
         more: Option<String>,
     }
 
-    impl FromParams for Body {
-        const NAMES: &'static [&'static str] = &["offset", "text", "more"];
-
-        fn from_params(params: &Params) -> Result<Self, ApiError> {
-            Ok(Self {
-                offset: params.required_number("offset")?,
-                text: params.required_text("text")?,
-                more: params.text("more")?,
-            })
-        }
-    }
+    from_params!(Body {
+        offset: required_number(),
+        text: required_text(),
+        more: text(),
+    });
 
     #[test]
     fn a_json_object_is_read_by_key_and_its_numbers_must_be_numbers() {

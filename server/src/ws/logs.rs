@@ -12,7 +12,7 @@ use wiber_telemetry::log::{Line, colours_allowed};
 
 use super::{LiveState, Upgrade, json};
 use crate::{
-    request::{ApiError, FromParams, Params, PathOf, QueryOf},
+    request::{ApiError, PathOf, QueryOf, from_params},
     tail::{NewLines, Tail},
 };
 
@@ -30,18 +30,10 @@ pub(super) struct LogsQuery {
     batch: bool,
 }
 
-impl FromParams for LogsQuery {
-    const NAMES: &'static [&'static str] = &["tail", "batch"];
-    const IGNORES_UNKNOWN: bool = true;
-
-    fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let tail = params.number("tail")?.unwrap_or(DEFAULT_TAIL);
-        Ok(Self {
-            tail: usize::try_from(tail).unwrap_or(usize::MAX),
-            batch: params.flag("batch")?,
-        })
-    }
-}
+from_params!(LogsQuery {
+    tail: number().unwrap_or(DEFAULT_TAIL).try_into().unwrap_or(usize::MAX),
+    batch: flag(),
+} with IGNORES_UNKNOWN);
 
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "event", rename_all = "lowercase")]
