@@ -137,6 +137,24 @@ test('a dead letter is published again exactly and once', async ({ cluster, dash
   await expect(page.locator('.stale-figures')).toContainText('These figures are not current');
 });
 
+test('a redriven dead letter is no trouble any more', async ({ cluster, dashboard, page, request }) => {
+  await cluster.startNodes();
+  await publish(request, 5, () => 'jobs');
+  const call = async (verb: string, data: object) => (await request.post(`/api/groups/jobs/work/${verb}`, { data })).json();
+  await expect(await request.put('/api/groups/jobs/work', { data: { start: true, ack_timeout_ms: 120_000 } })).toBeOK();
+  const { records } = await call('pull', { max: 3 });
+  for (const { receipt } of records.slice(1)) await call('reject', { receipt });
+  await dashboard.open('/topics/jobs/groups/work');
+  await expect(dashboard.headline).toContainText(/2\sdead letters/);
+  await call('redrive', { offsets: [1] });
+  await expect(dashboard.headline).toContainText(/1\sdead letter/);
+  await expect(page.locator('.group-dead li')).toContainText(['rejected by its member, after 1 delivery']);
+  await expect(page.locator('.gloss')).toContainText('Its workers pull');
+  await expectGoodLooks(page, 'pulled-group');
+  await call('drop', { all: true });
+  await expect(dashboard.headline).toContainText('to go');
+});
+
 test('a topic with eight groups shows those in trouble first', async ({ cluster, dashboard, page, request }) => {
   const port = cluster.port(await cluster.startNodes());
   await publish(request, 1_000, () => 'orders');

@@ -58,6 +58,7 @@ fn reason(letter: &DeadLetter) -> String {
     let reason = match letter.reason.as_str() {
         "ack_timeout" => "not acknowledged in time",
         "nack" => "returned by its member",
+        "reject" => "rejected by its member",
         "member_left" => "its member left",
         _ => "not acknowledged",
     };
@@ -73,7 +74,10 @@ fn note(group: &GroupReport) -> String {
                 deliveries(group.summary.max_deliveries)
             )
         }
-        Some(letters) => text_if(letters.is_empty(), "The group’s dead letters were deleted."),
+        Some(letters) => text_if(
+            letters.is_empty(),
+            "The group’s dead letters were redriven, dropped or deleted.",
+        ),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The list "Where messages went": the leader's history of a group, in sentences.
+//! The list "Where messages went": the history of a group, in sentences.
 
 use leptos::prelude::*;
 use wiber_api::words::{grouped, list};
@@ -122,8 +122,7 @@ pub(super) fn events(group: Group) -> AnyView {
         line(group, number.parse().unwrap_or_default())
     });
     let empty = group.text(|topic, group| {
-        let reason =
-            unknown_reason(topic, group).unwrap_or("Nothing has happened since this leader was elected.");
+        let reason = unknown_reason(topic, group).unwrap_or("Nothing is recorded yet.");
         text_if(group.events.is_empty(), reason)
     });
     let content = view! { <div class="set" tabindex="0" role="group" aria-label="Events, newest first"><ol>{lines}</ol>{paragraph("no-rows", empty)}</div> };

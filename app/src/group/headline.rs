@@ -41,8 +41,19 @@ pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String
     match health(topic, group) {
         Health::NoMember => Some("no member".to_owned()),
         Health::Behind => Some(format!("{} behind", messages(group.summary.lag))),
-        Health::Fine => has_dead_letters(group)
-            .then(|| counted(group.summary.dead_letters, "dead letter", "dead letters")),
+        Health::Fine => has_dead_letters(group).then(|| {
+            let settled = group
+                .settled
+                .iter()
+                .map(|range| range.last - range.first + 1)
+                .sum();
+            let listed = group.dead.as_ref().map_or(0, |letters| letters.len() as u64);
+            counted(
+                group.summary.dead_letters.saturating_sub(settled).max(listed),
+                "dead letter",
+                "dead letters",
+            )
+        }),
     }
 }
 
@@ -70,6 +81,9 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
             messages(summary.lag)
         ),
         Some(_) if !topic.is_detailed => "The members share the topic’s messages.".to_owned(),
+        Some(_) if group.members.is_empty() && group.config.is_some() => {
+            format!("Its workers pull, and have {} to acknowledge.", messages(pending))
+        }
         Some(members) => {
             let who = if members == 1 {
                 "Its only member has".to_owned()
@@ -94,12 +108,12 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
 }
 
 fn advice(topic: &TopicGroups, group: &GroupReport) -> String {
-    /// The nodes deliver this many messages from the oldest unacknowledged one on.
+    /// Before log format 3, the nodes deliver this many messages from the oldest unacknowledged one on.
     const WINDOW: u64 = 1_024;
     let capacity: u64 = group.members.iter().map(|member| member.max_in_flight).sum();
     if health(topic, group) != Health::Behind {
         String::new()
-    } else if group.summary.outstanding >= WINDOW {
+    } else if group.config.is_none() && group.summary.outstanding >= WINDOW {
         format!(
             " No further message is delivered until offset {} is done.",
             grouped(group.summary.next_offset)

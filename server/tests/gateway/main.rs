@@ -17,6 +17,7 @@ mod groups;
 mod home;
 mod http;
 mod http_doc;
+mod jobs;
 mod limits;
 mod live;
 mod members;

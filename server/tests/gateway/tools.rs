@@ -6,6 +6,18 @@ use std::process::{Command, Stdio};
 pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+    require(program, found)
+}
+
+/// Like [`is_installed`], for a module of Python.
+pub(crate) fn has_python_module(module: &str) -> bool {
+    let import = Command::new("python3")
+        .args(["-c", &format!("import {module}")])
+        .output();
+    require(module, import.is_ok_and(|output| output.status.success()))
+}
+
+fn require(program: &str, found: bool) -> bool {
     if !found {
         assert!(
             !std::env::var("CI").is_ok_and(|ci| ci == "true"),

@@ -85,6 +85,14 @@ impl Cluster {
         out
     }
 
+    /// Repeats [`Self::ok`] until it prints `expected`.
+    #[track_caller]
+    pub(crate) fn await_output(&self, line: &str, expected: &str) {
+        wait_for(&format!("`{expected}` from `{line}`"), TIMEOUT, || {
+            (self.ok(line).trim_end() == expected).then_some(())
+        });
+    }
+
     /// Runs `wiber` with the words of `line`. It must succeed. Returns its stdout.
     #[track_caller]
     pub(crate) fn ok(&self, line: &str) -> String {

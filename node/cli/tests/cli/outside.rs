@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::cluster::{Cluster, code_and_output};
+use crate::cluster::{Cluster, Process, code_and_output};
 
 /// Outside the workspace, no other crate turns on features that the library forgot, and `.cargo/config.toml` is missing.
 #[test]
-fn the_example_of_the_manual_works_outside_the_workspace() {
+fn the_examples_of_the_manual_work_outside_the_workspace() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let example = fs::read_to_string(root.join("node/client/examples/hello.rs")).unwrap();
     assert!(
@@ -21,7 +21,12 @@ fn the_example_of_the_manual_works_outside_the_workspace() {
          [dependencies]\nwiber-client.path = '{}'\ntokio = {{ version = '1', features = ['macros', 'rt'] }}\n",
         root.join("node/client").display()
     );
-    fs::create_dir(project.path().join("src")).unwrap();
+    fs::create_dir_all(project.path().join("src/bin")).unwrap();
+    let (_, worker) = include_str!("../../../client/examples/worker.rs")
+        .split_once('\n')
+        .unwrap();
+    assert!(include_str!("../../../../docs/work.md").contains(worker));
+    fs::write(project.path().join("src/bin/worker.rs"), worker).unwrap();
     fs::write(project.path().join("src/main.rs"), example).unwrap();
     fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
     // The versions of the workspace are downloaded already.
@@ -41,4 +46,9 @@ fn the_example_of_the_manual_works_outside_the_workspace() {
         .output();
     let (_, out, errors) = code_and_output(&output.unwrap());
     assert_eq!(out, "1: hello\n", "{errors}");
+
+    cluster.ok("pub words hello");
+    let _worker =
+        Process::spawn(Command::new(target.join("debug/worker")).arg(cluster.address(0).to_string()));
+    cluster.await_output("history shouted -f %s", "HELLO");
 }

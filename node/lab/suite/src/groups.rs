@@ -1,42 +1,185 @@
-//! Measures the `groups` row of the results: how many records a second one member of a consumer group processes.
+//! Measures the rows `groups` and `work`: how many records a second one member processes, and what order by key and idle
+//! groups cost.
+#![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 use std::time::Instant;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use memchr::memmem;
+use wiber_cli::bench::number;
 
-use super::{Bench, Figure, Row, conn::Conn, speed::load};
+use super::{
+    Bench, Figure, Row,
+    conn::Conn,
+    figures::count,
+    speed::load,
+    topics::{leader, send_all},
+};
 
-const TOPIC: &str = "groups";
+const KEYS: u64 = 10_000;
+/// The groups that pass the same backlog. With several, a state that grew with it would show in the nodes' memory.
+const BLOCKED_GROUPS: u32 = 20;
+/// Maximum number of connections that create groups at the same time.
+const CREATORS: u64 = 50;
 
 pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let few = bench.plan.latency_messages;
-    let many = 10 * few;
-    bench.publish(&load(TOPIC, 256, 256, 1, many))?;
-    let leader = bench.cluster.await_settled()?;
+    let (few, many) = (bench.plan.latency_messages, 100 * bench.plan.latency_messages);
+    bench.publish(&load("groups", 256, 256, 1, many))?;
     for (in_flight, records) in [(1, few), (1_024, many)] {
-        let mut conn = Conn::open(&bench.cluster.nodes()[leader])?;
-        let rate = process(&mut conn, in_flight, records)?;
+        let rate = process(
+            &mut leader(bench)?,
+            "groups",
+            &format!("g{in_flight}"),
+            in_flight,
+            records,
+        )?;
         let name = format!("one member, {in_flight} in flight, one ACK for each record");
         bench.note(Figure::new(Row::Groups, name, rate, "msg/s"));
     }
     Ok(())
 }
 
+pub(super) fn work(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    order(bench)?;
+    hot_key(bench)?;
+    idle_groups(bench)
+}
+
+fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<String> {
+    conn.ask(&format!("{command}\n"), |_| Ok(()))
+}
+
+fn memory_bytes(bench: &Bench<'_>) -> f64 {
+    bench
+        .cluster
+        .memory()
+        .into_iter()
+        .map(|one| one.resident)
+        .max()
+        .unwrap_or(0) as f64
+}
+
+/// Compares order by key with a group of the row `groups`, three times in turn.
+fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let (few, many) = (bench.plan.latency_messages, 100 * bench.plan.latency_messages);
+    // The keys are spread like random ones, so some records meet a locked key.
+    let key = |n: u64| (n.wrapping_mul(n).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % KEYS;
+    send_all(&mut leader(bench)?, many, |n| {
+        format!("PUBLISH none 256\n{n:0256}\n")
+    })?;
+    send_all(&mut leader(bench)?, many, |n| {
+        format!("PUBLISH key 256 --key k{}\n{n:0256}\n", key(n))
+    })?;
+    for (in_flight, records) in [(1, few), (1_024, many)] {
+        let mut rates = [[0.0; 3]; 2];
+        for round in 0..3 {
+            for (order, rates) in ["none", "key"].into_iter().zip(&mut rates) {
+                let (mut conn, group) = (leader(bench)?, format!("g{in_flight}-{round}"));
+                ask(
+                    &mut conn,
+                    &format!("GROUP {order} {group} --set --start --order {order}"),
+                )?;
+                rates[round] = process(&mut conn, order, &group, in_flight, records)?;
+            }
+        }
+        let [plain, ordered] = rates.map(|mut rates| {
+            rates.sort_by(f64::total_cmp);
+            rates[1]
+        });
+        let name = format!("order by {} keys, {in_flight} in flight", count(KEYS));
+        let figure = Figure::new(Row::Work, name, 100.0 * ordered / plain, "% of plain").at_least(70.0);
+        bench.note(figure.noting(format!("{ordered:.0} of {plain:.0} msg/s")));
+    }
+    Ok(())
+}
+
+/// Each group first locks the hot key, and then has its whole backlog still to pass.
+fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let (backlog, mut conn) = (bench.plan.topics, leader(bench)?);
+    send_all(&mut conn, backlog + 1, |n| {
+        format!("PUBLISH hot 1 --key {}\nx\n", n / backlog)
+    })?;
+    bench.cluster.await_settled()?;
+    let (before, mut times_ms) = (memory_bytes(bench), Vec::new());
+    for group in 0..BLOCKED_GROUPS {
+        ask(
+            &mut conn,
+            &format!("GROUP hot g{group} --set --start --order key --ack-timeout 3600000"),
+        )?;
+        ask(&mut conn, &format!("PULL hot g{group}"))?;
+        let (began, mut offset) = (Instant::now(), 0);
+        conn.ask(&format!("PULL hot g{group} --wait 10000\n"), |line| {
+            offset_of(line).map(|found| offset = found)
+        })?;
+        ensure!(
+            offset == backlog + 1,
+            "offset {offset} came instead of the other key's job"
+        );
+        times_ms.push(began.elapsed().as_secs_f64() * 1e3);
+    }
+    times_ms.sort_by(f64::total_cmp);
+    let name = format!("job behind {} of a locked key: max", count(backlog));
+    let figure = Figure::new(Row::Work, name, times_ms[times_ms.len() - 1], "ms").at_most(50.0);
+    bench.note(figure.noting(format!(
+        "p50 {:.1} ms of {BLOCKED_GROUPS}",
+        times_ms[times_ms.len() / 2]
+    )));
+    let each = (memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS);
+    bench.note(Figure::new(
+        Row::Work,
+        "resident memory for each such group",
+        each,
+        "B",
+    ));
+    Ok(())
+}
+
+fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    // The groups above count for the cluster's limit, too.
+    let each = bench.plan.topics / 10 / CREATORS - 1;
+    let load = load("idle", 256, 256, 1, bench.plan.messages / 4);
+    let (before, bytes_before) = (bench.publish(&load)?.per_second(), memory_bytes(bench));
+    let node = &bench.cluster.nodes()[bench.cluster.await_settled()?];
+    std::thread::scope(|scope| {
+        let create = |creator| {
+            send_all(&mut Conn::open(node)?, each, |n| {
+                format!("GROUP idle g{creator}-{n} --set\n")
+            })
+        };
+        let threads: Vec<_> = (0..CREATORS)
+            .map(|creator| scope.spawn(move || create(creator)))
+            .collect();
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().ok().context("a thread has panicked")?)
+    })?;
+    let bytes = (memory_bytes(bench) - bytes_before) / (each * CREATORS) as f64;
+    let after = bench.publish(&load)?.per_second();
+    let name = format!("publish speed with {} idle groups", count(each * CREATORS));
+    let figure = Figure::new(Row::Work, name, 100.0 * after / before, "% of none").at_least(90.0);
+    bench.note(figure.noting(format!("{after:.0} of {before:.0} msg/s; {bytes:.0} B for each")));
+    Ok(())
+}
+
+fn offset_of(record: &[u8]) -> anyhow::Result<u64> {
+    const KEY: &[u8] = br#""offset":"#;
+    let rest = memmem::find(record, KEY).map(|at| &record[at + KEY.len()..]);
+    rest.and_then(|rest| number(rest.split(|byte| *byte == b',').next()?))
+        .context("a record has no offset")
+}
+
 /// Acknowledges the topic's first `records` in a new group. Returns the records per second.
-#[expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
-fn process(conn: &mut Conn, in_flight: u64, records: u64) -> anyhow::Result<f64> {
-    let group = format!("g{in_flight}");
-    let join =
-        format!("SUBSCRIBE {TOPIC} --group {group} --start --max-in-flight {in_flight} --limit {records}\n");
-    conn.ask(&join, |_| Ok(()))?;
-    let began = Instant::now();
-    let (mut received, mut confirmed) = (0, 0);
+fn process(conn: &mut Conn, topic: &str, group: &str, in_flight: u64, records: u64) -> anyhow::Result<f64> {
+    ask(
+        conn,
+        &format!("SUBSCRIBE {topic} --group {group} --start --max-in-flight {in_flight} --limit {records}"),
+    )?;
+    let (began, mut confirmed) = (Instant::now(), 0);
     let (mut line, mut acks) = (Vec::new(), Vec::new());
     while confirmed < records {
         conn.line(&mut line)?;
         if line.starts_with(b"RECORD ") {
-            received += 1;
-            acks.push(format!("ACK {TOPIC} {group} {received}\n"));
+            acks.push(format!("ACK {topic} {group} {}\n", offset_of(&line)?));
         } else {
             ensure!(
                 line.starts_with(b"OK acked "),

@@ -168,6 +168,7 @@ fn measure_session(
                 speed::measure(*row, &mut bench)
             }
             Row::Groups => groups::measure(&mut bench),
+            Row::Work => groups::work(&mut bench),
             Row::Jetstream => unreachable!("this row has a session of its own"),
             Row::History => history::measure(&mut bench),
             Row::Subscribers => subscribers::measure(&mut bench),

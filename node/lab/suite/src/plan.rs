@@ -35,6 +35,8 @@ pub(super) enum Row {
     Topics,
     /// The same with millions of keyed records, and cleaning after half of them are deleted.
     Keys,
+    /// Order by key, the backlog of a locked key, and many idle groups.
+    Work,
 }
 
 impl Row {
@@ -54,6 +56,7 @@ impl Row {
             Self::Clocks => "clocks",
             Self::Topics => "topics",
             Self::Keys => "keys",
+            Self::Work => "work",
         }
     }
 
@@ -65,6 +68,7 @@ impl Row {
             Self::Kilobyte => "1 KiB, 1,024 in flight",
             Self::Large => "16 KiB, 64 in flight",
             Self::Groups => "one member of a consumer group",
+            Self::Work => "order by key, the backlog of a locked key, and many idle groups",
             Self::Jetstream => {
                 "NATS JetStream with three replicas, without and with fsync, and Wiber's NATS port"
             }
@@ -98,7 +102,8 @@ impl Row {
             Self::Topics => 4,
             // These rows are measured last, because they write the most data.
             Self::Keys => 5,
-            Self::History => 6,
+            Self::Work => 6,
+            Self::History => 7,
         }
     }
 }
@@ -237,7 +242,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=6).map(|session| {
+        let sessions = (0..=7).map(|session| {
             wanted
                 .iter()
                 .copied()

@@ -167,8 +167,8 @@ fn count_values(conn: &mut Conn, records: u64) -> anyhow::Result<u64> {
     Ok(values)
 }
 
-fn fill(bench: &mut Bench<'_>, row: Row, total: u64, command: impl Fn(u64) -> String) -> anyhow::Result<()> {
-    let (mut conn, began) = (leader(bench)?, Instant::now());
+/// Sends `total` commands, without waiting for each answer.
+pub(super) fn send_all(conn: &mut Conn, total: u64, command: impl Fn(u64) -> String) -> anyhow::Result<()> {
     let (mut sent, mut line) = (0, Vec::new());
     for answered in 0..total {
         if sent < total && sent - answered <= WINDOW / 2 {
@@ -179,10 +179,16 @@ fn fill(bench: &mut Bench<'_>, row: Row, total: u64, command: impl Fn(u64) -> St
         conn.line(&mut line)?;
         ensure!(
             line.starts_with(b"OK "),
-            "`{}` to a publish",
+            "`{}` to a command",
             String::from_utf8_lossy(&line)
         );
     }
+    Ok(())
+}
+
+fn fill(bench: &mut Bench<'_>, row: Row, total: u64, command: impl Fn(u64) -> String) -> anyhow::Result<()> {
+    let (mut conn, began) = (leader(bench)?, Instant::now());
+    send_all(&mut conn, total, command)?;
     let per_second = total as f64 / began.elapsed().as_secs_f64();
     bench.note(Figure::new(
         row,
@@ -250,7 +256,7 @@ fn p99_us(bench: &mut Bench<'_>) -> anyhow::Result<f64> {
     Ok(bench.publish(&load)?.latencies.p99_us())
 }
 
-fn leader(bench: &Bench<'_>) -> anyhow::Result<Conn> {
+pub(super) fn leader(bench: &Bench<'_>) -> anyhow::Result<Conn> {
     Conn::open(&bench.cluster.nodes()[bench.cluster.await_settled()?])
 }
 

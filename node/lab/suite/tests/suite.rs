@@ -22,6 +22,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "clocks",
             "topics",
             "keys",
+            "work",
         ])
         .arg("--dir")
         .arg(folder.path())
@@ -45,7 +46,15 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
     rows.dedup();
     assert_eq!(
         rows,
-        ["pipelined", "groups", "silence", "clocks", "topics", "keys"]
+        [
+            "pipelined",
+            "groups",
+            "silence",
+            "clocks",
+            "topics",
+            "keys",
+            "work"
+        ]
     );
     let met = |name: &str| {
         let mut named = figures.iter().filter(|figure| figure["name"] == name);

@@ -2,6 +2,7 @@
 
 mod failures;
 mod listing;
+mod work;
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,9 +1,11 @@
 //! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published.
 
 mod from_format_1;
+mod members;
 
 use std::{env, path::PathBuf};
 
+use self::members::Members;
 use crate::{
     cluster::{addresses, assert_complete},
     released::format_2,
@@ -25,11 +27,13 @@ fn await_messages(publishers: &Publishers, more: usize) {
     });
 }
 
-/// Replaces the three released nodes of a cluster one by one under load, and kills the leader after each step.
+/// Replaces the three released nodes of a cluster one by one under load, and kills the leader after each step. Then
+/// switches the log format.
 fn upgrade_under_load(cluster: &mut Cluster) {
     let (old, new) = (released(), PathBuf::from(NODE));
     let mut binaries = [&old; 3];
     let publishers = Publishers::start(3, addresses(cluster, 3), "t");
+    let members = Members::start(&addresses(cluster, 3));
     // One node goes back to the release in between, because operators do that, too.
     for (at, binary) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
         await_messages(&publishers, 300);
@@ -39,6 +43,7 @@ fn upgrade_under_load(cluster: &mut Cluster) {
         cluster.start_node(at);
         cluster.wait_for_leader();
         await_messages(&publishers, 300);
+        members.await_progress();
         // The killed node may be old or new, and so may the next leader.
         let killed = cluster.wait_for_leader();
         cluster.use_binary(binaries[killed]);
@@ -47,8 +52,16 @@ fn upgrade_under_load(cluster: &mut Cluster) {
         cluster.start_node(killed);
         cluster.wait_for_leader();
     }
+    members.await_progress();
+    // This request needs log format 3, so it converts the groups.
+    cluster.await_answer(0, "GROUP t g --set --backoff 1", "OK group_set");
+    await_messages(&publishers, 300);
     let acknowledged = publishers.stop();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    let history = cluster.settled_history("t");
+    assert_complete(&rows(&history), &acknowledged);
+    members.finish(history.len());
+    cluster.await_answer(0, "GROUP t g --delete", "OK ");
+    cluster.settled_history("t");
 }
 
 #[test]

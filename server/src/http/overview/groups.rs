@@ -56,7 +56,15 @@ pub(super) async fn report(
             .map(|group| dead_letters::newest(&reports, group)),
     )
     .await;
-    for (group, dead) in report.groups.iter_mut().zip(dead) {
+    for (group, mut dead) in report.groups.iter_mut().zip(dead) {
+        if let Some(letters) = &mut dead {
+            letters.retain(|letter| {
+                !group
+                    .settled
+                    .iter()
+                    .any(|range| range.contains(letter.dead_offset))
+            });
+        }
         group.dead = dead;
     }
     Ok(Json(report))

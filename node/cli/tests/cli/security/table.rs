@@ -85,7 +85,12 @@ async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool 
     let answer = first_line(stream, &format!("{command}\n{body}")).await;
     match answer.split(' ').collect::<Vec<_>>()[..] {
         ["ERR", "unauthorized:" | "forbidden:", ..] | ["OK", "topics_end" | "groups_end", "0"] => false,
-        ["ERR", kind, ..] if !matches!(kind, "not_delivered" | "no_group" | "not_delayed") => {
+        ["ERR", kind, ..]
+            if !matches!(
+                kind,
+                "not_delivered" | "no_group" | "not_delayed" | "receipt_expired"
+            ) =>
+        {
             panic!("{command}: {answer}")
         }
         _ => true,

@@ -1,0 +1,96 @@
+//! `wiber work`, `wiber reply` and the commands for dead letters, with a real node.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
+
+/// Starts a worker of the group `g` of `jobs`, which runs `script` in the cluster's folder.
+fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
+    let mut command = cluster.command(&["work", "jobs", "--group", "g", "--output", "out"]);
+    command
+        .args(options.split_whitespace())
+        .args(["--", "sh", "-c", script]);
+    Process::spawn(command.current_dir(cluster.path("")))
+}
+
+#[test]
+fn a_failed_job_has_its_error_in_the_dead_letter_and_can_be_redriven() {
+    let cluster = Cluster::start(1);
+    for job in ["a1 --key a", "a2 --key a", "b1 --key b"] {
+        cluster.ok(&format!("pub jobs {job}"));
+    }
+    let script =
+        "[ $WIBER_OFFSET != 1 -o -e mended ] && cat || { echo no luck at $WIBER_DELIVERY >&2; exit 3; }";
+    let _worker = worker(&cluster, "--order key --on-exhausted hold --backoff 10ms", script);
+    cluster.await_output("history dead.jobs.g -f %s", "a1");
+    assert!(
+        cluster
+            .ok("history dead.jobs.g --json")
+            .contains(r#""dead-error":"no luck at 5""#)
+    );
+    cluster.await_output("history out -f %s", "b1");
+
+    fs::write(cluster.path("mended"), "").unwrap();
+    assert_eq!(
+        cluster
+            .run(&["groups", "redrive", "jobs", "g", "--offsets", "1,2"])
+            .0,
+        Some(1)
+    );
+    for count in [1, 0] {
+        assert_eq!(
+            cluster.ok("groups redrive jobs g --all"),
+            format!("redriven: {count}\n")
+        );
+    }
+    cluster.await_output("history out -f %s\\n", "b1\na1\na2");
+}
+
+#[test]
+fn long_jobs_and_replies_are_extended_and_ctrl_c_lets_a_job_end() {
+    let cluster = Cluster::start(1);
+    for line in [
+        "pub jobs first",
+        "pub jobs second",
+        "groups set ask reply --ack-timeout 2s --max-deliveries 1",
+    ] {
+        cluster.ok(line);
+    }
+    let mut worker = worker(
+        &cluster,
+        "--ack-timeout 2s --max-deliveries 1",
+        "touch runs; sleep 5; cat",
+    );
+    wait_for("the job runs", TIMEOUT, || {
+        cluster.path("runs").exists().then_some(())
+    });
+    worker.signal(Signal::INT);
+    let _server = Process::spawn(&mut cluster.command(&["reply", "ask", "--command", "sleep 5; cat"]));
+    assert_eq!(cluster.ok("request ask slow --timeout 30s").trim(), "slow");
+    assert!(worker.wait().success());
+    assert_eq!(cluster.ok("history out -f %s").trim(), "first");
+    assert_eq!(
+        cluster.ok("sub jobs --group g --count 1 -f %s%d").trim(),
+        "second1"
+    );
+    assert_eq!(cluster.ok("history dead.ask.reply -f %s"), "");
+}
+
+#[test]
+fn a_hung_job_is_killed_and_a_mistyped_command_takes_no_job() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub jobs hangs");
+    assert_eq!(
+        cluster.run(&["work", "jobs", "-g", "g", "--", "./missing"]).0,
+        Some(2)
+    );
+    let _worker = worker(&cluster, "--max-run 100ms --max-deliveries 1", "sleep 600");
+    cluster.await_output("history dead.jobs.g -f %s", "hangs");
+    assert!(
+        cluster
+            .ok("history dead.jobs.g --json")
+            .contains("ran for more than 100ms")
+    );
+}

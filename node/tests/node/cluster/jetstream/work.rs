@@ -1,0 +1,101 @@
+//! Order by subject, dead letters, redrive and finish for an unchanged NATS client.
+
+use super::*;
+
+async fn ordered_consumer(context: &Context) -> PullConsumer {
+    let metadata = [("wiber.order", "key"), ("wiber.on_exhausted", "hold")];
+    let config = pull::Config {
+        metadata: metadata
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        filter_subject: "orders.*".to_owned(),
+        max_deliver: 2,
+        ..Default::default()
+    };
+    create_consumer(context, config).await
+}
+
+/// Waits for the next message, and checks its sequence and its attempt.
+async fn take(consumer: &PullConsumer, expected: (u64, i64)) -> Message {
+    let mut batch = consumer
+        .batch()
+        .max_messages(1)
+        .expires(TIMEOUT)
+        .messages()
+        .await
+        .expect("a request");
+    let message = batch.try_next().await.expect("an answer").expect("a message");
+    let info = message.info().expect("metadata");
+    assert_eq!((info.stream_sequence, info.delivered), expected);
+    message
+}
+
+/// Returns the sequence of the result, or the error.
+async fn finish(context: &Context, job: &Message) -> Result<u64, String> {
+    let result = PublishMessage::build().header("Wiber-Ack", job.reply.as_deref().expect("a reply subject"));
+    let sent = context
+        .send_publish("orders.done.all", result)
+        .await
+        .expect("a connection");
+    sent.await
+        .map(|ack| ack.sequence)
+        .map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished() {
+    let cluster = start("wan");
+    let context = connect(&cluster, cluster.follower()).await;
+    let stream = create_orders(&context).await;
+    for subject in ["orders.a", "orders.a", "orders.b"] {
+        publish(&context, subject, "job").await;
+    }
+    let consumer = ordered_consumer(&context).await;
+    let (first, other) = (take(&consumer, (1, 1)).await, take(&consumer, (3, 1)).await);
+    first.ack_with(AckKind::Nak(None)).await.unwrap();
+    take(&consumer, (1, 2))
+        .await
+        .ack_with(AckKind::Nak(None))
+        .await
+        .unwrap();
+    cluster.await_answer(0, "READ dead.ORDERS.worker --from 1", "RECORD");
+    context
+        .client()
+        .request(other.reply.clone().unwrap(), "+TERM out of stock".into())
+        .await
+        .unwrap();
+    cluster.await_answer(0, "READ dead.ORDERS.worker --from 2", "RECORD");
+    let letter = cluster.conn(0).ask("READ dead.ORDERS.worker --from 2");
+    assert!(letter.contains(r#""dead-error":"out of stock""#), "{letter}");
+    assert!(fetch(&consumer).await.is_empty());
+
+    cluster.await_answer(
+        0,
+        "REDRIVE ORDERS worker --offsets 1",
+        r#"OK redriven {"count":1"#,
+    );
+    let again = take(&consumer, (1, 1)).await;
+    assert!(
+        finish(&context, &first)
+            .await
+            .unwrap_err()
+            .contains("receipt_expired")
+    );
+    for _ in 0..2 {
+        assert_eq!(finish(&context, &again).await, Ok(4));
+    }
+    assert!(
+        stream
+            .get_raw_message(4)
+            .await
+            .unwrap()
+            .headers
+            .get("Wiber-Ack")
+            .is_none()
+    );
+    take(&consumer, (2, 1)).await;
+
+    stream.delete_consumer("worker").await.unwrap();
+    take(&ordered_consumer(&context).await, (1, 1)).await;
+    assert!(finish(&context, &first).await.unwrap_err().contains("made anew"));
+}

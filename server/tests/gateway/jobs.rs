@@ -1,0 +1,230 @@
+//! Tests workers over HTTP and WebSockets with a real node, and runs those of `docs/work.md`.
+
+use std::{path::Path, process::Command, thread, time::Duration};
+
+use serde_json::{Value, json};
+use wiber_testkit::{Process, TIMEOUT, wait_for};
+
+use crate::{
+    home::Home,
+    socket::Socket,
+    tools::has_python_module,
+    topics::{batch, call, real_node, start_real_node},
+};
+
+/// Starts a node with the jobs `1`, `2`, … in the topic `t`, and their group `g`.
+fn with_jobs(count: u64) -> Home {
+    let home = real_node("");
+    batch(
+        &home,
+        (1..=count).map(|job| json!({"topic": "t", "id": format!("j{job}"), "text": job.to_string()})),
+        200,
+    );
+    call(
+        &home,
+        "PUT /api/groups/t/g",
+        r#"{"start":true,"ack_timeout_ms":600000}"#,
+        200,
+    );
+    home
+}
+
+#[track_caller]
+fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
+    call(
+        home,
+        &format!("POST /api/groups/t/g/{verb}"),
+        &body.to_string(),
+        status,
+    )
+}
+
+#[track_caller]
+fn pull(home: &Home) -> Value {
+    post(home, "pull", &json!({"wait_ms": 20_000}), 200)["records"][0].take()
+}
+
+fn records(home: &Home, topic: &str) -> Value {
+    call(home, &format!("GET {topic}/records"), "", 200)["records"].take()
+}
+
+#[test]
+fn a_finish_is_fenced_atomic_and_can_be_repeated() {
+    let home = with_jobs(1);
+    let old = pull(&home);
+    post(
+        &home,
+        "nack",
+        &json!({"receipt": old["receipt"], "delay_ms": 200}),
+        200,
+    );
+    let job = pull(&home);
+    assert_eq!(job["delivery"], 2);
+    let finish = |job: &Value, second: Value, status| {
+        post(
+            &home,
+            "ack",
+            &json!({"receipt": job["receipt"], "messages": [{"topic": "out"}, second]}),
+            status,
+        )
+    };
+    for (job, second, code) in [
+        (&old, json!({"topic": "b"}), "receipt_expired"),
+        (
+            &job,
+            json!({"topic": "b", "key": "k", "expect_key": 7}),
+            "key_mismatch",
+        ),
+        (
+            &job,
+            json!({"topic": "t", "id": "j1", "text": "1"}),
+            "already_stored",
+        ),
+    ] {
+        assert_eq!(finish(job, second, 409)["code"], code);
+    }
+    let first = finish(&job, json!({"topic": "b"}), 200);
+    assert_eq!(first["messages"][0]["offset"], 1);
+    assert_eq!(finish(&job, json!({"topic": "b"}), 200), first);
+    assert_eq!(
+        post(&home, "pull", &json!({"wait_ms": 50}), 200),
+        json!({"records": []})
+    );
+}
+
+#[test]
+fn a_dead_letter_stands_in_for_its_deleted_original_in_one_group() {
+    let home = with_jobs(1);
+    call(&home, "PUT /api/groups/t/other", "", 200);
+    post(
+        &home,
+        "reject",
+        &json!({"receipt": pull(&home)["receipt"], "error": "no\nway ü"}),
+        200,
+    );
+    let headers = wait_for("the dead letter", TIMEOUT, || {
+        Some(records(&home, "dead.t.g").get(0)?["headers"].clone())
+    });
+    assert_eq!([&headers["dead-error"], &headers["dead-id"]], ["no\nway ü", "j1"]);
+    call(&home, "POST t/purge", "", 200);
+    assert_eq!(
+        post(&home, "redrive", &json!({"all": true}), 200),
+        json!({"redriven": 1})
+    );
+    let job = pull(&home);
+    assert_eq!(
+        json!([job["id"], job["offset"], job["delivery"], job["text"]]),
+        json!(["j1", 1, 1, "1"])
+    );
+    assert_eq!(
+        call(&home, "POST /api/groups/t/other/pull", "", 200),
+        json!({"records": []})
+    );
+}
+
+#[test]
+fn a_wrong_request_names_its_cause_and_changes_nothing() {
+    let home = with_jobs(1);
+    let (receipt, settings) = (
+        pull(&home)["receipt"].take(),
+        call(&home, "PATCH /api/groups/t/g", "", 200),
+    );
+    for (body, cause) in [
+        (r#"{"max_deliveries":2,"on_exhausted":"hold"}"#, "order"),
+        (r#"{"backoff_ms":5}"#, "backoff_ms"),
+        (r#"{"keys":">.a"}"#, "pattern"),
+        (r#"{"start":true,"from":1}"#, "exclude"),
+    ] {
+        let refusal = call(&home, "PATCH /api/groups/t/g", body, 422).to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    for (verb, body, status) in [
+        ("pull", json!({"max": 0}), 422),
+        ("nack", json!({"receipt": receipt, "delay_ms": -1}), 422),
+        (
+            "ack",
+            json!({"receipt": receipt, "messages": [{"topic": "two words"}]}),
+            422,
+        ),
+        ("ack", json!({"receipt": "two words\n"}), 409),
+        ("redrive", json!({}), 422),
+        ("drop", json!({"offsets": [1]}), 404),
+    ] {
+        post(&home, verb, &body, status);
+    }
+    call(&home, "POST /api/groups/t/missing/pull", "", 404);
+    assert_eq!(call(&home, "PATCH /api/groups/t/g", "", 200), settings);
+    post(&home, "extend", &json!({"receipt": receipt}), 200);
+    assert_eq!(post(&home, "seek", &json!({"since": 1}), 200)["offset"], 1);
+    post(&home, "extend", &json!({"receipt": receipt}), 409);
+}
+
+#[test]
+fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
+    let home = with_jobs(2);
+    let mut socket = Socket::open(home.port, "/live/records/t?group=g");
+    let receipt = socket.json_where(|frame| frame["payload"]["offset"] == 2)["payload"]["receipt"].take();
+    // The job's length is what is tested: an idle socket is closed at the first ping after 45 s.
+    thread::sleep(Duration::from_secs(63));
+    for (command, event) in [
+        (json!({"extend": receipt}), "extended"),
+        (json!({"reject": 1, "error": "no"}), "rejected"),
+        (
+            json!({"ack": receipt, "messages": [{"topic": "out", "text": "done"}]}),
+            "acked",
+        ),
+        (json!({"nack": receipt}), "error"),
+    ] {
+        socket.send(&command.to_string());
+        assert_eq!(socket.json()["event"], event, "{command}");
+    }
+    assert_eq!(records(&home, "out")[0]["text"], "done");
+}
+
+/// Runs the code below a heading of the guide, with a job from before its start and one from after it.
+fn check_worker(heading: &str, interpreter: &str) {
+    let mut home = Home::without_gateway(1);
+    home.cluster.open_nats_ports();
+    start_real_node(&mut home);
+    let (_, section) = include_str!("../../../docs/work.md")
+        .split_once(&format!("### {heading}\n"))
+        .unwrap();
+    let (_, code) = section.split("```").nth(1).unwrap().split_once('\n').unwrap();
+    assert!(code.lines().count() <= 10);
+    let wiber = Path::new(env!("CARGO_BIN_EXE_wiber-gateway")).with_file_name("wiber");
+    let code = code
+        .replace("127.0.0.1:8080", &format!("127.0.0.1:{}", home.port))
+        .replace("127.0.0.1:4222", &home.cluster.nats_address(0).to_string())
+        .replace("wiber work", &format!("exec '{}' work", wiber.display()));
+    let mut command = Command::new(interpreter);
+    command
+        .args(["-c", &code])
+        .env("WIBER_CONFIG", home.cluster.config())
+        .env("no_proxy", "*");
+    let mut worker = None;
+    for (at, word) in ["hello", "there"].into_iter().enumerate() {
+        call(&home, "POST words/records", word, 200);
+        worker.get_or_insert_with(|| Process::spawn(&mut command));
+        let result = wait_for("the result", TIMEOUT, || {
+            records(&home, "shouted").get(at).cloned()
+        });
+        assert_eq!(result["text"], word.to_uppercase());
+    }
+    wait_for("both jobs are done", TIMEOUT, || {
+        (home.get("/api/groups").json()["groups"][0]["next_offset"] == 3).then_some(())
+    });
+}
+
+#[test]
+fn the_shell_worker_of_the_guide_works() {
+    check_worker("Shell", "sh");
+}
+
+#[test]
+fn the_python_workers_of_the_guide_work() {
+    for (heading, module) in [("Python over HTTP", "json"), ("Python over NATS", "nats")] {
+        if has_python_module(module) {
+            check_worker(heading, "python3");
+        }
+    }
+}
