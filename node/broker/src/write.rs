@@ -147,7 +147,8 @@ impl Submission {
                     ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_)
                 ))
             );
-            consumes && is_wanted(&record.topic)
+            let answers = matches!(Command::of(record), Command::Work(op) if op.answer().is_some());
+            (consumes || answers) && is_wanted(&record.topic)
         })
     }
 

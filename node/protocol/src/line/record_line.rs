@@ -151,15 +151,15 @@ impl RecordView<'_> {
             }
             out.extend_from_slice(b"},");
         }
-        if let Some((group, deliveries)) = how.group {
-            let group = json(group);
-            push_fmt(out, format_args!(r#""group":{group},"delivery":{deliveries},"#));
-        }
         if let Some((receipt, timeout_ms)) = job {
             push_fmt(
                 out,
                 format_args!(r#""receipt":"{receipt}","ack_timeout_ms":{timeout_ms},"#),
             );
+        }
+        if let Some((group, deliveries)) = how.group {
+            let group = json(group);
+            push_fmt(out, format_args!(r#""group":{group},"delivery":{deliveries},"#));
         }
         if how.late {
             out.extend_from_slice(br#""late":true,"#);

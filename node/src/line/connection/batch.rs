@@ -93,7 +93,10 @@ impl Reader {
         let is_valid = batch.is_complete() && batch.parts.iter().all(Result::is_ok);
         let finish = match batch.finish.transpose() {
             Ok(finish) => finish,
-            Err(refusal) => return self.step(Step::Line(refusal.repeat(batch.parts.len()))).await,
+            Err(refusal) if is_valid => {
+                return self.step(Step::Line(refusal.repeat(batch.parts.len()))).await;
+            }
+            Err(_) => None,
         };
         if is_valid {
             if let Some(Finish { key, receipt, .. }) = &finish {

@@ -9,7 +9,8 @@ use wiber_broker::{clock::Moment, rights::Rights};
 use wiber_protocol::{
     record::Record,
     stream_op::{ConsumerOp, StreamOp},
-    work_op::Receipt,
+    work::stored_error,
+    work_op::{Receipt, Verdict, WorkAction},
 };
 use wiber_state::{Key, Streams};
 
@@ -93,6 +94,27 @@ impl JetStream {
             .broker
             .stamper()
             .finish(&Key::nats(stream, consumer), receipt))
+    }
+
+    /// Returns the record that takes the reason of a `+TERM` into the dead letter, if the consumer writes one.
+    fn rejection(&self, stream: &str, consumer: &str, receipt: Receipt, body: &[u8]) -> Option<Record> {
+        let reason = String::from_utf8_lossy(body.strip_prefix(b"+TERM ")?);
+        let (key, replica) = (Key::nats(stream, consumer), self.broker.replica()?);
+        let has_dead_letters = replica
+            .state()
+            .consumers
+            .get(&key)?
+            .definition
+            .rules
+            .has_dead_letters;
+        let verdict = Verdict::Reject {
+            error: Some(stored_error(&reason).to_owned()),
+        };
+        has_dead_letters.then(|| {
+            self.broker
+                .stamper()
+                .work_op(&key, WorkAction::Answer { receipt, verdict })
+        })
     }
 
     fn routes(&self) -> Arc<Routes> {
@@ -233,7 +255,7 @@ impl Ingress {
         let AckSubject {
             stream,
             consumer,
-            receipt: Receipt { offset, .. },
+            receipt: receipt @ Receipt { offset, .. },
         } = subject;
         if let Err(reason) = self.jetstream.check_consumer(rights, stream, consumer) {
             return self.jetstream.answer_status(reply, &format!("403 {reason}"));
@@ -247,6 +269,11 @@ impl Ingress {
                 .jetstream
                 .answer_status(reply, "400 Bad Request - unknown acknowledgement");
         };
+        // The rejection needs a current receipt. The plain `+TERM` behind it also counts late.
+        if let Some(record) = self.jetstream.rejection(stream, consumer, receipt, body) {
+            self.batch.bytes += size_of_val(&record) + body.len();
+            self.batch.records.push(record);
+        }
         let last = self
             .batch
             .records

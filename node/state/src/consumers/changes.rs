@@ -373,7 +373,7 @@ impl State {
             GroupAction::Ack { offsets } => self.stir_consumer(&key, |group, context| {
                 let is_delivered = offsets
                     .iter()
-                    .all(|range| *range.end() <= group.delivered.1 || group.attempts(*range.end()) > 0);
+                    .all(|range| group.has_reached(*range.end(), context.source));
                 for range in offsets.iter().filter(|_| is_delivered) {
                     group.acknowledge_range(range, context);
                 }

@@ -84,6 +84,13 @@ impl Consumer {
         }
     }
 
+    /// Returns whether the record at `offset` was delivered or left out for good.
+    pub(super) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
+        let lock = || self.locks.by_key.get(source.key_of(offset, None)?);
+        self.attempts(offset) > 0
+            || (offset <= self.delivered.1 && lock().is_none_or(|lock| offset < lock.from))
+    }
+
     /// Locks the key of a record that was just delivered. After the order is turned off, a key keeps its lock until its
     /// passed records are done.
     pub(super) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) {
