@@ -7,9 +7,32 @@ use rustix::process::Signal;
 use super::*;
 use crate::support::rows::record;
 
+/// Starts a cluster whose leader coordinates the groups.
+fn before_format_3() -> Cluster {
+    let mut cluster = Cluster::steady();
+    (0..3).for_each(|at| cluster.start_node_with(at, &["--first-log-format", "1"]));
+    cluster
+}
+
 #[test]
-fn a_follower_redirects_members_and_accepts_acknowledgements() {
+fn a_member_of_a_follower_keeps_its_records_and_gets_those_of_a_frozen_leader() {
     let cluster = Cluster::start_steady();
+    let old = cluster.wait_for_leader();
+    let mut lost = member(&cluster, old, "--ack-timeout 600000");
+    let mut heir = member(&cluster, cluster.follower(), "");
+    publish(&mut cluster.conn(old), 1..=2);
+    assert_eq!([next(&mut lost), next(&mut heir)], [(1, 1), (2, 1)]);
+    cluster.signal(old, Signal::STOP);
+    assert_eq!(next(&mut heir), (1, 2));
+    cluster.signal(old, Signal::CONT);
+    lost.expect("ENDED t not_leader");
+    heir.check("NACK t g 2", "OK nacked t g 2");
+    assert_eq!(next(&mut heir), (2, 2));
+}
+
+#[test]
+fn before_format_3_a_follower_redirects_members_and_accepts_acknowledgements() {
+    let cluster = before_format_3();
     let (leader, follower) = (cluster.wait_for_leader(), cluster.follower());
     let redirect = format!("REDIRECT 127.0.0.1 {}", cluster.port(leader));
     let mut conn = cluster.conn(follower);
@@ -77,8 +100,8 @@ fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes(
 
 /// The old leader is suspended and not killed, so that its connections stay open while another node becomes the leader.
 #[test]
-fn a_member_is_told_that_its_node_is_not_the_leader_any_more_and_no_record_is_lost() {
-    let cluster = Cluster::start_steady();
+fn before_format_3_a_membership_ends_with_its_leader_and_no_record_is_lost() {
+    let cluster = before_format_3();
     let old = cluster.wait_for_leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
     let mut a = member(&cluster, old, "--ack-timeout 60000");

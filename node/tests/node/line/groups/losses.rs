@@ -61,7 +61,7 @@ fn a_nacked_record_is_delivered_again_at_once() {
 fn a_record_without_an_acknowledgement_becomes_a_dead_letter_and_is_done() {
     let cluster = one();
     let mut publisher = cluster.conn(0);
-    publisher.send("PUBLISH t 3 --header kind=x\na\nb");
+    publisher.send("PUBLISH t 3 --id m --header kind=x\na\nb");
     assert!(id_of(&publisher.line(), "published").is_some());
     let mut a = member(&cluster, 0, "--start --max-deliveries 2");
     assert_eq!(next(&mut a), (1, 1));
@@ -75,6 +75,7 @@ fn a_record_without_an_acknowledgement_becomes_a_dead_letter_and_is_done() {
     assert_eq!(record["text"], "a\nb");
     let headers = serde_json::json!({
         "kind": "x", "dead-topic": "t", "dead-group": "g", "dead-offset": "1", "dead-deliveries": "2", "dead-reason": "nack",
+        "dead-id": "m",
     });
     assert_eq!(record["headers"], headers);
     assert!(publisher.line().starts_with("OK read_end 1 1 "));
