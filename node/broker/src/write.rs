@@ -152,6 +152,11 @@ impl Submission {
         })
     }
 
+    /// Returns whether members only leave. None can join on a full disk, so these records take little space.
+    fn only_leaves(&self) -> bool {
+        self.records.iter().all(|record| matches!(Command::of(record), Command::Work(op) if matches!(op.action, WorkAction::Leave { .. })))
+    }
+
     /// Sends the result to the submitter, unless the submitter has stopped waiting.
     pub(crate) fn finish(self, result: PublishResult) {
         drop(self.reply.send(result));

@@ -22,7 +22,7 @@ Examples:
   wiber work jobs --group g -- ./resize.sh
   wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
 
-The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY \
+The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
 and, if the job has a key, WIBER_KEY. Exit code 0 acknowledges the job. Any other asks for another attempt, with the end of \
 stderr as the error. The deadline is extended while the command runs. A new group starts with the oldest record.
 
@@ -135,9 +135,12 @@ async fn run_job(
     match command.run(&job).await {
         Ok(stdout) => {
             let result = output.map(|topic| {
-                job.key
+                let ends_key = job.ends_key && stdout.is_empty();
+                let result = job
+                    .key
                     .into_iter()
-                    .fold(Publish::new(topic, stdout), Publish::key)
+                    .fold(Publish::new(topic, stdout), Publish::key);
+                if ends_key { result.end_key() } else { result }
             });
             Ok(result.into_iter().collect())
         }

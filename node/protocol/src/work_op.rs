@@ -72,10 +72,8 @@ pub struct Joiner {
 pub enum Parting {
     /// The client has left. Its node has sent the deliveries up to the number `sent`.
     Left { sent: u64 },
-    /// Like `Left`, but the node has ended the membership. So no job is to blame.
+    /// Like `Left`, but the node has ended the membership, or is lost. So no job is to blame.
     Dismissed { sent: u64 },
-    /// The node is lost. It does not have the log entries from `unsent_from` on.
-    NodeLost { unsent_from: u64 },
 }
 
 /// Names one delivery.

@@ -27,7 +27,7 @@ use super::{
 };
 
 /// Maximum size of a page, in bytes of record bodies.
-const PAGE_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = 256 << 10;
 
 /// A member of a consumer group, on the connection of its client.
 pub(super) struct Member {

@@ -181,6 +181,14 @@ fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
     assert_eq!(records(&home, "out")[0]["text"], "done");
 }
 
+#[test]
+fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
+    let home = with_jobs(1);
+    let mut hung = Socket::open(home.port, "/live/records/t?group=g&ack_timeout=3000");
+    hung.json_where(|frame| frame["payload"]["offset"] == 1);
+    assert_eq!(pull(&home)["delivery"], 2);
+}
+
 /// Runs the code below a heading of the guide, with a job from before its start and one from after it.
 fn check_worker(heading: &str, interpreter: &str) {
     let mut home = Home::without_gateway(1);

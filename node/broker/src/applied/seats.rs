@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use wiber_protocol::{ids::LogId, work_op::WorkAction};
+use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
 /// Maximum number of changes that wait to be committed. A further one is dropped: its record then times out, or its
@@ -32,8 +32,6 @@ pub(crate) struct Seats {
     by_token: Mutex<BTreeMap<u64, Arc<Seat>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
-    /// The first entry of the newest applied term.
-    term_start: Mutex<Option<LogId>>,
 }
 
 impl Seats {
@@ -53,18 +51,12 @@ impl Seats {
         self.by_token.lock().is_empty()
     }
 
-    /// Wakes the members for which the entry `at` has news.
-    pub(crate) fn applied(&self, at: LogId, tokens: &[u64]) {
-        let mut start = self.term_start.lock();
-        *start = start.filter(|start| start.term == at.term).or(Some(at));
+    /// Wakes the members for which an entry has news.
+    pub(crate) fn applied(&self, tokens: &[u64]) {
         let seats = self.by_token.lock();
         for seat in tokens.iter().filter_map(|token| seats.get(token)) {
             seat.wake.notify_one();
         }
-    }
-
-    pub(crate) fn term_start(&self) -> Option<LogId> {
-        *self.term_start.lock()
     }
 
     /// Ends all memberships.
@@ -94,6 +86,13 @@ impl Seats {
 
     pub(crate) fn has_posts(&self) -> bool {
         !self.posted.lock().is_empty()
+    }
+
+    /// Drops the changes that a full disk refuses. Their records time out instead.
+    pub(crate) fn keep_only_leaves(&self) {
+        self.posted
+            .lock()
+            .retain(|(_, action)| matches!(action, WorkAction::Leave { .. }));
     }
 
     pub(crate) fn committed(&self, count: usize) {

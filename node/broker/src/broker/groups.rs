@@ -217,7 +217,12 @@ impl Groups<'_> {
             let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
             match self.commit(records.collect(), route).await {
                 Ok(_) => replica.seats.committed(posts.len()),
-                Err(_) => sleep(POST_PAUSE).await,
+                Err(refusal) => {
+                    if matches!(refusal, GroupRefusal::NoRoom) {
+                        replica.seats.keep_only_leaves();
+                    }
+                    sleep(POST_PAUSE).await;
+                }
             }
         }
     }

@@ -10,7 +10,7 @@ use super::{ReceiptText, Receipts, letter};
 use crate::{read::fetch::FetchError, replica::Replica};
 
 /// Maximum number of records of one read.
-pub(super) const PAGE_RECORDS: usize = 256;
+pub(super) const PAGE_RECORDS: usize = 1_024;
 
 /// A delivered record.
 pub struct Job {

@@ -1,6 +1,7 @@
 //! Removes the members that no connection serves, so that their records go to others.
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
+//! - On a full disk no member can acknowledge. The leader removes one that has timed out, before it spends more attempts.
 //! - Each node removes its own members without a seat. These are from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
@@ -40,7 +41,9 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
             continue;
         }
         let began = Instant::now();
-        for (key, token, parting) in partings(&replica, &node, &mut lagging) {
+        // Nobody knows which records such a member has received, so all their attempts count.
+        let parting = Parting::Dismissed { sent: u64::MAX };
+        for (key, token) in lost_members(&replica, &node, &mut lagging) {
             replica.seats.post(&key, WorkAction::Leave { token, parting });
         }
         // With very many members, this task must not take a noticeable share of the time.
@@ -48,42 +51,47 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     }
 }
 
-fn partings(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wiber_state::Key, u64, Parting)> {
+fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wiber_state::Key, u64)> {
     let members: Vec<_> = {
         let state = replica.state.read();
         let all = state
             .consumers
             .attended()
             .flat_map(|(key, group)| group.members().map(move |member| (key, member)));
-        all.filter_map(|(key, member)| Some((key.clone(), member.token, member.node.clone()?)))
-            .collect()
+        all.filter_map(|(key, member)| {
+            Some((
+                key.clone(),
+                member.token,
+                member.node.clone()?,
+                member.is_silent(),
+            ))
+        })
+        .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    let mut parting = |token, node: Arc<str>| {
-        if *node == *own {
-            return (!replica.seats.contains(token)).then_some(Parting::Dismissed { sent: u64::MAX });
-        }
-        *verdicts
-            .entry(node)
-            .or_insert_with_key(|node| loss_of(replica, node, before.get(node).copied(), lagging))
-    };
-    members
-        .into_iter()
-        .filter_map(|(key, token, node)| Some((key, token, parting(token, node)?)))
-        .collect()
+    let leads = matches!(replica.leader(), Leader::Own { .. });
+    let is_full = leads && replica.disk_space.is_full();
+    let lost = members.into_iter().filter(|(_, token, node, is_silent)| {
+        let is_gone = if **node == *own {
+            !replica.seats.contains(*token)
+        } else {
+            leads
+                && *verdicts
+                    .entry(node.clone())
+                    .or_insert_with(|| is_lost(replica, node, before.get(node).copied(), lagging))
+        };
+        is_gone || (is_full && *is_silent)
+    });
+    lost.map(|(key, token, ..)| (key, token)).collect()
 }
 
-/// Returns the parting for the members of `node`, if this node leads and `node` is lost.
-fn loss_of(
+/// Returns whether this leader has lost `node`.
+fn is_lost(
     replica: &Replica,
     node: &Arc<str>,
     lagged: Option<(Option<u64>, Instant)>,
     lagging: &mut Lagging,
-) -> Option<Parting> {
-    let Leader::Own { term } = replica.leader() else {
-        return None;
-    };
-    let term_start = replica.seats.term_start().filter(|start| start.term == term)?;
+) -> bool {
     let (found, committed) = replica.raft.state(|state| {
         let found = state.members().find(|(_, member)| member.name == **node);
         (
@@ -92,7 +100,7 @@ fn loss_of(
         )
     });
     let Some((member, matched, since_ack)) = found else {
-        return Some(Parting::Dismissed { sent: u64::MAX });
+        return true;
     };
     let (_, since) = *lagging.entry(node.clone()).or_insert(
         lagged
@@ -103,10 +111,7 @@ fn loss_of(
         .links
         .get(&member)
         .is_some_and(|link| *link.presence().borrow() == Presence::Refused);
-    let is_lost = has_ended || since.elapsed().max(since_ack.unwrap_or_default()) > patience(replica);
-    is_lost.then(|| Parting::NodeLost {
-        unsent_from: matched.map_or(term_start.index, |index| index + 1),
-    })
+    has_ended || since.elapsed().max(since_ack.unwrap_or_default()) > patience(replica)
 }
 
 /// Ends this node's memberships when it has not been able to keep up for a while. Runs forever.

@@ -120,7 +120,7 @@ impl StateMachine {
                 |topic| self.state.read().topics.high_watermark(topic),
             );
         }
-        self.seats.applied(at, &applied.woken);
+        self.seats.applied(&applied.woken);
         self.watermarks.advance(at.index);
         Ok(applied)
     }

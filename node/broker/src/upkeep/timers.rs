@@ -150,7 +150,7 @@ fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
         .due_ms()
         .into_iter()
         .chain(delayed_ms)
-        // On a full disk no worker can acknowledge, so no delivery may time out.
+        // On a full disk no worker can acknowledge, so deadlines cause no entry.
         .chain(state.consumers.wake_ms().filter(|_| has_space))
         .min()
         .is_some_and(|due_ms| {

@@ -78,6 +78,7 @@ impl Batcher {
     fn helps_full_disk(&self, submission: &Submission) -> bool {
         let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
         submission.may_free_space()
+            || (self.disk_space.budget(Purpose::Expiry) > 0 && submission.only_leaves())
             || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(is_work_queue))
     }
 

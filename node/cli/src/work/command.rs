@@ -2,8 +2,9 @@
 
 use std::{
     ffi::{OsStr, OsString},
+    fs::File,
     io::{self, Write as _},
-    path::Path,
+    path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
@@ -39,17 +40,36 @@ pub(super) enum Failure {
 /// Fails with the text for the user unless `program` can be found, so that a typing mistake costs no job an attempt.
 pub(super) fn check_program(program: &OsStr) -> Result<(), String> {
     let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
-    let is_found = match std::env::var_os("PATH") {
-        _ if program.as_encoded_bytes().contains(&b'/') => can_run(Path::new(program)),
-        Some(folders) => std::env::split_paths(&folders).any(|folder| can_run(&folder.join(program))),
-        None => true,
+    let found = match std::env::var_os("PATH") {
+        _ if program.as_encoded_bytes().contains(&b'/') => {
+            Some(PathBuf::from(program)).filter(|path| can_run(path))
+        }
+        Some(folders) => std::env::split_paths(&folders)
+            .map(|folder| folder.join(program))
+            .find(|path| can_run(path)),
+        None => return Ok(()),
     };
-    is_found.then_some(()).ok_or_else(|| {
-        format!(
-            "`{}` is no executable program; for a shell command, write -- sh -c '...'",
-            program.display()
-        )
-    })
+    let name = program.display();
+    let path = found.ok_or_else(|| {
+        format!("`{name}` is no executable program; for a shell command, write -- sh -c '...'")
+    })?;
+    // A program need not be readable.
+    let mut start = [0; 256];
+    let count = File::open(path)
+        .and_then(|mut file| io::Read::read(&mut file, &mut start))
+        .unwrap_or(0);
+    let start = String::from_utf8_lossy(&start[..count]);
+    let line = start
+        .strip_prefix("#!")
+        .and_then(|rest| rest.split('\n').next())
+        .unwrap_or_default();
+    match line.split_whitespace().next() {
+        Some(_) if line.ends_with('\r') => Err(format!("`{name}` has Windows line ends; save it with LF")),
+        Some(interpreter) if !can_run(Path::new(interpreter)) => Err(format!(
+            "`{name}` needs the interpreter `{interpreter}`, which is missing"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Kills a job with all that it has started, unless it has ended by itself.
@@ -127,6 +147,7 @@ impl JobCommand {
             .env("WIBER_ID", &job.id)
             .env("WIBER_OFFSET", job.offset.to_string())
             .env("WIBER_DELIVERY", job.delivery.unwrap_or(1).to_string())
+            .env("WIBER_ENDS_KEY", job.ends_key.to_string())
             .env_remove("WIBER_KEY")
             .envs(
                 job.key

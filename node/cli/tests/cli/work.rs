@@ -1,6 +1,6 @@
 //! `wiber work`, `wiber reply` and the commands for dead letters, with a real node.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use rustix::process::Signal;
 
@@ -86,6 +86,11 @@ fn a_hung_job_is_killed_and_a_mistyped_command_takes_no_job() {
         cluster.run(&["work", "jobs", "-g", "g", "--", "./missing"]).0,
         Some(2)
     );
+    let script = cluster.path("job.sh");
+    fs::write(&script, "#!/bin/sh\r\ntrue\r\n").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let (_, _, error) = cluster.run(&["work", "jobs", "-g", "g", "--", script.to_str().unwrap()]);
+    assert!(error.contains("Windows line ends"), "{error}");
     let _worker = worker(&cluster, "--max-run 100ms --max-deliveries 1", "sleep 600");
     cluster.await_output("history dead.jobs.g -f %s", "hangs");
     assert!(
@@ -93,4 +98,40 @@ fn a_hung_job_is_killed_and_a_mistyped_command_takes_no_job() {
             .ok("history dead.jobs.g --json")
             .contains("ran for more than 100ms")
     );
+}
+
+#[test]
+fn a_result_waits_for_room_and_a_tombstone_stays_one() {
+    let cluster = Cluster::start(1);
+    for line in [
+        "topics create out --max-records 1 --discard new",
+        "pub out old",
+        "pub jobs new",
+        "pub jobs --key k --end-key",
+    ] {
+        cluster.ok(line);
+    }
+    let log = cluster.path("worker.log");
+    let mut command = cluster.command(&[
+        "work",
+        "jobs",
+        "-g",
+        "g",
+        "--max-deliveries",
+        "1",
+        "--output",
+        "out",
+        "--",
+        "cat",
+    ]);
+    let _worker = Process::spawn(command.stderr(fs::File::create(&log).unwrap()));
+    wait_for("the result waits", TIMEOUT, || {
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("waits for room")
+            .then_some(())
+    });
+    cluster.ok("topics set out --max-records none");
+    cluster.await_output("history out -f %o%s\\n", "1old\n2new\n3");
+    assert!(cluster.ok("history out --json").contains(r#""ends_key":true"#));
 }

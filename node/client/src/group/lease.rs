@@ -15,8 +15,11 @@ use crate::{Group, WorkError};
 /// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.
 const EXTENSIONS_PER_TIMEOUT: u32 = 3;
 
-/// The receipt and the acknowledgement timeout of a record's newest delivery.
-type Terms = (String, Duration);
+/// After the loss of a node, the cluster waits only a few seconds for an extension.
+const HURRIED_PAUSE: Duration = Duration::from_millis(500);
+
+/// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
+type Terms = (String, Duration, Duration);
 /// The offset and the id of a record. In a new cluster, an offset can name another record.
 type Name = (u64, String);
 
@@ -24,6 +27,7 @@ fn terms_of(record: &RecordDetails) -> Option<Terms> {
     Some((
         record.receipt.clone()?,
         Duration::from_millis(record.ack_timeout_ms?),
+        Duration::MAX,
     ))
 }
 
@@ -48,6 +52,14 @@ impl Leases {
             name,
             terms,
         })
+    }
+
+    /// Notes that the member's connection has ended.
+    pub(super) fn hurry(&self) {
+        for terms in self.lock().values() {
+            terms
+                .send_if_modified(|(.., longest)| std::mem::replace(longest, HURRIED_PAUSE) != HURRIED_PAUSE);
+        }
     }
 
     /// Gives a new delivery to the lease of its record. Returns whether there is one.
@@ -96,16 +108,20 @@ impl Lease {
     /// Ends the lease and returns the newest receipt. Call this before a nack, or else the lease would take the
     /// redelivery.
     pub fn end(self) -> String {
+        self.receipt()
+    }
+
+    pub(crate) fn receipt(&self) -> String {
         self.terms.borrow().0.clone()
     }
 
     async fn extend(&self) -> Infallible {
         let mut terms = self.terms.subscribe();
         loop {
-            let (receipt, mut timeout) = terms.borrow_and_update().clone();
+            let (receipt, mut timeout, longest) = terms.borrow_and_update().clone();
             let extending = async {
                 loop {
-                    sleep(timeout / EXTENSIONS_PER_TIMEOUT).await;
+                    sleep(longest.min(timeout / EXTENSIONS_PER_TIMEOUT)).await;
                     match self.group.extend(&receipt).await {
                         Ok(current) => timeout = current,
                         Err(WorkError::ReceiptExpired(_)) => return std::future::pending().await,

@@ -70,6 +70,7 @@ impl MemberTask {
             };
             if joined {
                 backoff.reset();
+                self.leases.hurry();
                 self.was_member = true;
             }
             let (reason, leader) = match left {

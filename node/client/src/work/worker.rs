@@ -3,14 +3,19 @@
 use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Group, GroupSetup, WorkError};
-use crate::{Detailed, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, SubscribeStart};
+use crate::{Detailed, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, Refusal, SubscribeStart};
 
 /// How long a job may run by default: one hour.
 pub const DEFAULT_MAX_RUN: Duration = Duration::from_hours(1);
+/// The pause between two attempts to store a result in a full topic.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,7 +261,8 @@ impl Worker {
         let running = async {
             let _place = places.acquire().await;
             match timeout(self.max_run, AbortOnDropHandle::new(tokio::spawn(handler(job)))).await {
-                Ok(Ok(result)) => result.map(Into::into),
+                Ok(Ok(Ok(results))) => self.store(&lease, offset, results.into()).await,
+                Ok(Ok(Err(error))) => Err(error),
                 Ok(Err(panic)) => Err(JobError::retry(panic)),
                 Err(_) => Err(JobError::retry(format_args!(
                     "the job ran for more than {:?}",
@@ -265,32 +271,51 @@ impl Worker {
             }
         };
         let result = lease.during(running).await;
-        if let Err(error) = self.answer(&lease.end(), offset, result).await {
+        let receipt = lease.end();
+        let answered = match result {
+            Ok(finished) => finished,
+            Err(JobError { text, then }) => {
+                self.problem(format!("offset {offset} failed: {text}"));
+                match then {
+                    Then::Retry(delay) => self.group.nack(&receipt, delay, Some(&text)).await,
+                    Then::Reject => self.group.reject(&receipt, Some(&text)).await,
+                }
+            }
+        };
+        if let Err(error) = answered {
             self.problem(format!(
                 "the answer for offset {offset} may not be stored: {error}"
             ));
         }
     }
 
-    async fn answer(
+    /// Finishes a job. Fails if its results are refused. A full topic is no fault of the job, so it waits for room.
+    async fn store(
         &self,
-        receipt: &str,
+        lease: &Lease,
         offset: u64,
-        result: Result<JobResults, JobError>,
-    ) -> Result<(), WorkError> {
-        let JobError { text, then } = match result {
-            Ok(JobResults(messages)) => match self.group.finish(receipt, &messages).await {
-                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_))) => {
-                    JobError::retry(format_args!("the result was refused: {error}"))
+        JobResults(messages): JobResults,
+    ) -> Result<Result<(), WorkError>, JobError> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let receipt = lease.receipt();
+            match self.group.finish(&receipt, &messages).await {
+                Err(WorkError::Message(error))
+                    if error.error.refusal() == Some(Refusal::TopicFull) && waited < self.max_run =>
+                {
+                    if waited.is_zero() {
+                        self.problem(format!("the result of offset {offset} waits for room: {error}"));
+                    }
+                    sleep(FULL_PAUSE).await;
+                    waited += FULL_PAUSE;
                 }
-                finished => return finished.map(drop),
-            },
-            Err(error) => error,
-        };
-        self.problem(format!("offset {offset} failed: {text}"));
-        match then {
-            Then::Retry(delay) => self.group.nack(receipt, delay, Some(&text)).await,
-            Then::Reject => self.group.reject(receipt, Some(&text)).await,
+                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_))) => {
+                    return Err(JobError::retry(format_args!("the result was refused: {error}")));
+                }
+                // The job has come back to this worker meanwhile, and need not run again.
+                _ if lease.receipt() != receipt => {}
+                finished => return Ok(finished.map(drop)),
+            }
         }
     }
 

@@ -49,6 +49,11 @@ fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<String> {
     conn.ask(&format!("{command}\n"), |_| Ok(()))
 }
 
+fn median(values: &mut [f64]) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 fn memory_bytes(bench: &Bench<'_>) -> f64 {
     bench
         .cluster
@@ -82,10 +87,7 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
                 rates[round] = process(&mut conn, order, &group, in_flight, records)?;
             }
         }
-        let [plain, ordered] = rates.map(|mut rates| {
-            rates.sort_by(f64::total_cmp);
-            rates[1]
-        });
+        let [plain, ordered] = rates.map(|mut rates| median(&mut rates));
         let name = format!("order by {} keys, {in_flight} in flight", count(KEYS));
         let figure = Figure::new(Row::Work, name, 100.0 * ordered / plain, "% of plain").at_least(70.0);
         bench.note(figure.noting(format!("{ordered:.0} of {plain:.0} msg/s")));
@@ -100,7 +102,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         format!("PUBLISH hot 1 --key {}\nx\n", n / backlog)
     })?;
     bench.cluster.await_settled()?;
-    let (before, mut times_ms) = (memory_bytes(bench), Vec::new());
+    let (mut before, mut times_ms) = (0.0, Vec::new());
     for group in 0..BLOCKED_GROUPS {
         ask(
             &mut conn,
@@ -116,6 +118,10 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             "offset {offset} came instead of the other key's job"
         );
         times_ms.push(began.elapsed().as_secs_f64() * 1e3);
+        if group == 0 {
+            // The first reads also fill caches.
+            before = memory_bytes(bench);
+        }
     }
     times_ms.sort_by(f64::total_cmp);
     let name = format!("job behind {} of a locked key: max", count(backlog));
@@ -124,7 +130,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "p50 {:.1} ms of {BLOCKED_GROUPS}",
         times_ms[times_ms.len() / 2]
     )));
-    let each = (memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS);
+    let each = (memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS - 1);
     bench.note(Figure::new(
         Row::Work,
         "resident memory for each such group",
@@ -137,8 +143,15 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     // The groups above count for the cluster's limit, too.
     let each = bench.plan.topics / 10 / CREATORS - 1;
-    let load = load("idle", 256, 256, 1, bench.plan.messages / 4);
-    let (before, bytes_before) = (bench.publish(&load)?.per_second(), memory_bytes(bench));
+    let load = load("idle", 256, 256, 1, bench.plan.messages / 10);
+    let speed = |bench: &mut Bench<'_>| {
+        let mut rates = [0.0; 5];
+        for rate in &mut rates {
+            *rate = bench.publish(&load)?.per_second();
+        }
+        anyhow::Ok(median(&mut rates))
+    };
+    let (before, bytes_before) = (speed(bench)?, memory_bytes(bench));
     let node = &bench.cluster.nodes()[bench.cluster.await_settled()?];
     std::thread::scope(|scope| {
         let create = |creator| {
@@ -154,7 +167,7 @@ fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             .try_for_each(|thread| thread.join().ok().context("a thread has panicked")?)
     })?;
     let bytes = (memory_bytes(bench) - bytes_before) / (each * CREATORS) as f64;
-    let after = bench.publish(&load)?.per_second();
+    let after = speed(bench)?;
     let name = format!("publish speed with {} idle groups", count(each * CREATORS));
     let figure = Figure::new(Row::Work, name, 100.0 * after / before, "% of none").at_least(90.0);
     bench.note(figure.noting(format!("{after:.0} of {before:.0} msg/s; {bytes:.0} B for each")));

@@ -36,7 +36,6 @@ impl WorkOp {
                 let (tag, number) = match *parting {
                     Parting::Left { sent } => (0, sent),
                     Parting::Dismissed { sent } => (1, sent),
-                    Parting::NodeLost { unsent_from } => (2, unsent_from),
                 };
                 put_varints(out, &[3, *token, tag, number]);
             }
@@ -82,7 +81,6 @@ impl WorkOp {
                 parting: match (reader.u8("parting")?, reader.varint("sent deliveries")?) {
                     (0, sent) => Parting::Left { sent },
                     (1, sent) => Parting::Dismissed { sent },
-                    (2, unsent_from) => Parting::NodeLost { unsent_from },
                     (other, _) => return Err(DecodeError::unknown("parting", other)),
                 },
             },
@@ -252,11 +250,7 @@ mod tests {
             Verdict::Reject { error },
             Verdict::Unsent,
         ];
-        let partings = [
-            Parting::Left { sent: 1 },
-            Parting::Dismissed { sent: 2 },
-            Parting::NodeLost { unsent_from: 3 },
-        ];
+        let partings = [Parting::Left { sent: 1 }, Parting::Dismissed { sent: 2 }];
         let others = [
             WorkAction::Define {
                 start: Some(u64::MAX),

@@ -174,6 +174,7 @@ impl Consumer {
     fn finish_below(&mut self, offset: u64, source: Source<'_>) {
         let earlier = self.pending.range(..offset);
         if let Some((&last, _)) = earlier.clone().next_back()
+            && self.copies == 0
             && earlier.clone().nth(self.pending.len() / 2).is_some()
         {
             // Building the index of the rest is quicker than removing the others from it.

@@ -346,8 +346,32 @@ impl State {
         })
     }
 
+    /// After a timeout, a member has the new deliveries in its buffer behind the old ones. Its refused answers to the old
+    /// ones show that it works. If the new ones timed out meanwhile, it would never catch up.
+    pub(super) fn note_late_answer(&mut self, key: &Key, receipt: Receipt) {
+        let late = self.consumers.get(key).and_then(|group| {
+            let number = group.pending.get(&receipt.offset)?.holder;
+            (receipt.delivery <= group.crew.get(number)?.lapsed).then_some(number)
+        });
+        if let Some(number) = late {
+            self.stir_consumer(key, |group, context| {
+                group
+                    .crew
+                    .heard(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
+            });
+        }
+    }
+
     pub(super) fn answer(&mut self, key: &Key, receipt: Receipt, verdict: &Verdict) -> WorkOutcome {
         if let Err(expiry) = self.check_receipt(key, receipt) {
+            if expiry == Expiry::Redelivered
+                && matches!(
+                    verdict,
+                    Verdict::Ack | Verdict::Nack { .. } | Verdict::Reject { .. }
+                )
+            {
+                self.note_late_answer(key, receipt);
+            }
             return WorkOutcome::Expired(expiry);
         }
         let judged = self.stir_consumer(key, |consumer, context| {

@@ -34,6 +34,8 @@ pub struct Holder {
     pub(super) is_alone: bool,
     /// When a record first timed out since the holder's last answer.
     pub(super) silent_since_ms: Option<u64>,
+    /// The number of its last delivery that has timed out.
+    pub(super) lapsed: u64,
     /// The number of the group's last skip before the holder joined.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
@@ -75,9 +77,14 @@ impl Holder {
             extends: joiner.extends,
             is_alone: false,
             silent_since_ms: None,
+            lapsed: 0,
             skips_before: 0,
             held: BTreeMap::new(),
         }
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.silent_since_ms.is_some()
     }
 
     /// Returns how many more records the holder can take if it may hold `most`.

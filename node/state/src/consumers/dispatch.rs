@@ -26,6 +26,8 @@ use crate::mutant::{self, Mutant};
 const PATIENT_TIMEOUTS: u64 = 3;
 /// A record whose pulls have timed out this often has its last attempt alone. A pull cannot be lost like a member.
 const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
+/// A worker that extends has this long after the loss of its node to extend its jobs at another one.
+const GRACE_MS: u64 = 3_000;
 /// Maximum number of skipped ranges that wait for the members. Older ones are joined.
 const MAX_SKIPS: usize = 16;
 
@@ -76,10 +78,8 @@ impl Consumer {
             return;
         };
         let (held, now_ms): (Vec<_>, _) = (holder.deadlines().collect(), context.now_ms);
-        let is_unsent = |delivery: u64, held: Held| match parting {
-            Parting::Left { sent } | Parting::Dismissed { sent } => delivery > sent,
-            Parting::NodeLost { unsent_from } => held.log_index >= unsent_from,
-        };
+        let (Parting::Left { sent } | Parting::Dismissed { sent }) = parting;
+        let grace_ms = if holder.extends { GRACE_MS } else { 0 };
         if holder.node.is_some() {
             let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
             offsets.sort_unstable();
@@ -90,7 +90,7 @@ impl Consumer {
         }
         for (delivery, held) in held {
             let is_last = self.is_exhausted(&self.pending[&held.offset]);
-            if is_unsent(delivery, held) {
+            if delivery > sent {
                 self.refund(held.offset);
             } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
                 self.finish(held.offset, context.source);
@@ -101,7 +101,11 @@ impl Consumer {
                 });
             } else {
                 // The worker may still run, and its acknowledgement would spare the record its dead letter.
-                let due_ms = if is_last { held.due_ms } else { now_ms };
+                let due_ms = if is_last {
+                    held.due_ms
+                } else {
+                    held.due_ms.min(now_ms + grace_ms)
+                };
                 self.change(held.offset, |pending| pending.due_ms = due_ms);
             }
         }
@@ -113,11 +117,13 @@ impl Consumer {
         let now_ms = context.now_ms;
         while let Some((_, number)) = self.crew.next_deadline().filter(|(due_ms, _)| *due_ms <= now_ms)
             && let Some(holder) = self.crew.get(number)
-            && let Some(&Held { offset, .. }) = holder.held.values().next()
+            && let Some((&delivery, &Held { offset, .. })) = holder.held.first_key_value()
         {
             let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
-            self.crew
-                .edit(number, |holder| _ = holder.silent_since_ms.get_or_insert(now_ms));
+            self.crew.edit(number, |holder| {
+                holder.silent_since_ms.get_or_insert(now_ms);
+                holder.lapsed = delivery;
+            });
             let max = self.definition.max_deliveries;
             self.change(offset, |pending| {
                 let is_suspect = is_pull
@@ -153,9 +159,10 @@ impl Consumer {
                 pulled_until_ms.is_some() || self.crew.members().any(|(_, holder)| is_lively(holder));
             let draining = self.hand_out_isolated(has_rival, context);
             for is_silent in [false, true] {
-                let members = self.crew.members().filter(|(number, holder)| {
-                    holder.silent_since_ms.is_some() == is_silent && Some(*number) != draining
-                });
+                let members = self
+                    .crew
+                    .members()
+                    .filter(|(number, holder)| holder.is_silent() == is_silent && Some(*number) != draining);
                 let capacities = members.map(|(number, holder)| {
                     let is_probed = holder.silent_since_ms.is_some_and(|since_ms| {
                         has_rival || now_ms >= since_ms + PATIENT_TIMEOUTS * timeout_ms
@@ -198,10 +205,7 @@ impl Consumer {
     /// Ends the silence of the members once nothing is left that they could answer.
     fn forgive_if_dry(&mut self) {
         if self.pending.len() == self.parked.len() {
-            let silent = self
-                .crew
-                .members()
-                .filter(|(_, holder)| holder.silent_since_ms.is_some());
+            let silent = self.crew.members().filter(|(_, holder)| holder.is_silent());
             for number in silent.map(|(number, _)| number).collect::<Vec<_>>() {
                 self.crew.edit(number, |holder| holder.silent_since_ms = None);
             }
@@ -249,9 +253,10 @@ impl Consumer {
     fn hand_out_isolated(&mut self, has_rival: bool, context: &mut Context<'_>) -> Option<u64> {
         loop {
             let offset = self.next_isolated(context)?;
-            let fit = self.crew.members().filter(|(_, holder)| {
-                holder.remaining > 0 && !(has_rival && holder.silent_since_ms.is_some())
-            });
+            let fit = self
+                .crew
+                .members()
+                .filter(|(_, holder)| holder.remaining > 0 && !(has_rival && holder.is_silent()));
             // A member that has an isolated record is the next to become idle, so the others can go on.
             let (number, holder) = fit.min_by_key(|(_, holder)| (holder.held.len(), !holder.is_alone))?;
             if !holder.held.is_empty() {

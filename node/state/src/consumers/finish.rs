@@ -5,7 +5,7 @@
 use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
-    work_op::{Receipt, Verdict, WorkOutcome},
+    work_op::{Expiry, Receipt, Verdict, WorkOutcome},
 };
 
 use super::Key;
@@ -66,13 +66,16 @@ impl<'a> Finish<'a> {
 
 impl State {
     /// Returns the outcomes of a finish that must have no effect, or `None` to carry it out.
-    pub(crate) fn finish_refusal(&self, finish: &Finish<'_>) -> Option<Vec<PublishOutcome>> {
+    pub(crate) fn finish_refusal(&mut self, finish: &Finish<'_>) -> Option<Vec<PublishOutcome>> {
         let count = finish.messages.len();
         let refused = || vec![PublishOutcome::BatchRefused; count];
         let (first, rest) = match self.check_receipt(&finish.key, finish.receipt) {
             _ if !self.is_format_3 => (PublishOutcome::NeedsFormat3, refused()),
             Ok(()) => (PublishOutcome::BatchRefused, self.batch_refusal(finish.messages)?),
             Err(expiry) => {
+                if expiry == Expiry::Redelivered {
+                    self.note_late_answer(&finish.key, finish.receipt);
+                }
                 let known = (0..count).map(|at| self.dedup.known_outcome(&finish.mark(at), FINISHES));
                 match known
                     .map(|known| known.filter(|known| matches!(known, PublishOutcome::Duplicate { .. })))

@@ -7,7 +7,7 @@
 //!         · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
 //!         · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
-//!         · count · { key bytes · from · is_taken flag · count · { offset }* }*
+//!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · is_hungry flag · count · { skip (3) }* · events
 //! ```
@@ -163,11 +163,20 @@ impl Consumer {
         } else {
             0
         };
-        let locks = self.locks.iter().skip(left_out);
+        let mut locks: Vec<_> = self.locks.iter().skip(left_out).collect();
+        locks.sort_unstable_by_key(|(key, _)| *key);
         put_varint(out, locks.len() as u64);
         for (key, lock) in locks {
             put_bytes(out, key.as_bytes());
-            put_varints(out, &[lock.from, lock.is_taken.into(), lock.queued.len() as u64]);
+            put_varints(
+                out,
+                &[
+                    lock.from,
+                    lock.is_taken.into(),
+                    lock.has_passed.into(),
+                    lock.queued.len() as u64,
+                ],
+            );
             for offset in &lock.queued {
                 put_varint(out, *offset);
             }
@@ -221,6 +230,7 @@ impl Consumer {
             let lock = Lock {
                 from: reader.varint("lock offset")?,
                 is_taken: reader.flag("lock is taken")?,
+                has_passed: reader.flag("lock has passed records")?,
                 queued: reader
                     .list("queued records", |reader| reader.varint("queued record"))?
                     .into_iter()
@@ -269,6 +279,7 @@ fn put_holder(out: &mut BytesMut, holder: &Holder) {
             holder.remaining,
             holder.received,
             holder.skips_before,
+            holder.lapsed,
         ],
     );
     put_optional_text(out, holder.node.as_deref());
@@ -282,7 +293,15 @@ fn put_holder(out: &mut BytesMut, holder: &Holder) {
 }
 
 fn read_holder(reader: &mut Reader) -> Result<Holder, DecodeError> {
-    let [token, joined_ms, max_in_flight, remaining, received, skips_before] = read_numbers(reader)?;
+    let [
+        token,
+        joined_ms,
+        max_in_flight,
+        remaining,
+        received,
+        skips_before,
+        lapsed,
+    ] = read_numbers(reader)?;
     let read_held = |reader: &mut Reader| {
         let [delivery, offset, due_ms, log_index] = read_numbers(reader)?;
         Ok((
@@ -301,6 +320,7 @@ fn read_holder(reader: &mut Reader) -> Result<Holder, DecodeError> {
         remaining,
         received,
         skips_before,
+        lapsed,
         node: reader.optional_text("member node")?.map(Into::into),
         address: reader.optional_text("member address")?,
         extends: reader.flag("member extends")?,

@@ -245,7 +245,7 @@ impl Consumer {
     /// Returns false for a record that is on its way anyhow, because the group was moved back.
     fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
         let is_ahead = offset >= self.next && source.topic.size_of(offset).is_some();
-        offset > 0 && !is_ahead && !self.pending.contains_key(&offset)
+        offset > 0 && !is_ahead && !self.is_passed(offset, source) && !self.pending.contains_key(&offset)
     }
 
     /// Makes a record pending from attempt 1.

@@ -5,7 +5,7 @@
 //! goes on, so there are never more locks than the consumer may have pending records.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -21,13 +21,15 @@ pub(super) struct Lock {
     pub from: u64,
     /// Whether a pending record has the lock. Otherwise the key is *ready*, and `from` is its next record.
     pub is_taken: bool,
+    /// Whether the search has passed a record of the key. If not, the topic's table need not be asked.
+    pub has_passed: bool,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Locks {
-    by_key: BTreeMap<Arc<str>, Lock>,
+    by_key: HashMap<Arc<str>, Lock>,
     ready: BTreeSet<(u64, Arc<str>)>,
 }
 
@@ -40,6 +42,7 @@ impl Locks {
         self.by_key.contains_key(key)
     }
 
+    /// Returns the locks in no order, which differs from node to node.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Lock)> {
         self.by_key.iter()
     }
@@ -51,6 +54,15 @@ impl Locks {
 
     pub(super) fn first_ready(&self) -> Option<u64> {
         self.ready.first().map(|(from, _)| *from)
+    }
+
+    /// A key without a lock gets it from a delivery of the same plan.
+    pub(super) fn note_passed(&mut self, key: &Arc<str>) {
+        let taken = Lock {
+            is_taken: true,
+            ..Lock::default()
+        };
+        self.by_key.entry(key.clone()).or_insert(taken).has_passed = true;
     }
 
     fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
@@ -86,9 +98,15 @@ impl Consumer {
 
     /// Returns whether the record at `offset` was delivered or left out for good.
     pub(super) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
-        let lock = || self.locks.by_key.get(source.key_of(offset, None)?);
-        self.attempts(offset) > 0
-            || (offset <= self.delivered.1 && lock().is_none_or(|lock| offset < lock.from))
+        self.attempts(offset) > 0 || (offset <= self.delivered.1 && !self.is_passed(offset, source))
+    }
+
+    /// Returns whether a stored record still waits behind the lock of its key.
+    pub(super) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
+        let lock = source
+            .key_of(offset, None)
+            .and_then(|key| self.locks.by_key.get(key));
+        lock.is_some_and(|lock| offset >= lock.from)
     }
 
     /// Locks the key of a record that was just delivered. After the order is turned off, a key keeps its lock until its
@@ -101,7 +119,7 @@ impl Consumer {
                 .get_mut(&offset)
                 .filter(|pending| pending.key.is_none() && pending.copy.is_none())
             && let Some(key) = source.key_of(offset, None)
-            && (self.locks.take(key).is_some() || by_key)
+            && let Some(old) = self.locks.take(key).or_else(|| by_key.then(Lock::default))
         {
             pending.key = Some(key.clone());
             self.locks.put(
@@ -109,7 +127,7 @@ impl Consumer {
                 Lock {
                     from: offset + 1,
                     is_taken: true,
-                    queued: BTreeSet::new(),
+                    ..old
                 },
             );
         }
@@ -169,12 +187,14 @@ impl Consumer {
         if let Some(from) = self
             .locks
             .take(key)
+            .filter(|lock| lock.has_passed)
             .and_then(|lock| self.first_passed(key, lock.from, source))
         {
             self.locks.put(
                 key.clone(),
                 Lock {
                     from,
+                    has_passed: true,
                     ..Lock::default()
                 },
             );
@@ -184,7 +204,7 @@ impl Consumer {
     /// Counts the records that the search has passed, and returns the lowest offset among them.
     pub(super) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = (0, None);
-        for (key, lock) in self.locks.iter() {
+        for (key, lock) in self.locks.iter().filter(|(_, lock)| lock.has_passed) {
             if let Some(first) = self.first_passed(key, lock.from, source)
                 && let Some(versions) = source.topic.table().and_then(|table| table.of_key(key))
             {

@@ -1,7 +1,10 @@
 //! Chooses the next records of a consumer: redeliveries first, then the oldest records of keys that became free, then new
 //! ones. Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use wiber_protocol::{record::Record, stream_op::AckPolicy};
 
@@ -60,8 +63,11 @@ pub struct Plan {
     must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,
+    /// The locked keys of which the search has passed records.
+    passed: BTreeSet<Arc<str>>,
     bytes: u64,
-    next: u64,
+    /// Where the search stands after the plan.
+    pub next: u64,
 }
 
 impl Plan {
@@ -148,7 +154,7 @@ impl Consumer {
     /// Adds new records. Passes those of locked keys, and keeps no note of them.
     fn search(&self, source: Source<'_>, plan: &mut Plan, is_full: impl Fn(&Plan) -> bool) {
         let (by_key, selector) = (self.definition.rules.by_key, self.selector(source.name));
-        let (mut steps, mut taken, mut passed) = (0, BTreeSet::new(), Passed::default());
+        let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
         let mut records = selector.scan_keys(source.topic, plan.next);
         while let Some((offset, key, size)) = records.next() {
             plan.is_unfinished = steps >= plan_steps();
@@ -161,6 +167,9 @@ impl Consumer {
                 .filter(is_locked)
                 .filter(|_| !mutant::is_broken(Mutant::KeyNotLocked))
             {
+                if !plan.passed.contains(key) {
+                    plan.passed.insert(key.into());
+                }
                 if let Some(end) = passed.leap(source.topic, key, plan.next, &mut steps) {
                     (plan.next, records) = (end, selector.scan_keys(source.topic, end));
                 }
@@ -185,6 +194,9 @@ impl Consumer {
             .collect();
         self.exhausted += exhausted.len() as u64;
         self.next = plan.next;
+        for key in &plan.passed {
+            self.locks.note_passed(key);
+        }
         for offset in &plan.abandoned {
             self.finish(*offset, source);
         }
@@ -208,9 +220,12 @@ impl Consumer {
             self.lock_delivered(*offset, source);
             grant
         };
+        let grants = plan.offsets.iter().map(grant).collect();
+        // A late return of an earlier consumer can lie ahead of the search.
+        self.next = plan.next;
         Delivery {
             receiver: 0,
-            grants: plan.offsets.iter().map(grant).collect(),
+            grants,
             exhausted,
             next: self.next,
         }

@@ -72,6 +72,12 @@ impl Consumer {
         firsts.min().is_some_and(|(due_ms, _)| due_ms <= now_ms)
     }
 
+    /// Returns whether a waiting pull must make itself known, so that it gets the records of a member that hangs.
+    pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
+        let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
+        !is_known && self.members().any(|member| !member.held.is_empty())
+    }
+
     /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.
     pub fn unsettled(&self) -> u64 {
         self.exhausted.saturating_sub(self.marks.count)

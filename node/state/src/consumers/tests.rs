@@ -281,7 +281,7 @@ fn a_receipt_expires_with_a_redelivery_a_seek_and_a_new_group() {
     };
     let changes: [(fn(&mut Case), _); 4] = [
         (remake, Expiry::Remade),
-        (|case| case.wait(TIMEOUT_MS), Expiry::Redelivered),
+        (|case| case.answer(1, NACK), Expiry::Redelivered),
         (
             |case| _ = case.act_as_released(GroupAction::Seek { next_offset: 1 }),
             Expiry::Redelivered,

@@ -1,6 +1,6 @@
 //! Applies changes to streams and consumers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -205,15 +205,26 @@ impl State {
         offset: &mut u64,
         work: &mut Work,
     ) -> bool {
-        for key in self.consumers_with(Key::nats(stream.clone(), next.clone()), |consumer| {
-            consumer.pending_count() > 0
-        }) {
+        let mut from = Bound::Included(Key::nats(stream.clone(), next.clone()));
+        loop {
+            let following = self
+                .consumers
+                .starting_at(from.as_ref())
+                .next()
+                .map(|(key, consumer)| (key.clone(), consumer.pending_count()));
+            let Some((key, pending)) = following.filter(|(key, _)| key.topic == *stream) else {
+                break;
+            };
+            from = Bound::Excluded(key.clone());
+            if pending == 0 && work.take(Work::SEARCH) {
+                continue;
+            }
             let first = if key.name == *next { *offset } else { 0 };
             work.spend(Work::REMOVAL);
             let rest = self.edit_consumer(&key, |consumer, context| {
                 consumer.forget_deleted(context.source, first, work)
             });
-            if let Some(rest) = rest.flatten() {
+            if let Some(rest) = rest.flatten().or((pending == 0).then_some(0)) {
                 (*next, *offset) = (key.name, rest);
                 return false;
             }

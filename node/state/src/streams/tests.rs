@@ -430,3 +430,19 @@ fn a_node_that_came_too_late_is_next_until_it_misses_two_turns() {
     });
     assert_eq!(counts, [2, 2, 1]);
 }
+
+#[test]
+fn a_late_return_to_a_new_consumer_makes_it_skip_nothing() {
+    let mut case = Case::new();
+    case.fill(&"a".repeat(30));
+    case.define(
+        ConsumerDefinition {
+            ack_policy: AckPolicy::None,
+            ..worker(&[])
+        },
+        0,
+    );
+    case.ack(25, Ack::Unsent(1));
+    let (last, _) = case.deliver().pop().unwrap();
+    assert_eq!(case.consumer().next, last + 1);
+}

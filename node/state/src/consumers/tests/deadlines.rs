@@ -86,9 +86,7 @@ fn a_timeout_ends_the_isolation_and_a_lost_node_starts_none() {
         case.join(token, 3);
         case.act(WorkAction::Leave {
             token,
-            parting: Parting::NodeLost {
-                unsent_from: u64::MAX,
-            },
+            parting: Parting::Dismissed { sent: u64::MAX },
         });
     }
     for token in 3..5 {
@@ -146,4 +144,44 @@ fn one_stuck_record_stops_no_other() {
         });
     }
     assert_eq!((case.held(1), case.group().next), (vec![(1, 1)], 3_002));
+}
+
+#[test]
+fn a_member_that_was_late_once_works_through_its_old_receipts_and_catches_up() {
+    let mut case = Case::new("--------", |_| {});
+    case.join(1, 64);
+    let old: Vec<_> = (1..=8).map(|offset| case.receipt(offset)).collect();
+    case.wait(TIMEOUT_MS);
+    for receipt in old {
+        case.wait(TIMEOUT_MS / 2);
+        assert_eq!(
+            case.act(WorkAction::Answer {
+                receipt,
+                verdict: Verdict::Ack
+            }),
+            expired(Expiry::Redelivered)
+        );
+    }
+    assert_eq!(work_until(&mut case, 1, 0), 2);
+}
+
+#[test]
+fn a_worker_that_extends_keeps_its_running_job_when_its_node_is_lost() {
+    let mut case = Case::new("--", |_| {});
+    case.act(WorkAction::Join(Joiner {
+        token: 1,
+        max_in_flight: 2,
+        limit: u64::MAX,
+        extends: true,
+        address: None,
+    }));
+    case.join(2, 2);
+    case.act(WorkAction::Leave {
+        token: 1,
+        parting: Parting::Dismissed { sent: u64::MAX },
+    });
+    case.wait(TIMEOUT_MS - 1);
+    case.answer(1, Verdict::Extend);
+    case.wait(1);
+    assert_eq!(case.held(2), [(2, 2)]);
 }

@@ -101,3 +101,17 @@ fn a_finish_is_all_or_nothing_and_only_its_repeat_gets_the_first_answer() {
     assert_eq!(finish(&mut case, current, "x", None)[0], expired(Expiry::Done));
     assert_eq!(case.state.topics.high_watermark("out"), 1);
 }
+
+#[test]
+fn a_redrive_after_a_seek_delivers_no_record_twice() {
+    let mut case = Case::new("aa", by_key);
+    case.join(1, 8);
+    case.answer(1, Verdict::Ack);
+    case.answer(2, REJECT);
+    case.bury();
+    case.act_as_released(GroupAction::Seek { next_offset: 1 });
+    case.settle(true, 1, 2);
+    case.answer(1, Verdict::Ack);
+    case.answer(2, Verdict::Ack);
+    assert_eq!(case.held(1), []);
+}

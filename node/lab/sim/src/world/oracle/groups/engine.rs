@@ -397,7 +397,7 @@ impl Inner {
                         offset,
                         delivery,
                     };
-                    *self.book.counted.entry(hand_out).or_default() += 1;
+                    *self.book.counted.entry(hand_out).or_default() += u64::from(delivery > count);
                 }
             }
             model.check_pending(world, group, stored, now_ms);
