@@ -93,6 +93,35 @@ fn a_leader_whose_only_copy_of_an_uncommitted_entry_is_damaged_makes_way() {
     assert_eq!(outcome.failure, None);
 }
 
+/// No member can acknowledge on a full disk, but expiring records still move the clock past its deadlines.
+#[test]
+fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
+    let outcome = healthy(1, 1, async |cluster| {
+        let [mut wire, mut member] =
+            [(); 2].map(|()| Wire::connect(cluster, 0).expect("a node that listens"));
+        publish(&mut wire, 1).await;
+        ask(&mut wire, "GROUP t g --set --start --ack-timeout 5000").await;
+        for second in 1..40 {
+            ask(&mut wire, &format!("PUBLISH brief 1 --ttl {second}000\nx")).await;
+        }
+        assert_eq!(
+            ask(&mut member, "SUBSCRIBE t --group g").await,
+            "OK subscribed t group g"
+        );
+        cluster.hosts[0].set_free_bytes(Some(0));
+        while ask(&mut wire, &format!("PUB filler {}", "x".repeat(4_000)))
+            .await
+            .starts_with("OK ")
+        {}
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        cluster.hosts[0].set_free_bytes(None);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let job = ask(&mut wire, "PULL t g").await;
+        assert!(job.contains(r#""delivery":3"#), "{job}");
+    });
+    assert_eq!(outcome.failure, None);
+}
+
 /// Publishes records one after the other, so that each gets its own log entry.
 async fn publish(wire: &mut Wire, records: u64) {
     for _ in 0..records {
