@@ -15,7 +15,11 @@ mod timers;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -24,7 +28,11 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Replica, platform::runtime, rights::Rights};
+use wiber_broker::{
+    Replica,
+    platform::{pauses::share_thread, runtime},
+    rights::Rights,
+};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 use wiber_state::Consumer;
 
@@ -33,8 +41,10 @@ use super::{JetStream, config::ConsumerConfig, error::ApiError};
 
 pub(super) use self::request::PullRequest;
 
-/// Maximum number of consumers with a task on this node. Further local consumers are refused.
-const MAX_TASKS: usize = 10_000;
+/// Maximum number of local consumers. Further ones are refused.
+const MAX_LOCAL: usize = 10_000;
+/// A review visits every consumer with a task. So after one, the next waits this long for each of them.
+const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 /// Maximum number of waiting pulls of all consumers on this node. Further ones are refused.
 const MAX_PULLS: usize = 100_000;
 
@@ -60,6 +70,8 @@ pub(super) struct Served {
     inner: Mutex<Inner>,
     /// Whether the last attempt to deliver has failed.
     is_failing: AtomicBool,
+    /// The consumer's revision at the last review.
+    reviewed: AtomicU64,
     has_demand: Notify,
     has_timers: Notify,
     ended: CancellationToken,
@@ -96,6 +108,11 @@ impl Consumers {
     pub(super) fn local(&self, stream: &str, name: &str) -> Option<Arc<Served>> {
         self.get(stream, name)
             .filter(|served| served.is_local && served.exists())
+    }
+
+    fn has_room_for_local(&self) -> bool {
+        let all = self.served.lock();
+        all.len() < MAX_LOCAL || all.values().filter(|served| served.is_local).count() < MAX_LOCAL
     }
 
     pub(super) fn local_names(&self, stream: &str) -> Vec<Arc<str>> {
@@ -161,7 +178,7 @@ impl JetStream {
             return Ok(());
         }
         let id = replica.state().streams.get(stream).ok_or(ApiError::NO_STREAM)?.id;
-        if self.consumers.served.lock().len() >= MAX_TASKS {
+        if !self.consumers.has_room_for_local() {
             return Err(ApiError::TOO_MANY_CONSUMERS);
         }
         let created_us = self.broker.stamper().moment().corrected_us;
@@ -199,6 +216,7 @@ impl JetStream {
                     tick_at: None,
                 }),
                 is_failing: AtomicBool::new(false),
+                reviewed: AtomicU64::new(0),
                 has_demand: Notify::new(),
                 has_timers: Notify::new(),
                 ended: CancellationToken::new(),
@@ -210,18 +228,20 @@ impl JetStream {
     }
 
     /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
-    pub(super) fn review_consumers(self: &Arc<Self>, replica: &Replica) {
+    pub(super) async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
         let all: Vec<Arc<Served>> = self.consumers.served.lock().values().cloned().collect();
         for served in all {
-            if !served.exists() {
-                served.end();
-            } else if !served.is_local {
-                served.wake();
+            match served.with_state(|consumer| consumer.revision) {
+                None => served.end(),
+                Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => served.wake(),
+                Some(_) => {}
             }
+            share_thread().await;
         }
         let pushing: Vec<_> = replica.state().consumers.pushing().cloned().collect();
         for key in pushing {
             self.consumer(&key.topic, &key.name);
+            share_thread().await;
         }
     }
 
@@ -237,7 +257,9 @@ impl JetStream {
         loop {
             let revision = replica.state().streams.consumers_revision;
             if std::mem::replace(&mut reviewed, revision) != revision {
-                self.review_consumers(&replica);
+                self.review_consumers(&replica).await;
+                let tasks = u32::try_from(self.consumers.served.lock().len()).unwrap_or(u32::MAX);
+                tokio::time::sleep(REVIEW_PAUSE * tasks).await;
             }
             if applied.changed().await.is_err() {
                 return;

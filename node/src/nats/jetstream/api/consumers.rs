@@ -257,7 +257,8 @@ impl Api<'_> {
         } else {
             self.change(stream, StreamOp::Consumer(name.to_owned(), ConsumerOp::Delete))
                 .await?;
-            self.jetstream.review_consumers(&self.replica);
+            // This ends the task of the deleted consumer.
+            self.jetstream.consumer(stream, name);
         }
         Ok(json!({ "success": true }))
     }

@@ -129,7 +129,7 @@ impl Api<'_> {
         self.require_subjects(SubjectUse::manage(name, None))?;
         self.stream_config(name)?;
         self.change(name, StreamOp::Delete).await?;
-        self.jetstream.review_consumers(&self.replica);
+        self.jetstream.review_consumers(&self.replica).await;
         Ok(json!({ "success": true }))
     }
 

@@ -35,6 +35,8 @@ const ROUND_MESSAGES: u64 = 1_024;
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// With more push consumers than this, each checks less often.
+const CHECKS_PER_PAUSE: usize = 1_000;
 /// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
 const TURNS_PER_HEARTBEAT: u32 = 25;
 /// A count of the remaining messages that took several steps is used for this long.
@@ -158,7 +160,9 @@ impl Courier<'_> {
                 self.wait(subscribed).await?;
                 // Most subscriptions are for other subjects, and there may be thousands each second.
                 let is_unbound = served.demand()?.1;
-                return self.wait(sleep(RETRY_PAUSE * u32::from(is_unbound))).await;
+                let (pushing, _) = served.replica.state().consumers.pushing().size_hint();
+                let pause = RETRY_PAUSE * u32::try_from(1 + pushing / CHECKS_PER_PAUSE).unwrap_or(1);
+                return self.wait(sleep(pause * u32::from(is_unbound))).await;
             }
             (Demand::None, false) => return self.wait(std::future::pending()).await,
         };

@@ -43,6 +43,48 @@ async fn finish(context: &Context, job: &Message) -> Result<u64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.start();
+    let context = connect(&cluster, 0).await;
+    let stream = create_orders(&context).await;
+    let create = async |client: u32| {
+        let context = connect(&cluster, 0).await;
+        for name in (0..210).map(|number| format!("c{client}-{number}")) {
+            let config = push::Config {
+                deliver_subject: format!("to.{name}"),
+                durable_name: Some(name),
+                ..Default::default()
+            };
+            context.create_consumer_on_stream(config, "ORDERS").await.unwrap();
+        }
+    };
+    futures_util::future::join_all((0..50).map(create)).await;
+    publish(&context, "orders.a", "job").await;
+    let config = push::OrderedConfig {
+        deliver_subject: "to.me".to_owned(),
+        ..Default::default()
+    };
+    let mut messages = stream
+        .create_consumer(config)
+        .await
+        .unwrap()
+        .messages()
+        .await
+        .unwrap();
+    assert_eq!(
+        timeout(TIMEOUT, messages.try_next())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap()
+            .payload,
+        "job"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished() {
     let cluster = start("wan");
     let context = connect(&cluster, cluster.follower()).await;
