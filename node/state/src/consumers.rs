@@ -19,6 +19,7 @@ mod locks;
 mod plan;
 mod report;
 mod selector;
+mod setup;
 #[cfg(test)]
 mod tests;
 mod turns;

@@ -1,0 +1,204 @@
+//! Creates, configures and moves groups, and converts those of older log formats.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    group_op::GroupSettings,
+    pattern::Pattern,
+    record::Origin,
+    rpc::PublishOutcome,
+    stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart, WorkRules},
+    work::{GroupChanges, OnExhausted, Order},
+    work_op::WorkOutcome,
+};
+
+use super::{
+    Consumer, Key, Kind, MAX_CONSUMERS, Source,
+    consumer::{Pending, Place},
+    dispatch::Context,
+    locks::Locks,
+};
+use crate::{GroupState, Offsets, State};
+
+/// Maximum number of pending records of a group.
+const MAX_GROUP_PENDING: u64 = 65_536;
+
+/// Returns the id of a group that the record at `origin` creates.
+fn group_id(origin: Origin) -> u64 {
+    origin.log_index << 20 | u64::from(origin.ordinal)
+}
+
+pub(super) fn changes_of(settings: GroupSettings) -> GroupChanges {
+    let mut changes = GroupChanges::default();
+    changes.ack_timeout_ms = Some(settings.ack_timeout_ms);
+    changes.max_deliveries = Some(settings.max_deliveries.into());
+    changes
+}
+
+/// Returns the definition of a group after `changes`. Without `old`, the group is new.
+fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> ConsumerDefinition {
+    let defaults = GroupSettings::default();
+    let mut new = old.cloned().unwrap_or_else(|| ConsumerDefinition {
+        ack_policy: AckPolicy::Explicit,
+        ack_timeouts_ms: vec![defaults.ack_timeout_ms],
+        max_deliveries: Some(defaults.max_deliveries.into()),
+        max_pending: MAX_GROUP_PENDING,
+        rules: WorkRules {
+            has_dead_letters: true,
+            ..WorkRules::default()
+        },
+        ..ConsumerDefinition::default()
+    });
+    if let Some(ms) = changes.ack_timeout_ms {
+        new.ack_timeouts_ms = vec![ms];
+    }
+    if let Some(list) = &changes.backoff_ms {
+        new.rules.backoff_ms.clone_from(list);
+    }
+    if let Some(keys) = &changes.keys {
+        new.filters = Pattern::new(keys)
+            .ok()
+            .filter(|_| keys != ">")
+            .into_iter()
+            .collect();
+    }
+    new.max_deliveries = changes.max_deliveries.or(new.max_deliveries);
+    new.rules.by_key = changes
+        .order
+        .map_or(new.rules.by_key, |order| order == Order::Key);
+    new.rules.holds = changes
+        .on_exhausted
+        .map_or(new.rules.holds, |then| then == OnExhausted::Hold);
+    new
+}
+
+impl Consumer {
+    fn new_group(origin: Origin, definition: ConsumerDefinition, offset: u64) -> Self {
+        let start = ConsumerStart {
+            offset,
+            newest_below: 0,
+        };
+        Self {
+            id: group_id(origin),
+            kind: Kind::Group,
+            has_receipts: true,
+            ..Self::new(origin.log_index, 0, definition.into(), start)
+        }
+    }
+
+    /// Converts a group of an older log format. Its delivered records are treated as after the loss of their node.
+    fn of_old_group(old: &GroupState, origin: Origin, topic: Offsets<'_>, now_ms: u64) -> Self {
+        let highest = old.highest().max(old.next_offset() - 1);
+        let mut group = Self::new_group(origin, changed(None, &changes_of(old.settings)), highest + 1);
+        (group.redeliveries, group.exhausted) = (old.redelivered(), old.dead_letters());
+        let open = topic
+            .stored_from(old.next_offset())
+            .take_while(|offset| *offset <= highest);
+        for offset in open.filter(|offset| !old.is_done(*offset)) {
+            let mut pending = Pending {
+                attempts: old.deliveries(offset).into(),
+                sequence: 1,
+                ..Pending::default()
+            };
+            if group.is_exhausted(&pending) {
+                pending.due_ms = group.timeout_ms(1, now_ms);
+            }
+            group.put(offset, pending);
+        }
+        group
+    }
+
+    /// Gives a NATS consumer the state of log format 3. The number of a delivery is known only for a first attempt.
+    pub(crate) fn start_receipts(&mut self) {
+        self.has_receipts = true;
+        for pending in self.pending.values_mut().filter(|pending| pending.attempts == 1) {
+            pending.delivery = pending.sequence;
+        }
+    }
+
+    /// Replaces the definition of a replicated consumer, and applies its rules to the pending records.
+    pub(crate) fn configure(&mut self, definition: Arc<ConsumerDefinition>, context: &Context<'_>) {
+        let had_order = self.definition.rules.by_key;
+        self.redefine(context.log_index, definition);
+        while let Some(&offset) = self.parked.first().filter(|_| !self.definition.rules.holds) {
+            self.finish(offset, context.source);
+        }
+        if !had_order {
+            self.lock_all(context.source);
+        }
+    }
+
+    /// Moves the group to `next`, and forgets its deliveries. A redriven record stays pending, because its dead letter is
+    /// marked, unless the group will reach the original.
+    pub(super) fn seek(&mut self, next: u64, source: Source<'_>) {
+        let mut redriven = Vec::new();
+        while let Some(&offset) = self.pending.keys().next()
+            && let Some(pending) = self.take(offset)
+        {
+            let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
+            let is_kept =
+                pending.place != Place::Parked && !is_ahead && offset <= source.topic.high_watermark;
+            redriven.extend(pending.copy.filter(|_| is_kept).map(|copy| (offset, copy)));
+        }
+        (self.next, self.delivered.1, self.locks) = (next, next - 1, Locks::default());
+        for (offset, copy) in redriven {
+            self.revive(offset, Some(copy), source);
+        }
+    }
+}
+
+impl State {
+    /// Converts the groups and the NATS consumers at the switch to log format 3.
+    pub(crate) fn convert_consumers(&mut self) {
+        let nats: Vec<_> = self.consumers.all.keys().cloned().collect();
+        for key in &nats {
+            self.consumers.edit(key, |consumer, _| consumer.start_receipts());
+        }
+        let origin = Origin {
+            log_index: self.next_index() - 1,
+            ordinal: 0,
+        };
+        for (topic, name, old) in std::mem::take(&mut self.groups).iter() {
+            let group = Consumer::of_old_group(old, origin, self.offsets(topic), self.clock_ms);
+            self.consumers.insert(Key::group(topic, name), group);
+        }
+    }
+
+    pub(super) fn define_group(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        start: Option<u64>,
+        changes: &GroupChanges,
+    ) -> PublishOutcome {
+        let old = self.consumers.get(&key).map(|group| &*group.definition);
+        let new = changed(old, changes);
+        PublishOutcome::Work(match (old, start) {
+            _ if key.kind == Kind::Nats => return PublishOutcome::NoSuchGroup,
+            (None, None) => return PublishOutcome::NoSuchGroup,
+            _ if new.rules.holds && !new.rules.by_key => WorkOutcome::HoldNeedsOrder,
+            (None, Some(_)) if self.consumers.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
+            (None, Some(start)) => {
+                let start = start.clamp(1, self.topics.next_offset(&key.topic));
+                self.consumers
+                    .insert(key, Consumer::new_group(origin, new, start));
+                WorkOutcome::Created
+            }
+            (Some(old), _) => {
+                if new != *old {
+                    self.stir_consumer(&key, |group, context| group.configure(new.into(), context));
+                }
+                WorkOutcome::Done(0)
+            }
+        })
+    }
+
+    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    pub(crate) fn restart_groups(&mut self, topic: &Arc<str>) {
+        self.groups.restart_topic(topic);
+        let groups = self.consumers.of_topic(Key::group(topic.clone(), ""));
+        for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.stir_consumer(&key, |group, context| group.seek(1, context.source));
+        }
+    }
+}
