@@ -84,7 +84,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         (
             "groups/t/g/ack",
             "{}",
-            "`offset` is missing: it must be a whole number of at least 0.".to_owned(),
+            "`offset` is missing: it must be a whole number of at least 0. Or give `receipt`.".to_owned(),
         ),
         (
             "groups/t/g/ack",
@@ -94,7 +94,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         (
             "groups/t/g/ack",
             r#"{"offset":3,"to":9}"#,
-            "Unknown key `to`: expected `offset` or `through`.".to_owned(),
+            "Unknown key `to`: expected `receipt`, `messages`, `offset` or `through`.".to_owned(),
         ),
         (
             "groups/t/g/ack",
@@ -104,7 +104,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         (
             "groups/t/g/seek",
             "3",
-            "Expected a JSON object with `next_offset`.".to_owned(),
+            "Expected a JSON object with `next_offset` and `since`.".to_owned(),
         ),
     ] {
         assert_eq!(

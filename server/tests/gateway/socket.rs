@@ -139,6 +139,13 @@ impl Socket {
         self.stream.write_all(&frame).unwrap();
     }
 
+    /// Sends only the head of a text frame of this length.
+    pub(crate) fn announce(&mut self, length: u64) {
+        self.stream
+            .write_all(&[&[0x81, 0xff][..], &length.to_be_bytes(), &[0; 4]].concat())
+            .unwrap();
+    }
+
     fn take_frame(&mut self) -> Option<Frame> {
         let [first, second, rest @ ..] = &self.bytes[..] else {
             return None;

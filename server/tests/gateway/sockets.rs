@@ -335,10 +335,10 @@ fn a_slow_reader_misses_no_line_of_a_burst() {
 fn a_message_over_the_limit_ends_the_connection_without_a_close_frame() {
     let home = Home::new(1);
     home.post("/cluster/start", "");
-    for query in ["", "?group=g"] {
+    for (query, limit) in [("", 16 << 10), ("?group=g", 256 << 10)] {
         let mut socket = Socket::open(home.port, &format!("/live/records/t{query}"));
         socket.json_where(|frame| frame["event"] == "connected");
-        socket.send(&" ".repeat((16 << 10) + 1));
+        socket.announce(limit + 1);
         assert!(socket.ends_without_a_frame(), "{query}");
     }
 }

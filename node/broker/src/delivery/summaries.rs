@@ -69,7 +69,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
                 summary.most_lagging.sort_by_key(|line| Reverse(line.lag));
                 summary.most_lagging.truncate(MAX_IN_STATUS);
             }
-            yield_now().await;
+            // The time of other tasks would lengthen the pause below.
+            if start.is_some() {
+                yield_now().await;
+            }
         }
         *replica.summary.lock() = summary.into();
         drop(before);

@@ -12,6 +12,7 @@ use crate::support::{
     TIMEOUT,
     cluster::{Cluster, unpack_released},
     conn::Conn,
+    wait_for,
 };
 
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
@@ -109,8 +110,17 @@ fn check_topics(conn: &mut Conn, expected: &Value) {
 }
 
 fn check_groups(conn: &mut Conn, expected: &Value) {
-    let found = groups(conn);
-    assert_eq!(found.len(), 6);
+    // The lines of NATS consumers come from a summary, which may be older than the last entry.
+    let is_current = |group: &Value| {
+        expected.as_object().into_iter().flatten().any(|(_, of)| {
+            ["topic", "group", "lag", "outstanding"]
+                .iter()
+                .all(|key| of[key] == group[key])
+        })
+    };
+    let found = wait_for("all groups are listed", TIMEOUT, || {
+        Some(groups(conn)).filter(|all| all.len() == 6 && all.iter().all(is_current))
+    });
     for group in found {
         let name = ["topic", "group"].map(|key| group[key].as_str().expect("a name"));
         assert_includes(&group, &expected[name.join(" ")]);

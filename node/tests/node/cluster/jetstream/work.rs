@@ -48,7 +48,7 @@ async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
     cluster.open_nats_ports();
     cluster.start();
     let context = connect(&cluster, 0).await;
-    let stream = create_orders(&context).await;
+    let stream = context.create_stream("ORDERS").await.unwrap();
     let create = async |client: u32| {
         let context = connect(&cluster, 0).await;
         for name in (0..210).map(|number| format!("c{client}-{number}")) {
@@ -61,7 +61,7 @@ async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
         }
     };
     futures_util::future::join_all((0..50).map(create)).await;
-    publish(&context, "orders.a", "job").await;
+    publish(&context, "ORDERS", "job").await;
     let config = push::OrderedConfig {
         deliver_subject: "to.me".to_owned(),
         ..Default::default()
