@@ -28,6 +28,7 @@
 #![recursion_limit = "256"]
 
 mod activity;
+mod batch_message;
 mod cluster;
 mod connection_limits;
 mod faults;

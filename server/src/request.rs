@@ -4,7 +4,6 @@
 mod error;
 mod error_kind;
 mod extract;
-mod message;
 mod params;
 
 use std::{path::PathBuf, sync::Arc};
@@ -20,7 +19,6 @@ pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
     extract::{PathOf, QueryOf},
-    message::{BatchMessage, StoredResult},
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 

@@ -67,7 +67,6 @@ mod spare;
 mod subscribe;
 mod topic_change;
 mod wire;
-mod work;
 
 use std::sync::{
     Arc, Mutex,
@@ -96,6 +95,7 @@ pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     detailed::{Detailed, DetailedPage},
+    group::work::{DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, WorkError, Worker, WorkerEvent},
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},
     listing::TopicPages,
     options::ClientOptions,
@@ -109,7 +109,6 @@ pub use crate::{
     request::{ReplyError, RequestError, ServeError},
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},
-    work::{DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, WorkError, Worker, WorkerEvent},
 };
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped

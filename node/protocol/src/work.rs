@@ -3,12 +3,9 @@
 use std::{
     fmt,
     ops::{Range, RangeInclusive},
-    str::FromStr,
 };
 
 use serde::{Deserialize, Serialize};
-
-use crate::{line::LineError, pattern::Pattern, record::MAX_KEY_BYTES};
 
 /// The allowed acknowledgement timeouts in milliseconds.
 pub const ACK_TIMEOUT_MS: RangeInclusive<u64> = 100..=86_400_000;
@@ -26,13 +23,6 @@ pub const MAX_PULL_WAIT_MS: u64 = 300_000;
 pub const MAX_NAMED_LETTERS: usize = 10_000;
 /// Maximum length of a receipt's text.
 pub const MAX_RECEIPT_BYTES: usize = 256;
-
-const BAD_TIMEOUT: LineError = LineError::Usage("the ack timeout is 100 to 86400000 milliseconds");
-const BAD_DELIVERIES: LineError = LineError::Usage("the maximum of deliveries is 1 to 1000000");
-const BAD_BACKOFF: LineError =
-    LineError::Usage("a backoff is a list of up to 32 delays, each from 0 to 2592000000 milliseconds");
-const BAD_KEYS: LineError =
-    LineError::Usage("the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part");
 
 /// The order in which a group delivers its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,36 +54,12 @@ pub enum OnExhausted {
     Hold,
 }
 
-impl FromStr for Order {
-    type Err = LineError;
-
-    fn from_str(word: &str) -> Result<Self, LineError> {
-        match word {
-            "none" => Ok(Self::None),
-            "key" => Ok(Self::Key),
-            _ => Err(LineError::Usage("the order is key or none")),
-        }
-    }
-}
-
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::None => "none",
             Self::Key => "key",
         })
-    }
-}
-
-impl FromStr for OnExhausted {
-    type Err = LineError;
-
-    fn from_str(word: &str) -> Result<Self, LineError> {
-        match word {
-            "dead_letter" => Ok(Self::DeadLetter),
-            "hold" => Ok(Self::Hold),
-            _ => Err(LineError::Usage("on_exhausted is dead_letter or hold")),
-        }
     }
 }
 
@@ -118,31 +84,6 @@ pub struct GroupChanges {
     pub on_exhausted: Option<OnExhausted>,
     /// A pattern of the keys to deliver. `>` stands for all records, also those without a key.
     pub keys: Option<String>,
-}
-
-impl GroupChanges {
-    /// Checks the range of each setting.
-    pub fn check(&self) -> Result<(), LineError> {
-        let is_pattern =
-            |keys: &String| (1..=MAX_KEY_BYTES).contains(&keys.len()) && Pattern::new(keys).is_ok();
-        let is_backoff =
-            |list: &Vec<u64>| list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| *ms <= MAX_DELAY_MS);
-        let checks = [
-            (
-                self.ack_timeout_ms.is_none_or(|ms| ACK_TIMEOUT_MS.contains(&ms)),
-                BAD_TIMEOUT,
-            ),
-            (
-                self.max_deliveries
-                    .is_none_or(|max| MAX_DELIVERIES.contains(&max)),
-                BAD_DELIVERIES,
-            ),
-            (self.backoff_ms.as_ref().is_none_or(is_backoff), BAD_BACKOFF),
-            (self.keys.as_ref().is_none_or(is_pattern), BAD_KEYS),
-        ];
-        let wrong = checks.into_iter().find(|(is_right, _)| !is_right);
-        wrong.map_or(Ok(()), |(_, error)| Err(error))
-    }
 }
 
 /// The settings of a consumer group.

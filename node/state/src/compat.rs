@@ -16,9 +16,10 @@ use wiber_protocol::{
 
 use super::{
     Age, Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RunRange, SegmentMeta, Snapshot, State, Topic,
-    delta::{Sum, put_topic},
+    delta::Sum,
     extent::{SegmentTopic, TopicEnd},
     topic::Since,
+    topics::put_topic,
     weight::weight,
 };
 

@@ -21,6 +21,7 @@ use super::{
     delayed::Name,
     journal::{Changes, Journaled},
     topic::Since,
+    topics::put_topic,
 };
 
 const WITH_CONSUMERS: u8 = 2;
@@ -34,15 +35,6 @@ pub struct Delta {
     pub(super) delayed: Changes<Name, Waiting>,
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
     pub(super) topics: Bytes,
-}
-
-/// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
-pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: Since) {
-    put_bytes(out, name.as_bytes());
-    out.put_u8(u8::from(topic.is_some()));
-    if let Some(topic) = topic {
-        topic.put(out, since);
-    }
 }
 
 impl Delta {

@@ -6,11 +6,7 @@
 
 use std::ops::Bound;
 
-use super::{
-    Checkpoint, Delta, Remembered, State,
-    delta::{Sum, put_topic},
-    topic::Since,
-};
+use super::{Checkpoint, Delta, Remembered, State, delta::Sum, topic::Since, topics::put_topic};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};
 

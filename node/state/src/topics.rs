@@ -8,12 +8,21 @@ use std::{
     sync::Arc,
 };
 
-use super::{Table, Topic, delta::put_topic, topic::Since, weight::weight};
-use bytes::{Bytes, BytesMut};
-use wiber_protocol::{pattern::Pattern, status::STATUS_TOPICS};
+use super::{Table, Topic, topic::Since, weight::weight};
+use bytes::{BufMut, Bytes, BytesMut};
+use wiber_protocol::{codec::put_bytes, pattern::Pattern, status::STATUS_TOPICS};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+
+/// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
+pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: Since) {
+    put_bytes(out, name.as_bytes());
+    out.put_u8(u8::from(topic.is_some()));
+    if let Some(topic) = topic {
+        topic.put(out, since);
+    }
+}
 
 /// Sums over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

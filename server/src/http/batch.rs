@@ -6,9 +6,10 @@ use serde::Serialize;
 
 use super::{body::JsonBody, records::Published};
 use crate::{
+    batch_message::BatchMessage,
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section},
-    request::{ApiError, BatchMessage, GatewayState, NoParams, QueryOf, batch_error, from_params},
+    request::{ApiError, GatewayState, NoParams, QueryOf, batch_error, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {

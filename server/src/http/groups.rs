@@ -11,9 +11,10 @@ use wiber_protocol::{
 
 use super::body::JsonBody;
 use crate::{
+    batch_message::StoredResult,
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section},
-    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, StoredResult, from_params},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {

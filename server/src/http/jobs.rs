@@ -13,9 +13,10 @@ use super::{
     groups::{Changed, GroupPath},
 };
 use crate::{
+    batch_message::BatchMessage,
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section},
-    request::{ApiError, BatchMessage, GatewayState, NoParams, PathOf, QueryOf, from_params},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {

@@ -14,8 +14,9 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 
 use super::{LiveState, Upgrade, json, member};
 use crate::{
+    batch_message::StoredResult,
     messages::CLUSTER_REPLACED,
-    request::{ApiError, PathOf, QueryOf, StoredResult, from_params},
+    request::{ApiError, PathOf, QueryOf, from_params},
 };
 
 #[derive(JsonSchema)]

@@ -6,7 +6,10 @@ use serde_json::Value;
 use wiber_client::Publish;
 use wiber_protocol::work::MAX_DELAY_MS;
 
-use crate::request::{ApiError, BatchMessage, Params, from_params};
+use crate::{
+    batch_message::BatchMessage,
+    request::{ApiError, Params, from_params},
+};
 
 /// How a command names its record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,10 @@ use serde::{Deserialize as _, Serialize};
 use wiber_client::{Publish, PublishOptions};
 use wiber_protocol::line::{check_id, check_key};
 
-use super::{ApiError, from_params};
-use crate::openapi::schemas::{MessageId, TopicName};
+use crate::{
+    openapi::schemas::{MessageId, TopicName},
+    request::{ApiError, from_params},
+};
 
 /// One message of a batch.
 #[derive(Debug, JsonSchema)]
