@@ -44,7 +44,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let mut applied = replica.watermarks.applied();
     loop {
         applied.mark_unchanged();
-        let (began, before) = (Instant::now(), replica.summary.lock().clone());
+        let (mut began, before) = (Instant::now(), replica.summary.lock().clone());
         let mut summary = Summary {
             has_all_groups: replica.state.read().consumers.len() > MAX_IN_STATUS,
             ..Summary::default()
@@ -69,10 +69,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
                 summary.most_lagging.sort_by_key(|line| Reverse(line.lag));
                 summary.most_lagging.truncate(MAX_IN_STATUS);
             }
-            // The time of other tasks would lengthen the pause below.
-            if start.is_some() {
-                yield_now().await;
-            }
+            // The time of other tasks must not lengthen the pause below.
+            let yielded = Instant::now();
+            yield_now().await;
+            began += yielded.elapsed();
         }
         *replica.summary.lock() = summary.into();
         drop(before);
