@@ -53,7 +53,7 @@ pub enum Mutant {
     KeyNotLocked,
     /// A key that becomes free goes on with its newest record instead of its oldest.
     KeyOvertaken,
-    /// A checkpoint omits the locks of keys, so their passed records are lost after a restart.
+    /// A checkpoint omits the locks of keys, so a restart loses the records that wait behind them.
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,

@@ -250,7 +250,7 @@ impl<'a> Passed<'a> {
             *steps += all.len();
             locked - locked_from(end) == topic.count(next..end)
         };
-        // The distance doubles while all is locked, and then the rest is halved.
+        // An exponential search, and then a binary one, finds the first record of another key.
         let (mut end, mut distance) = (next, shortest as u64);
         while end < last && is_locked_up_to((end + distance).min(last)) {
             (end, distance) = ((end + distance).min(last), distance * 2);
