@@ -22,6 +22,7 @@ mod grid;
 mod groups;
 mod history;
 mod interrupt;
+mod job;
 mod listing;
 mod members;
 mod nodes;

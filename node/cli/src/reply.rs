@@ -4,23 +4,27 @@
 //! `wiber reply` joins a consumer group. So several processes can share the requests, and if one process is killed, its
 //! request is delivered to another process.
 
-use std::process::{ExitCode, Stdio};
+use std::{process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    process::Command,
-};
+
 use wiber_client::{
     AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, Member, MemberEvent, RecordDetails,
-    RecordLine, ReplyError,
+    ReplyError,
 };
-use wiber_protocol::{config::NodeSpec, record::MAX_BODY_BYTES};
+use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    end::End, exit, exit_codes, nodes::NodesOptions, output::warn, runtime, sub::ConnectionReport, topic,
+    end::End,
+    exit, exit_codes,
+    job::{Failure, JobCommand},
+    nodes::NodesOptions,
+    output::warn,
+    runtime,
+    sub::ConnectionReport,
+    topic,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -75,10 +79,16 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
         .join(&options.topic, &options.group, group)
         .map_err(|error| anyhow!(topic::in_words(error)))?;
     let mut connection = ConnectionReport::default();
+    let in_shell =
+        |text: &String| JobCommand::new(vec!["sh".into(), "-c".into(), text.into()], true, Duration::MAX);
+    let command = options.command.as_ref().map(in_shell);
     while let Some(event) = end.unless(member.next_detailed()).await {
         let event = match event {
             Some(Detailed::Record(request)) => {
-                match end.unless(settle(options, &client, &member, &request)).await {
+                match end
+                    .unless(settle(options, command.as_ref(), &client, &member, &request))
+                    .await
+                {
                     Some(()) => continue,
                     None => break,
                 }
@@ -105,10 +115,16 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
 
 /// Stores the reply to a request, and then acknowledges the request. After a failure, the group delivers the request
 /// again. A record that is not a request is acknowledged without a reply.
-async fn settle(options: &ReplyOptions, client: &Client, member: &Member, request: &RecordDetails) {
+async fn settle(
+    options: &ReplyOptions,
+    command: Option<&JobCommand>,
+    client: &Client,
+    member: &Member,
+    request: &RecordDetails,
+) {
     let lease = member.handle().lease(request);
     let settled = async {
-        let body = answer(options, request)
+        let body = answer(options, command, request)
             .await
             .map_err(|error| format!("cannot answer offset {}: {error:#}", request.offset))?;
         match client.reply(request, body).await {
@@ -140,52 +156,17 @@ async fn settle(options: &ReplyOptions, client: &Client, member: &Member, reques
     }
 }
 
-async fn answer(options: &ReplyOptions, request: &RecordLine) -> anyhow::Result<Bytes> {
-    if options.echo {
-        return Ok(request.body()?.into());
-    }
-    match &options.command {
-        Some(command) => run_command(command, request).await,
+async fn answer(
+    options: &ReplyOptions,
+    command: Option<&JobCommand>,
+    request: &RecordDetails,
+) -> anyhow::Result<Bytes> {
+    match command {
+        Some(command) => match command.run(request).await {
+            Ok(stdout) => Ok(stdout.into()),
+            Err(Failure::OfJob(text) | Failure::OfWorker(text)) => bail!("the command failed: {text}"),
+        },
+        None if options.echo => Ok(request.body()?.into()),
         None => Ok(options.message.join(" ").into()),
     }
-}
-
-/// Runs the shell command with the request as its stdin, and returns its output. The command is killed if this future
-/// is dropped.
-async fn run_command(command: &str, request: &RecordLine) -> anyhow::Result<Bytes> {
-    let mut child = Command::new("sh")
-        .args(["-c", command])
-        .env("WIBER_TOPIC", &request.topic)
-        .env("WIBER_ID", &request.id)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .context("cannot start the command")?;
-    let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-    let body = request.body()?;
-    let write = async move {
-        if let Some(mut stdin) = stdin {
-            // Ignore an error: the command may end without reading its input.
-            let _ = stdin.write_all(&body).await;
-        }
-    };
-    let read = async {
-        let mut written = Vec::new();
-        if let Some(stdout) = stdout {
-            // Read at most one byte more than a message may have. This is enough to detect that the output is too long.
-            let bound = MAX_BODY_BYTES as u64 + 1;
-            stdout.take(bound).read_to_end(&mut written).await?;
-        }
-        anyhow::Ok(written)
-    };
-    let ((), written) = tokio::join!(write, read);
-    let written = written.context("cannot read the command's output")?;
-    ensure!(
-        written.len() <= MAX_BODY_BYTES,
-        "the command wrote more than {MAX_BODY_BYTES} bytes"
-    );
-    let status = child.wait().await.context("cannot wait for the command")?;
-    ensure!(status.success(), "the command failed: {status}");
-    Ok(written.into())
 }

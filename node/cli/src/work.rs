@@ -1,7 +1,5 @@
 //! `wiber work`: runs a command for each job of a topic, as a worker of a consumer group.
 
-mod command;
-
 use std::{ffi::OsString, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow};
@@ -10,10 +8,16 @@ use tokio::sync::watch;
 use wiber_client::{GroupSetup, JobError, Publish, RecordDetails, WorkerEvent};
 use wiber_protocol::config::NodeSpec;
 
-use self::command::{Failure, JobCommand};
 use crate::{
-    end::End, exit, groups::settings::SettingsOptions, nodes::NodesOptions, output::warn, runtime,
-    sub::ConnectionReport, topic, when,
+    end::End,
+    exit,
+    groups::settings::SettingsOptions,
+    job::{Failure, JobCommand, check_program},
+    nodes::NodesOptions,
+    output::warn,
+    runtime,
+    sub::ConnectionReport,
+    topic, when,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -62,7 +66,7 @@ impl WorkOptions {
         if self.output.as_deref().is_some_and(topic::is_pattern) {
             return Err("--output needs a single topic, not a pattern".to_owned());
         }
-        command::check_program(&self.command[0])?;
+        check_program(&self.command[0])?;
         Ok((
             self.settings.setup()?,
             self.nodes.resolve().map_err(|error| format!("{error:#}"))?,
@@ -100,17 +104,19 @@ async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) ->
     };
     // `Some` once the worker must stop, with the fault if there is one.
     let stop = watch::Sender::new(None::<Result<(), String>>);
-    let command = Arc::new(JobCommand {
-        words: options.command.clone(),
-        keeps_stdout: options.output.is_some(),
-    });
+    let command = Arc::new(JobCommand::new(
+        options.command.clone(),
+        options.output.is_some(),
+        options.max_run,
+    ));
     let handler = |job| run_job(command.clone(), job, options.output.clone(), stop.clone());
     let stopped = async { drop(stop.subscribe().wait_for(Option::is_some).await) };
     let worker = client.group(&options.topic, &options.group).worker();
     let worker = worker
         .setup(setup)
         .parallel(options.parallel)
-        .max_run(options.max_run)
+        // The command ends its job first, and reports the job's stderr.
+        .max_run(options.max_run.saturating_add(Duration::from_secs(5)))
         .on_event(report);
     let mut working = Box::pin(worker.run_until(stopped, handler));
     let mut ended = end.unless(&mut working).await;

@@ -94,14 +94,15 @@ impl Member {
     }
 
     async fn end(&self, end: MembershipEnd) -> Option<()> {
-        let reason = match end {
-            MembershipEnd::NotLeader => Ended::NotLeader,
-            MembershipEnd::NoSuchGroup => Ended::NoSuchGroup,
-        };
         let pattern = &self.key.0;
-        self.deliver(Some(line(Reply::Ended { pattern, reason })), true, None)
-            .await
-            .and(None)
+        let ended = |reason| line(Reply::Ended { pattern, reason });
+        let line = match end {
+            MembershipEnd::NotLeader => ended(Ended::NotLeader),
+            MembershipEnd::NoSuchGroup => ended(Ended::NoSuchGroup),
+            // `Ended` is exhaustive, and only members of `WORK` get this line.
+            MembershipEnd::TimedOut => format!("ENDED {pattern} timed_out\n").into_bytes(),
+        };
+        self.deliver(Some(line), true, None).await.and(None)
     }
 
     /// Closes the connection after a read error.

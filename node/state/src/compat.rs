@@ -31,6 +31,15 @@ const EXPIRIES_PER_ENTRY: usize = 2_048;
 const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 const EARLIER_MAX_CONSUMERS: usize = 1_000;
 
+/// Refuses a record that a log in this format cannot store.
+pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
+    match record.log_format() {
+        needed if needed <= format => None,
+        2 => Some(PublishOutcome::NeedsFormat2),
+        _ => Some(PublishOutcome::NeedsFormat3),
+    }
+}
+
 impl State {
     /// Returns whether the log may contain forms that the first release cannot read.
     pub fn is_format_2(&self) -> bool {
@@ -68,13 +77,8 @@ impl State {
         }
     }
 
-    /// Refuses a record that the log's format cannot store: format 1 has only plain messages and consumer groups.
     pub(super) fn format_refusal(&self, record: &Record) -> Option<PublishOutcome> {
-        match record.log_format() {
-            needed if needed <= self.log_format() => None,
-            2 => Some(PublishOutcome::NeedsFormat2),
-            _ => Some(PublishOutcome::NeedsFormat3),
-        }
+        format_refusal(record, self.log_format())
     }
 
     /// Returns the maximum number of NATS consumers, which in log format 3 includes the groups.

@@ -46,7 +46,10 @@ pub use self::{
     plan::{Plan, Wanted},
     selector::Selector,
 };
-use crate::journal::{Changes, Journaled};
+use crate::{
+    journal::{Changes, Journaled},
+    topic::Work,
+};
 
 /// Maximum number of groups and NATS consumers together.
 pub const MAX_CONSUMERS: usize = 100_000;
@@ -338,17 +341,25 @@ impl Consumers {
         true
     }
 
-    /// Deletes the groups and the NATS consumers of a topic.
-    pub(crate) fn remove_topic(&mut self, topic: &Arc<str>) {
-        let all = [Key::group(topic.clone(), ""), Key::nats(topic.clone(), "")];
-        let keys: Vec<_> = all
-            .into_iter()
-            .flat_map(|first| self.of_topic(first))
-            .map(|(key, _)| key.clone())
-            .collect();
-        for key in &keys {
-            self.remove(key);
+    /// Deletes the groups and the NATS consumers of a topic: a few, and more as far as `work` allows. Returns whether none
+    /// is left.
+    pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
+        const FEW: usize = 16;
+        let (first, mut removed) = (Key::group(topic.clone(), ""), 0);
+        while let Some((key, consumer)) = self
+            .all
+            .range(&first..)
+            .next()
+            .filter(|(key, _)| key.topic == *topic)
+        {
+            if !work.take(4 * Work::REMOVAL) && removed >= FEW {
+                return false;
+            }
+            work.spend(consumer.pending_count());
+            self.remove(&key.clone());
+            removed += 1;
         }
+        true
     }
 
     /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
@@ -356,7 +367,11 @@ impl Consumers {
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
             let old = Facts::of(key, consumer);
+            let last_skip = consumer.skips.back().copied();
             let result = change(consumer, &mut self.woken);
+            if consumer.skips.back() != last_skip.as_ref() {
+                self.woken.extend(consumer.members().map(|member| member.token));
+            }
             self.summary.update(key, old, Facts::of(key, consumer));
             result
         })

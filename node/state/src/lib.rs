@@ -60,6 +60,7 @@ pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
 pub use committed::{Committed, expand, expand_each};
+pub use compat::format_refusal;
 pub use consumers::{
     Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS, MAX_MEMBERS,
     Plan, Selector, Wanted, dead_letter_topic,

@@ -60,7 +60,7 @@ pub(super) enum Task {
     Records(Purge, bool),
     /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on.
     Pending(Arc<str>, u64),
-    /// Cancels the delayed records of the topic, and then deletes it.
+    /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
 }
 
@@ -220,7 +220,8 @@ impl State {
             }
             Task::Pending(consumer, offset) => self.forget_deleted_pending(name, consumer, offset, work),
             Task::Deletion => {
-                let is_complete = self.delayed.remove_some(name, work);
+                let is_complete =
+                    self.delayed.remove_some(name, work) && self.consumers.remove_some(name, work);
                 if is_complete {
                     self.delete_topic(self.next_index() - 1, name);
                 }

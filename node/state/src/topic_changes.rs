@@ -91,7 +91,7 @@ impl State {
         Ok(None)
     }
 
-    /// Deletes a topic that has no delayed records, with its groups and its stream.
+    /// Deletes a topic that has neither delayed records nor consumers, with its stream.
     pub(super) fn delete_topic(&mut self, log_index: u64, name: &Arc<str>) {
         if self.topics.existing(name).is_some() {
             self.topics.edit(name, log_index, |topic| {
@@ -101,7 +101,7 @@ impl State {
         }
         self.sweeps.forget_topic(name);
         self.groups.delete_topic(name);
-        self.consumers.remove_topic(name);
+
         self.streams.remove(log_index, name);
     }
 

@@ -28,6 +28,8 @@ const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
 pub enum MembershipEnd {
     /// The member must join again, perhaps at another node.
     NotLeader,
+    /// A member that extends its records has let one time out, or the leader took its node for lost. It must join again.
+    TimedOut,
     /// The group was deleted.
     NoSuchGroup,
 }
@@ -56,6 +58,7 @@ pub struct Feed {
     /// The numbers of the last delivery that was read, and of the last reported skip.
     read: u64,
     skips: u64,
+    extends: bool,
 }
 
 /// What a member has to be sent.
@@ -104,6 +107,7 @@ impl Membership {
             receipts: self.replica.receipts(&self.key.topic, &self.key.name),
             id: group.id,
             read: 0,
+            extends: group.holder(self.token)?.extends,
             skips: group.holder(self.token)?.skips_before,
         })
     }
@@ -238,10 +242,13 @@ impl Feed {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
         let group = group.ok_or(MembershipEnd::NoSuchGroup)?;
-        let member = group
-            .holder(self.token)
-            .filter(|_| !self.seat.is_dismissed.load(Relaxed));
-        let next = group.handouts(member.ok_or(MembershipEnd::NotLeader)?, self.read);
+        let member = match group.holder(self.token) {
+            _ if self.seat.is_dismissed.load(Relaxed) => return Err(MembershipEnd::NotLeader),
+            Some(member) => member,
+            None if self.extends => return Err(MembershipEnd::TimedOut),
+            None => return Err(MembershipEnd::NotLeader),
+        };
+        let next = group.handouts(member, self.read);
         Ok(look(group, &next.take(PAGE_RECORDS).collect::<Vec<_>>()))
     }
 }

@@ -2,7 +2,6 @@
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
-    rpc::PublishOutcome,
     upkeep::Upkeep,
 };
 
@@ -19,11 +18,7 @@ impl PendingBatch {
     pub(super) fn within_format(mut self, format: u32) -> Option<Self> {
         let (mut kept, mut of_atomic_batch) = (0, None);
         self.records.retain(|record| {
-            let refusal = of_atomic_batch.or(match record.log_format() {
-                needed if needed <= format => None,
-                2 => Some(PublishOutcome::NeedsFormat2),
-                _ => Some(PublishOutcome::NeedsFormat3),
-            });
+            let refusal = of_atomic_batch.or(wiber_state::format_refusal(record, format));
             of_atomic_batch = refusal.filter(|_| record.extras().with_next);
             self.refused.extend(refusal.map(|outcome| (kept, outcome)));
             kept += usize::from(refusal.is_none());

@@ -135,3 +135,30 @@ fn a_result_waits_for_room_and_a_tombstone_stays_one() {
     cluster.await_output("history out -f %o%s\\n", "1old\n2new\n3");
     assert!(cluster.ok("history out --json").contains(r#""ends_key":true"#));
 }
+
+#[test]
+fn a_job_ends_with_its_killed_worker_and_a_hung_one_reports_its_stderr() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub jobs hangs");
+    let first = worker(&cluster, "--max-deliveries 2", "mkfifo open; sleep 600 > open");
+    let pipe = wait_for("the job runs", TIMEOUT, || {
+        fs::File::open(cluster.path("open")).ok()
+    });
+    first.signal(Signal::KILL);
+    let reader = std::thread::spawn(|| std::io::read_to_string(pipe));
+    wait_for("the job has ended", TIMEOUT, || {
+        reader.is_finished().then_some(())
+    });
+
+    let _second = worker(
+        &cluster,
+        "--max-run 2s",
+        "echo waiting for the database >&2; sleep 600",
+    );
+    wait_for("the dead letter has the job's stderr", TIMEOUT, || {
+        cluster
+            .ok("history dead.jobs.g --headers")
+            .contains("waiting for the database")
+            .then_some(())
+    });
+}

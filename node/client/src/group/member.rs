@@ -292,7 +292,9 @@ impl MemberTask {
                 return Err(Disconnect::Ended(line.to_owned()));
             }
             None if WorkReply::parse(line).is_some() => return Ok(None),
-            None if *joined => return Ok(Some(Detailed::Record(Box::new(self.record(line)?)))),
+            None if *joined && !line.starts_with("ENDED ") => {
+                return Ok(Some(Detailed::Record(Box::new(self.record(line)?))));
+            }
             _ => return Err(Reason::said(line).to_string().into()),
         };
         Ok(Some(Detailed::Other(event)))

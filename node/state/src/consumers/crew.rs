@@ -29,7 +29,7 @@ pub struct Holder {
     pub(super) remaining: u64,
     pub(super) received: u64,
     /// See [`Joiner::extends`].
-    pub(super) extends: bool,
+    pub extends: bool,
     /// Whether it has a record that must go alone.
     pub(super) is_alone: bool,
     /// When a record first timed out since the holder's last answer.

@@ -5,7 +5,8 @@
 //!
 //! - A record whose member was lost twice goes alone, to a holder that has nothing else. The next crash names its cause.
 //! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member gets
-//!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts.
+//!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts, and later
+//!   gets a redelivery only each time that its silence has doubled.
 
 use std::collections::VecDeque;
 
@@ -24,6 +25,9 @@ use crate::mutant::{self, Mutant};
 
 /// A sole silent member gets all that it can hold for this many timeouts. It may collect a batch before it answers.
 const PATIENT_TIMEOUTS: u64 = 3;
+
+/// A sole silent member counts as hung after the timeouts of this many records with all their attempts.
+const RECORDS_TO_HANG: u64 = 4;
 /// A record whose pulls have timed out this often has its last attempt alone. A pull cannot be lost like a member.
 const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
 /// A worker that extends has this long after the loss of its node to extend its jobs at another one.
@@ -173,10 +177,12 @@ impl Consumer {
                 if is_silent && takers.is_empty() {
                     break;
                 }
+                let spared_ms = self.spared_until_ms(now_ms).filter(|_| is_silent);
+                wakes.extend(spared_ms);
                 // A member reads its records page by page, so their size does not matter.
                 let wanted = Wanted {
                     max_bytes: u64::MAX,
-                    takes_redeliveries: !(is_silent && has_rival),
+                    takes_redeliveries: !(is_silent && has_rival) && spared_ms.is_none(),
                     ..Wanted::records(0, 0)
                 };
                 if self.hand_out(takers, wanted, context) {
@@ -200,6 +206,18 @@ impl Consumer {
             .members()
             .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
         self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
+    }
+
+    /// If all members hang, returns when they get their next redelivery. They must get some, because ignoring a record is
+    /// also a way to fail it.
+    fn spared_until_ms(&self, now_ms: u64) -> Option<u64> {
+        let since_ms = self
+            .members()
+            .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
+        let timeout_ms = self.timeout_ms(1, 0).max(1);
+        let timeouts = (now_ms - since_ms) / timeout_ms;
+        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries?.max(PATIENT_TIMEOUTS + 1);
+        (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 
     /// Ends the silence of the members once nothing is left that they could answer.
@@ -274,7 +292,7 @@ impl Consumer {
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
         let deleted = deleted.chain([self.next, start - 1].into_iter().filter(|_| self.next < start));
         if let Some((first, last)) = deleted.clone().min().zip(deleted.max()) {
-            self.note_skip(first, last, context);
+            self.note_skip(first, last);
         }
         self.prepare(&plan, source);
         self.next = self.next.max(start);
@@ -292,7 +310,7 @@ impl Consumer {
         !takers.is_empty() && (plan.is_unfinished || plan.has_other_effects())
     }
 
-    fn note_skip(&mut self, first: u64, last: u64, context: &mut Context<'_>) {
+    pub(super) fn note_skip(&mut self, first: u64, last: u64) {
         let number = self.skips.back().map_or(0, |[number, ..]| *number) + 1;
         self.skips.push_back([number, first, last]);
         if self.skips.len() > MAX_SKIPS
@@ -300,9 +318,6 @@ impl Consumer {
         {
             self.skips[0][1] = self.skips[0][1].min(oldest);
         }
-        context
-            .woken
-            .extend(self.crew.members().map(|(_, member)| member.token));
     }
 
     fn give(&mut self, offset: u64, number: u64, context: &mut Context<'_>) {

@@ -21,7 +21,7 @@ pub(super) struct Lock {
     pub from: u64,
     /// Whether a pending record has the lock. Otherwise the key is *ready*, and `from` is its next record.
     pub is_taken: bool,
-    /// Whether the search has passed a record of the key. If not, the topic's table need not be asked.
+    /// Whether the search has passed a record of the key. If so, `from` is the first such record.
     pub has_passed: bool,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
@@ -56,15 +56,6 @@ impl Locks {
         self.ready.first().map(|(from, _)| *from)
     }
 
-    /// A key without a lock gets it from a delivery of the same plan.
-    pub(super) fn note_passed(&mut self, key: &Arc<str>) {
-        let taken = Lock {
-            is_taken: true,
-            ..Lock::default()
-        };
-        self.by_key.entry(key.clone()).or_insert(taken).has_passed = true;
-    }
-
     fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
         let lock = self.by_key.remove(key)?;
         if !lock.is_taken {
@@ -96,6 +87,29 @@ impl Consumer {
         }
     }
 
+    /// Notes that the search has passed the record of a locked key at `offset`. A key without a lock gets it from a delivery
+    /// of the same plan.
+    pub(super) fn note_passed(&mut self, key: &Arc<str>, offset: u64) {
+        let taken = Lock {
+            is_taken: true,
+            ..Lock::default()
+        };
+        let lock = self.locks.by_key.entry(key.clone()).or_insert(taken);
+        if !std::mem::replace(&mut lock.has_passed, true) {
+            lock.from = offset;
+        }
+    }
+
+    /// Removes a lock. Tells the members if retention has deleted records that waited behind it.
+    fn take_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<Lock> {
+        let (lock, start) = (self.locks.take(key)?, source.topic.log_start_offset);
+        let is_told = |[_, first, last]: &[u64; 3]| *first <= lock.from && last + 1 >= start;
+        if lock.has_passed && lock.from < start && !self.skips.back().is_some_and(is_told) {
+            self.note_skip(lock.from, start - 1);
+        }
+        Some(lock)
+    }
+
     /// Returns whether the record at `offset` was delivered or left out for good.
     pub(super) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
         self.attempts(offset) > 0 || (offset <= self.delivered.1 && !self.is_passed(offset, source))
@@ -119,13 +133,19 @@ impl Consumer {
                 .get_mut(&offset)
                 .filter(|pending| pending.key.is_none() && pending.copy.is_none())
             && let Some(key) = source.key_of(offset, None)
-            && let Some(old) = self.locks.take(key).or_else(|| by_key.then(Lock::default))
+            && (by_key || self.locks.contains(key))
         {
             pending.key = Some(key.clone());
+            let old = self.take_lock(key, source).unwrap_or_default();
+            let next = old
+                .has_passed
+                .then(|| self.first_passed(key, offset + 1, source))
+                .flatten();
             self.locks.put(
                 key.clone(),
                 Lock {
-                    from: offset + 1,
+                    from: next.unwrap_or(offset + 1),
+                    has_passed: next.is_some(),
                     is_taken: true,
                     ..old
                 },
@@ -185,8 +205,7 @@ impl Consumer {
     /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
     pub(super) fn reconsider(&mut self, key: &Arc<str>, source: Source<'_>) {
         if let Some(from) = self
-            .locks
-            .take(key)
+            .take_lock(key, source)
             .filter(|lock| lock.has_passed)
             .and_then(|lock| self.first_passed(key, lock.from, source))
         {

@@ -2,7 +2,7 @@
 //! ones. Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeMap, HashSet},
     sync::Arc,
 };
 
@@ -63,8 +63,8 @@ pub struct Plan {
     must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,
-    /// The locked keys of which the search has passed records.
-    passed: BTreeSet<Arc<str>>,
+    /// The locked keys of which the search has passed records, each with the first of them.
+    passed: BTreeMap<Arc<str>, u64>,
     bytes: u64,
     /// Where the search stands after the plan.
     pub next: u64,
@@ -167,8 +167,8 @@ impl Consumer {
                 .filter(is_locked)
                 .filter(|_| !mutant::is_broken(Mutant::KeyNotLocked))
             {
-                if !plan.passed.contains(key) {
-                    plan.passed.insert(key.into());
+                if !plan.passed.contains_key(key) {
+                    plan.passed.insert(key.into(), offset);
                 }
                 if let Some(end) = passed.leap(source.topic, key, plan.next, &mut steps) {
                     (plan.next, records) = (end, selector.scan_keys(source.topic, end));
@@ -194,8 +194,8 @@ impl Consumer {
             .collect();
         self.exhausted += exhausted.len() as u64;
         self.next = plan.next;
-        for key in &plan.passed {
-            self.locks.note_passed(key);
+        for (key, offset) in &plan.passed {
+            self.note_passed(key, *offset);
         }
         for offset in &plan.abandoned {
             self.finish(*offset, source);

@@ -326,3 +326,31 @@ fn a_publish_touches_no_idle_group_and_their_number_is_limited() {
         (0, None)
     );
 }
+
+#[test]
+fn a_topic_with_many_groups_is_deleted_in_steps() {
+    let mut case = Case::new("-", |_| {});
+    let define = WorkAction::Define {
+        start: Some(1),
+        changes: GroupChanges::default(),
+    };
+    case.apply(
+        (0..40)
+            .map(|name| work(&name.to_string(), define.clone()))
+            .collect(),
+    );
+    let outcome = case.apply(vec![record(
+        "t",
+        Extras {
+            topic_op: Some(TopicOp::Delete),
+            ..Extras::default()
+        },
+    )])[0];
+    assert!(
+        matches!(outcome, PublishOutcome::Sweeping { removed: 1, .. }),
+        "{outcome:?}"
+    );
+    case.wait(0);
+    case.wait(0);
+    assert!(case.state.consumers.is_empty() && case.state.topics.existing("t").is_none());
+}

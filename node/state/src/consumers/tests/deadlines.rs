@@ -185,3 +185,18 @@ fn a_worker_that_extends_keeps_its_running_job_when_its_node_is_lost() {
     case.wait(1);
     assert_eq!(case.held(2), [(2, 2)]);
 }
+
+#[test]
+fn a_sole_member_that_hangs_does_not_empty_its_queue() {
+    let mut case = Case::new(&"-".repeat(60), |_| {});
+    case.join(1, 4);
+    let mut dead = 0;
+    for _ in 0..400 {
+        case.wait(TIMEOUT_MS);
+        dead += case.bury().len();
+    }
+    assert!((4..=8).contains(&dead), "{dead} dead letters");
+    case.fill("-");
+    work_until(&mut case, 1, 0);
+    assert_eq!((case.group().pending_count(), case.bury()), (0, vec![]));
+}

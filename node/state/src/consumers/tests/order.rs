@@ -85,3 +85,14 @@ proptest! {
         prop_assert!(open.is_empty() && case.group().locks.is_empty(), "{open:?}");
     }
 }
+
+#[test]
+fn members_are_told_of_records_that_were_deleted_behind_a_locked_key() {
+    for (before, skips) in [(3, vec![]), (4, vec![[1, 3, 3]]), (5, vec![[1, 3, 4]])] {
+        let mut case = Case::new("abaa", by_key);
+        case.join(1, 10);
+        case.purge(before);
+        case.answer(1, Verdict::Ack);
+        assert_eq!(case.group().skips(0).collect::<Vec<_>>(), skips);
+    }
+}

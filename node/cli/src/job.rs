@@ -1,4 +1,6 @@
-//! Runs the command of `wiber work` for one job.
+//! Runs the command of `wiber work` or `wiber reply` for one job.
+
+mod reaper;
 
 use std::{
     ffi::{OsStr, OsString},
@@ -12,7 +14,6 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Access, access},
-    process::{Pid, Signal, kill_process_group},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
@@ -22,23 +23,27 @@ use tokio::{
 use wiber_client::RecordDetails;
 use wiber_protocol::{record::MAX_BODY_BYTES, work::MAX_ERROR_BYTES};
 
+use self::reaper::Reaper;
+
 /// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
 
-pub(super) struct JobCommand {
-    pub words: Vec<OsString>,
+pub(crate) struct JobCommand {
+    words: Vec<OsString>,
     /// Whether stdout is the job's result. Otherwise it is the worker's stdout.
-    pub keeps_stdout: bool,
+    keeps_stdout: bool,
+    max_run: Duration,
+    reaper: Reaper,
 }
 
-pub(super) enum Failure {
+pub(crate) enum Failure {
     OfJob(String),
     /// Every other job would fail, too.
     OfWorker(String),
 }
 
 /// Fails with the text for the user unless `program` can be found, so that a typing mistake costs no job an attempt.
-pub(super) fn check_program(program: &OsStr) -> Result<(), String> {
+pub(crate) fn check_program(program: &OsStr) -> Result<(), String> {
     let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     let found = match std::env::var_os("PATH") {
         _ if program.as_encoded_bytes().contains(&b'/') => {
@@ -72,28 +77,23 @@ pub(super) fn check_program(program: &OsStr) -> Result<(), String> {
     }
 }
 
-/// Kills a job with all that it has started, unless it has ended by itself.
-struct Running(Option<Pid>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(error) = self
-            .0
-            .and_then(|group| kill_process_group(group, Signal::KILL).err())
-        {
-            crate::output::warn(&format!("cannot kill a job: {error}"));
+impl JobCommand {
+    pub(crate) fn new(words: Vec<OsString>, keeps_stdout: bool, max_run: Duration) -> Self {
+        Self {
+            words,
+            keeps_stdout,
+            max_run,
+            reaper: Reaper::start(),
         }
     }
-}
 
-impl JobCommand {
     /// Returns the command's stdout if it is kept.
-    pub(super) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
+    pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
         let body = job.body().map_err(|error| Failure::OfJob(error.to_string()))?;
         let unstartable =
             |error| Failure::OfWorker(format!("cannot run `{}`: {error}", self.words[0].display()));
         let mut child = self.command(job).spawn().map_err(unstartable)?;
-        let mut running = Running(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+        let mut running = self.reaper.watch(&child);
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let (mut result, mut error) = (Vec::new(), Vec::new());
         let status = {
@@ -104,9 +104,9 @@ impl JobCommand {
                 }
                 std::future::pending::<()>().await;
             };
-            let read_result = read(stdout, |bytes| {
-                result.extend_from_slice(&bytes[..bytes.len().min(MAX_BODY_BYTES + 1 - result.len())]);
-            });
+            // An endless writer ends when its pipe is closed.
+            let stdout = stdout.map(|stdout| stdout.take(MAX_BODY_BYTES as u64 + 1));
+            let read_result = read(stdout, |bytes| result.extend_from_slice(bytes));
             let read_error = read(stderr, |bytes| {
                 // If the worker's stderr is closed, the error still goes to the group.
                 drop(io::stderr().write_all(bytes));
@@ -118,15 +118,20 @@ impl JobCommand {
                 read_error
             )));
             let status = tokio::select! {
-                status = child.wait() => status,
+                status = timeout(self.max_run, child.wait()) => status.ok(),
                 _ = futures_util::future::join(&mut reading, write) => unreachable!("writing never ends"),
             };
-            running.0 = None;
+            running.has_ended = status.is_some();
+            drop(running);
             drop(timeout(OUTPUT_GRACE, reading).await);
-            status.map_err(unstartable)?
+            status.transpose().map_err(unstartable)?
+        };
+        let Some(status) = status else {
+            error.extend_from_slice(format!("\nthe job ran for more than {:?}", self.max_run).as_bytes());
+            return Err(Failure::OfJob(text_end(error.trim_ascii())));
         };
         match (status.success(), error.trim_ascii()) {
-            (true, _) if result.len() > MAX_BODY_BYTES => Err(Failure::OfJob(format!(
+            _ if result.len() > MAX_BODY_BYTES => Err(Failure::OfJob(format!(
                 "the command wrote more than {MAX_BODY_BYTES} bytes"
             ))),
             (true, _) => Ok(result),

@@ -1,0 +1,78 @@
+//! Kills the jobs that their worker leaves behind. Otherwise a job would run beside its own next attempt.
+//!
+//! A worker cannot act on SIGKILL. So a shell keeps the list of the jobs' process groups, and kills them when the worker's
+//! end of its pipe closes.
+
+use std::{
+    io::Write as _,
+    os::unix::process::CommandExt as _,
+    process::{ChildStdin, Command, Stdio},
+};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::output::warn;
+
+const SCRIPT: &str = r#"all=
+while read -r change group; do
+  if [ "$change" = add ]; then all="$all -$group "; else all="${all% -$group *}${all#* -$group }"; fi
+done
+kill -s KILL -- $all"#;
+
+pub(super) struct Reaper(Option<ChildStdin>);
+
+/// Dropping this kills a job with all that it has started, unless the job has ended by itself.
+pub(super) struct Running<'a> {
+    reaper: &'a Reaper,
+    group: Option<Pid>,
+    pub has_ended: bool,
+}
+
+impl Reaper {
+    pub(super) fn start() -> Self {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", SCRIPT]).process_group(0);
+        let started = shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        let started = started.inspect_err(|error| {
+            warn(&format!(
+                "cannot start /bin/sh, so jobs outlive a killed worker: {error}"
+            ))
+        });
+        Self(started.ok().and_then(|shell| shell.stdin))
+    }
+
+    /// `job` must lead its process group.
+    pub(super) fn watch(&self, job: &tokio::process::Child) -> Running<'_> {
+        let running = Running {
+            reaper: self,
+            group: job.id().and_then(|id| Pid::from_raw(id.cast_signed())),
+            has_ended: false,
+        };
+        running.tell("add");
+        running
+    }
+}
+
+impl Running<'_> {
+    fn tell(&self, change: &str) {
+        if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
+            // A supervisor that stops the worker may have ended the shell. It ends the jobs, too.
+            drop(pipe.write_all(format!("{change} {}\n", group.as_raw_nonzero()).as_bytes()));
+        }
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        if let Some(group) = self.group.filter(|_| !self.has_ended)
+            && let Err(error) = kill_process_group(group, Signal::KILL)
+        {
+            warn(&format!("cannot kill a job: {error}"));
+        }
+        self.tell("remove");
+    }
+}
