@@ -82,6 +82,20 @@ pub(crate) async fn serve(
     tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
 }
 
+/// Serves other documents with the rights of the admin port. Tools reach them under the names of services, so names that no
+/// web site can have are accepted, too.
+pub(crate) async fn serve_beside(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    host_names: Vec<String>,
+    documents: Router,
+    shutdown: CancellationToken,
+) {
+    let check =
+        axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service);
+    http::serve(listener, gate, documents.layer(check), shutdown).await;
+}
+
 fn router(admin: Admin, host_names: Vec<String>) -> Router {
     Router::new()
         .route("/healthz", get(async || "ok\n"))

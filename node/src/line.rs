@@ -5,6 +5,7 @@ mod connection;
 mod member;
 mod named;
 mod responder;
+mod strangers;
 mod subscription;
 #[cfg(test)]
 mod tests;

@@ -4,23 +4,25 @@
 //! stores those whose subjects belong to a stream.
 
 mod client;
+mod directory;
+mod greeting;
 mod jetstream;
 pub(crate) mod mesh;
+pub(crate) mod monitor;
 mod op;
 mod outbox;
 mod pipes;
 mod router;
 mod standing;
 mod subjects;
+mod websocket;
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncWrite, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
-    sync::Notify,
+    sync::{Notify, watch},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
@@ -33,33 +35,41 @@ use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     tls::Stream,
 };
-use wiber_protocol::{config::ConfigFile, ids::RaftId};
+use wiber_protocol::ids::RaftId;
 
 use self::{
+    directory::{Directory, Presence},
     jetstream::JetStream,
-    outbox::Outbox,
     router::{ConnectionId, Router},
     standing::Standing,
 };
 use crate::security::Gate;
 
+pub(crate) use self::greeting::Info;
 pub use self::pipes::Pipes;
 
-/// The version of `nats-server` that clients are told. They decide by it which features to use.
-const VERSION: &str = "2.10.29-wiber";
+/// The version of `nats-server` that clients are told, and the level of its API. They decide by these which features to use.
+const VERSION: &str = "2.14.9-wiber";
+const API_LEVEL: u64 = 4;
 
 /// The subscriptions and outboxes of all NATS connections of a node.
-pub struct Hub {
+pub(crate) struct Hub {
     router: Mutex<Router>,
-    /// Notifies its current waiters when a client subscribes.
+    /// Notifies its current waiters when this node may have to deliver for another push consumer.
     subscribed: Notify,
+    /// What each other node has said last.
+    presences: watch::Sender<BTreeMap<RaftId, Presence>>,
+    directory: watch::Sender<Directory>,
 }
 
 impl Hub {
-    pub fn new(budget: Arc<OutputBudget>) -> Arc<Self> {
-        let router = Mutex::new(Router::new(budget));
-        let subscribed = Notify::new();
-        Arc::new(Self { router, subscribed })
+    fn new(budget: Arc<OutputBudget>, directory: Directory) -> Arc<Self> {
+        Arc::new(Self {
+            router: Mutex::new(Router::new(budget)),
+            subscribed: Notify::new(),
+            presences: watch::Sender::default(),
+            directory: watch::Sender::new(directory),
+        })
     }
 }
 
@@ -72,163 +82,107 @@ struct Registered<'a> {
 impl Drop for Registered<'_> {
     fn drop(&mut self) {
         self.hub.router.lock().remove(self.id);
+        self.hub.subscribed.notify_waiters();
     }
 }
 
-/// What `INFO` tells all clients.
-#[derive(Clone)]
-pub struct Info {
-    fields: Value,
-    /// The names of the other nodes that have a NATS port.
-    others: Vec<String>,
-    /// Cancelled when the node is about to stop. The port then accepts no more clients, and tells the connected ones.
-    pub lame_duck: CancellationToken,
+/// How a client's bytes travel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tcp,
+    WebSocket,
 }
 
-impl Info {
-    /// Returns the `INFO` of the node `name`. `None` if that node has no NATS port.
-    pub fn of(file: &ConfigFile, name: &str, id: RaftId) -> Option<Self> {
-        let own = file.nodes.iter().find(|node| node.id == name)?;
-        let others = file
-            .nodes
-            .iter()
-            .filter(|node| node.id != name && node.nats.is_some());
-        let addresses = others.clone().filter_map(|node| {
-            let (host, port) = (node.spec().host, node.nats?);
-            Some(if host.contains(':') {
-                format!("[{host}]:{port}")
-            } else {
-                format!("{host}:{port}")
-            })
-        });
-        let fields = json!({
-            "server_id": id.to_string(),
-            "server_name": name,
-            "version": VERSION,
-            "proto": 1,
-            "host": own.spec().host,
-            "port": own.nats?,
-            "headers": true,
-            "jetstream": true,
-            "max_payload": file.cluster().limits.max_message_bytes,
-            "cluster": "wiber",
-            "connect_urls": addresses.collect::<Vec<_>>(),
-        });
-        Some(Self {
-            fields,
-            others: others.map(|node| node.id.clone()).collect(),
-            lame_duck: CancellationToken::new(),
-        })
-    }
-}
-
-/// What the NATS port needs from the node.
-pub struct Port {
+/// The NATS side of a node. A node without a NATS port has it, too, because a leader has duties for the streams.
+pub(crate) struct Port {
     pub hub: Arc<Hub>,
-    pub gate: Arc<Gate>,
-    pub broker: Arc<Broker>,
-    pub info: Info,
-}
-
-/// Accepts NATS clients until the lame duck mode begins, and serves them until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, port: Port, stop: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, port.gate.limit(), AtLimit::Close, stop.clone());
-    let jetstream = port.start_jetstream(stop.clone());
-    let port = Arc::new(port);
-    let lame_duck = &port.info.lame_duck;
-    while let Some(Some(Accepted { stream, peer, slot })) =
-        lame_duck.run_until_cancelled(acceptor.next()).await
-    {
-        let (port, jetstream, stop) = (port.clone(), jetstream.clone(), stop.clone());
-        runtime::spawn(async move {
-            let open = &port.broker.counters().nats_connections_open;
-            count(open);
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = port.broker.await_end_of_service() => {}
-                greeted = Box::pin(port.serve_socket(stream, jetstream)) => if let Err(error) = greeted {
-                    tracing::debug!(target: "nats", "cannot greet {peer}: {error}");
-                },
-            }
-            uncount(open);
-            drop(slot);
-        });
-    }
-}
-
-/// A client that has got its `INFO`.
-struct Greeted<'a> {
-    client: Registered<'a>,
-    outbox: Arc<Outbox>,
-    info: Value,
+    broker: Arc<Broker>,
+    info: Info,
+    jetstream: Arc<JetStream>,
+    stop: CancellationToken,
 }
 
 impl Port {
-    fn start_jetstream(&self, stop: CancellationToken) -> Arc<JetStream> {
-        let standing = Standing::new(self.info.others.clone());
-        JetStream::start(self.hub.clone(), self.broker.clone(), standing, stop)
+    /// Starts the tasks of `JetStream`, which run until `stop` is cancelled.
+    pub(crate) fn start(broker: Arc<Broker>, info: Info, stop: CancellationToken) -> Arc<Self> {
+        let hub = Hub::new(broker.output().clone(), info.configured.clone());
+        let standing = Standing::new(hub.directory.subscribe());
+        let jetstream = JetStream::start(
+            hub.clone(),
+            broker.clone(),
+            standing,
+            info.fields["domain"].as_str(),
+            stop.clone(),
+        );
+        Arc::new(Self {
+            hub,
+            broker,
+            info,
+            jetstream,
+            stop,
+        })
     }
 
-    /// Sends `INFO`. If this node cannot serve clients, sends the reason instead and returns `None`. The client then
-    /// tries the next address.
-    async fn greet(
-        &self,
-        socket: &mut (impl AsyncWrite + Unpin),
-        address: SocketAddr,
-        jetstream: &JetStream,
-    ) -> io::Result<Option<Greeted<'_>>> {
-        let out_of_service = self.broker.replica().and_then(|replica| replica.out_of_service());
-        if let Some(reason) = out_of_service.as_deref().or(jetstream.standing.refusal()) {
-            socket
-                .write_all(format!("-ERR '{reason}'\r\n").as_bytes())
-                .await?;
-            return Ok(None);
+    /// Works with the other nodes, and announces the node's stop.
+    pub(crate) async fn join_cluster(self: Arc<Self>) {
+        let connect = async {
+            if !self.info.is_configured {
+                self.jetstream.await_streams().await;
+            }
+            mesh::connect_all(self.hub.clone(), self.broker.clone()).await;
+        };
+        let announce = async {
+            self.broker.show_nats(self.info.own.address.clone());
+            self.info.lame_duck.cancelled().await;
+            self.broker.begin_lame_duck();
+            self.info.last_call.cancelled().await;
+            self.jetstream.end_pulls();
+        };
+        tokio::join!(connect, announce, self.keep_directory());
+    }
+
+    /// Accepts clients until the lame duck mode begins, and serves them until the node stops.
+    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, gate: Arc<Gate>, transport: Transport) {
+        let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone());
+        while let Some(Some(Accepted { stream, peer, slot })) =
+            self.info.lame_duck.run_until_cancelled(acceptor.next()).await
+        {
+            let (port, gate) = (self.clone(), gate.clone());
+            runtime::spawn(async move {
+                let open = &port.broker.counters().nats_connections_open;
+                count(open);
+                let serve = async {
+                    match transport {
+                        Transport::Tcp => Box::pin(port.serve_tcp(stream, &gate)).await,
+                        Transport::WebSocket => Box::pin(port.serve_websocket(stream, &gate)).await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    () = port.stop.cancelled() => {}
+                    () = port.broker.await_end_of_service() => {}
+                    served = serve => if let Err(error) = served {
+                        tracing::debug!(target: "nats", "cannot serve {peer}: {error}");
+                    },
+                }
+                uncount(open);
+                drop(slot);
+            });
         }
-        let (id, outbox) = self.hub.router.lock().add_client();
-        let client = Registered { hub: &self.hub, id };
-        let (mut info, demands) = (self.info.fields.clone(), self.gate.demands(address.ip()));
-        info["client_id"] = json!(id);
-        info["client_ip"] = json!(address.ip().to_canonical());
-        info["tls_available"] = json!(demands.offers_tls);
-        info["tls_required"] = json!(demands.needs_tls);
-        info["auth_required"] = json!(demands.needs_login);
-        socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
-        Ok(Some(Greeted { client, outbox, info }))
     }
 
     /// Greets a client, and serves it if the gate admits it. TLS begins after `INFO`.
-    async fn serve_socket(&self, mut socket: TcpStream, jetstream: Arc<JetStream>) -> io::Result<()> {
+    async fn serve_tcp(&self, mut socket: TcpStream, gate: &Arc<Gate>) -> io::Result<()> {
         let address = socket.peer_addr()?;
-        let Some(Greeted {
-            client,
-            outbox,
-            mut info,
-        }) = self.greet(&mut socket, address, &jetstream).await?
-        else {
-            return Ok(());
-        };
-        let serve = |stream: Stream, caller| {
-            client::serve(
-                stream.into_split(),
-                caller,
-                address,
-                &client,
-                &outbox,
-                &self.broker,
-                jetstream,
-            )
-        };
-        let announce_stop = async {
-            self.info.lame_duck.cancelled().await;
-            info["ldm"] = json!(true);
-            outbox.push(&format!("INFO {info}\r\n"));
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            _ = self.gate.admit(socket, serve) => Ok(()),
-            never = announce_stop => never,
+        if let Some(greeted) = self
+            .greet(&mut socket, address, &gate.demands(address.ip()), Transport::Tcp)
+            .await?
+        {
+            gate.admit(socket, |stream: Stream, caller| {
+                client::serve(stream.into_split(), caller, &greeted)
+            })
+            .await;
         }
+        Ok(())
     }
 }

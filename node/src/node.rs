@@ -18,18 +18,18 @@ use crate::{
     nats,
     node::connection_limits::ConnectionLimits,
     peer,
-    security::{Gate, Security, SignedProbes},
+    security::{Access, Gate, SignedProbes},
     time::{self, UdpProbes},
 };
 
 /// What the ports of a node need.
 pub(crate) struct Serving {
     pub ports: Ports,
-    pub security: Option<Arc<Security>>,
+    pub access: Access,
+    pub nats_access: Access,
     /// The names of this node's host. Its HTTP port refuses requests to other names.
     pub host_names: Vec<String>,
-    /// `None` if this node has no NATS port.
-    pub nats: Option<nats::Info>,
+    pub nats: nats::Info,
 }
 
 /// Runs the node on its ports until `stop` is cancelled. Returns an error if the node cannot start or cannot continue,
@@ -42,12 +42,13 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let Serving {
         ports,
-        security,
+        access,
+        nats_access,
         host_names,
         nats,
     } = serving;
     let mut probes: Arc<dyn ProbeSocket> = Arc::new(UdpProbes::new(ports.time)?);
-    if let Some(security) = security.clone() {
+    if let Some(security) = access.security.clone() {
         probes = Arc::new(SignedProbes::new(probes, security));
     }
     if let Some(faults) = start.machine.faults.clone() {
@@ -58,22 +59,44 @@ pub(crate) async fn run(
     let broker = Arc::new(Broker::new(start));
     let ended = CancellationToken::new();
     let _ends_with_this = ended.clone().drop_guard();
-    let gate = |limit| Gate::new(security.clone(), limit);
-
-    let hub = nats::Hub::new(broker.output().clone());
-    if let Some((listener, info)) = ports.nats.zip(nats) {
-        // The two ports for clients share the limit.
-        limits.clients = limits.clients.div_ceil(2);
-        let port = nats::Port {
-            hub: hub.clone(),
-            gate: gate(limits.clients),
-            broker: broker.clone(),
-            info,
-        };
-        runtime::spawn(nats::serve(TcpListener::from_std(listener)?, port, ended.clone()));
-        let mesh = nats::mesh::connect_all(hub.clone(), broker.clone());
-        runtime::spawn(ended.clone().run_until_cancelled_owned(mesh));
+    let gate = |limit| Gate::new(access.clone(), limit);
+    let port = nats::Port::start(broker.clone(), nats, ended.clone());
+    let hub = port.hub.clone();
+    // The ports for clients share one limit, and so do the two HTTP ports.
+    let listeners = [
+        (ports.nats, nats::Transport::Tcp),
+        (ports.nats_websocket, nats::Transport::WebSocket),
+    ];
+    limits.clients = limits.clients.div_ceil(
+        1 + listeners
+            .iter()
+            .filter(|(listener, _)| listener.is_some())
+            .count(),
+    );
+    for (listener, transport) in listeners {
+        if let Some(listener) = listener {
+            let gate = Gate::new(nats_access.clone(), limits.clients);
+            runtime::spawn(
+                port.clone()
+                    .serve(TcpListener::from_std(listener)?, gate, transport),
+            );
+        }
     }
+    if let Some(listener) = ports.nats_monitor {
+        let (limit, documents) = (
+            limits.admin.div_ceil(4),
+            nats::monitor::router(port.clone(), limits.clients),
+        );
+        limits.admin = (limits.admin - limit).max(1);
+        runtime::spawn(admin::serve_beside(
+            TcpListener::from_std(listener)?,
+            gate(limit),
+            host_names.clone(),
+            documents,
+            ended.clone(),
+        ));
+    }
+    runtime::spawn(ended.clone().run_until_cancelled_owned(port.join_cluster()));
     let side: peer::Side = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });

@@ -37,7 +37,7 @@ use crate::{
     nats,
     node::{self, Serving, connection_limits::ConnectionLimits},
     program::cli::Args,
-    security::{Security, TlsTransport, open_warning},
+    security::{Access, TlsTransport, open_warning},
 };
 
 /// Runs the program, which was built from `commit`.
@@ -91,16 +91,11 @@ type Prepared = (Start, Serving, DataDir, ConsoleGuard);
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
 fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
     let (file, own_entry) = cli::read_config(args)?;
-    let security = Security::load(&file, &args.config, &own_entry)?;
-    let mut machine = Machine::real();
-    if let Some(security) = &security {
-        login::install(security.connector());
-        machine.transport = Arc::new(TlsTransport::new(security.clone()));
-    }
-    if args.allow_faults {
-        machine.allow_faults();
-    }
-    let ports = Ports::bind(&own_entry)?;
+    let access = Access::load(&file, &args.config, &own_entry)?;
+
+    let machine = machine(args, &access);
+    let mut ports = Ports::bind(&own_entry)?;
+    let taken = ports.bind_nats(&own_entry, args.nats_listen.as_deref(), file.nats.optional)?;
     let (config, spec) = (file.cluster(), own_entry.spec());
     let false_clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
     if args.clock_skew_ms != 0.0 || args.clock_drift_ppm != 0.0 {
@@ -138,7 +133,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         %commit,
         "starting node {} on {}:{}", args.id, spec.host, spec.port
     );
-    let warnings = warnings(&file, &own_entry, &ports)?;
+    let warnings = warnings(&file, &own_entry, &ports, &taken)?;
     for warning in warnings.iter().chain(&machine.transport.warnings()) {
         tracing::warn!(target: "node", "{warning}");
     }
@@ -161,10 +156,11 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         run: rng.next_u64(),
     };
     let serving = Serving {
+        nats: nats::Info::of(&file, &own_entry, &ports, identity.raft_id),
         ports,
-        security,
+        nats_access: access.for_nats(&file),
+        access,
         host_names: vec![spec.host.clone(), own_entry.host],
-        nats: nats::Info::of(&file, &args.id, identity.raft_id),
     };
     let start = Start {
         commit,
@@ -191,11 +187,36 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
     Ok((start, serving, folder, console))
 }
 
-/// Returns what is doubtful about the addresses on which the node listens.
-fn warnings(file: &ConfigFile, own: &NodeEntry, ports: &Ports) -> std::io::Result<Vec<String>> {
+fn machine(args: &Args, access: &Access) -> Machine {
+    let mut machine = Machine::real();
+    if let Some(security) = &access.security {
+        login::install(security.connector());
+        machine.transport = Arc::new(TlsTransport::new(security.clone()));
+    }
+    if args.allow_faults {
+        machine.allow_faults();
+    }
+    machine
+}
+
+/// Returns what is doubtful about the addresses on which the node listens. Other programs have its `taken` ports.
+fn warnings(
+    file: &ConfigFile,
+    own: &NodeEntry,
+    ports: &Ports,
+    taken: &[u16],
+) -> std::io::Result<Vec<String>> {
     let unreachable = unreachable_warning(own, ports, &file.cluster().nodes);
     let open = open_warning(file, &own.id, ports.client.local_addr()?.ip());
-    Ok(unreachable.into_iter().chain(open).collect())
+    let nats = ports
+        .nats
+        .as_ref()
+        .or(ports.nats_websocket.as_ref())
+        .unwrap_or(&ports.client)
+        .local_addr()?;
+    let open = open.or_else(|| open_warning(file, &own.id, nats.ip()));
+    let taken = taken.iter().map(|port| format!("{} runs without its NATS port {port}, which another program has; stop that program and restart the node, or change the port in cluster.yaml", own.id));
+    Ok(unreachable.into_iter().chain(open).chain(taken).collect())
 }
 
 /// After SIGUSR2, NATS clients have this long to move to another node.
@@ -223,7 +244,7 @@ async fn run(
             hangup.recv().await;
         }
     };
-    let lame_duck = serving.nats.as_ref().map(|info| info.lame_duck.clone());
+    let nats = serving.nats.clone();
     let mut drain = signal(SignalKind::user_defined2())?;
     tokio::spawn(async move {
         let mut signalled = std::pin::pin!(async {
@@ -237,13 +258,14 @@ async fn run(
             () = &mut signalled => false,
             _ = drain.recv() => true,
         };
-        if let Some(lame_duck) = lame_duck {
-            lame_duck.cancel();
+        if nats.is_configured {
+            nats.lame_duck.cancel();
             if drains {
                 tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
                 // SIGTERM, SIGINT or SIGHUP ends the wait early.
                 drop(tokio::time::timeout(DRAIN_TIME, signalled).await);
             }
+            nats.last_call.cancel();
             tokio::time::sleep(NOTICE_TIME).await;
         }
         stopping.cancel();

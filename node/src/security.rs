@@ -1,32 +1,107 @@
 //! Decides who may use the node's ports, and for what: the keys `tls`, `users` and `insecure` of `cluster.yaml`.
 //!
-//! Every accepted connection passes the [`Gate`] of its port, which finds the client's [`Rights`]. The simulation has no
+//! Every accepted connection passes the [`Gate`] of its port, which finds the client's rights. The simulation has no
 //! ports, and its clients have all rights.
 
 mod gate;
 mod probes;
 mod transport;
+mod users;
 
-use std::{net::IpAddr, path::Path, sync::Arc};
+use std::{
+    net::{IpAddr, ToSocketAddrs as _},
+    path::Path,
+    sync::Arc,
+};
 
 use anyhow::{anyhow, ensure};
-use wiber_broker::rights::{Rights, User};
-use wiber_net::tls::{Connector, Credentials, NodeTls};
+use wiber_broker::rights::Rights;
+
+use wiber_net::tls::{Connector, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
 pub(crate) use self::{gate::Gate, transport::TlsTransport};
 pub(crate) use self::{
-    gate::{Caller, NO_TLS_ALERT, TLS_START},
+    gate::{Caller, Demands, NO_TLS_ALERT, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
+    users::Login,
 };
 
 const MIN_TIME_KEY_BYTES: usize = 32;
 
-/// The certificate, the users and the switches of a node with `tls:`.
-pub struct Security {
+/// What a port demands of its clients. The default demands nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Access {
+    pub security: Option<Arc<Security>>,
+    /// `None` if every client that may connect has all rights.
+    users: Option<Arc<users::Users>>,
+    /// With users but without TLS, no certificate tells nodes and gateways from strangers. So this machine and those at these
+    /// addresses need no password.
+    machines: Option<Arc<[IpAddr]>>,
+    /// The rights of a client that sends no login.
+    guest: Option<Rights>,
+}
+
+impl Access {
+    /// See [`Security::load`].
+    pub(crate) fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Self> {
+        let users = file
+            .users
+            .as_deref()
+            .map(users::Users::new)
+            .transpose()?
+            .map(Arc::new);
+        let hosts = file
+            .nodes
+            .iter()
+            .flat_map(|node| [&node.host].into_iter().chain(&node.advertise));
+        // A machine whose name does not resolve yet needs a password.
+        let addresses = hosts
+            .filter_map(|host| (host.as_str(), 0).to_socket_addrs().ok())
+            .flatten();
+        let machines =
+            (users.is_some() && file.tls.is_none()).then(|| addresses.map(|address| address.ip()).collect());
+        Ok(Self {
+            security: Security::load(file, path, own)?,
+            users,
+            machines,
+            guest: None,
+        })
+    }
+
+    /// Returns the demands of the NATS ports, which neither nodes nor gateways use.
+    pub(crate) fn for_nats(&self, file: &ConfigFile) -> Self {
+        let guest = self
+            .users
+            .as_ref()
+            .zip(file.nats.no_auth_user.as_ref())
+            .and_then(|(users, name)| users.rights_of(name));
+        Self {
+            machines: None,
+            guest,
+            ..self.clone()
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        self.security.is_none() && self.users.is_none()
+    }
+
+    /// Returns whether a client at this address needs neither TLS nor a password.
+    fn trusts(&self, client: IpAddr) -> bool {
+        let client = client.to_canonical();
+        match (&self.security, &self.machines) {
+            (Some(security), _) => security.is_optional || (security.trusts_loopback && client.is_loopback()),
+            (None, Some(machines)) => client.is_loopback() || machines.contains(&client),
+            (None, None) => self.users.is_none(),
+        }
+    }
+}
+
+/// The certificate and the switches of a node with `tls:`.
+pub(crate) struct Security {
     tls: NodeTls,
-    /// `None` if every client with TLS has all rights.
-    users: Option<Vec<Arc<User>>>,
+
     is_optional: bool,
     trusts_loopback: bool,
     time_key: [u8; 32],
@@ -35,7 +110,7 @@ pub struct Security {
 impl Security {
     /// Reads and checks the files of the node `own`. `path` is that of the configuration `file`. Returns `None` without
     /// `tls:`. Blocks the thread.
-    pub fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Option<Arc<Self>>> {
+    fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Option<Arc<Self>>> {
         let Some(entry) = &file.tls else {
             return Ok(None);
         };
@@ -62,13 +137,10 @@ impl Security {
         );
         // An editor may have added a line end.
         let secret = secret.trim_ascii();
-        let users = file
-            .users
-            .as_ref()
-            .map(|users| users.iter().map(|user| User::new(user).map(Arc::new)).collect());
+
         Ok(Some(Arc::new(Self {
             tls: NodeTls::load(&ca, &cert, &key, &own.spec().host)?,
-            users: users.transpose()?,
+
             is_optional: entry.optional,
             trusts_loopback: entry.trust_loopback,
             time_key: blake3::derive_key("wiber time probes 1", secret),
@@ -76,24 +148,8 @@ impl Security {
     }
 
     /// Returns the connector for the ports of other nodes.
-    pub fn connector(&self) -> Connector {
+    pub(crate) fn connector(&self) -> Connector {
         self.tls.connector().tls_optional(self.is_optional)
-    }
-
-    /// Returns whether a client at this address needs neither TLS nor a password.
-    fn trusts(&self, client: IpAddr) -> bool {
-        self.is_optional || (self.trusts_loopback && client.to_canonical().is_loopback())
-    }
-
-    /// Returns the rights of a user, or `None` if the name or the password is wrong.
-    fn log_in(&self, credentials: &Credentials) -> Option<Rights> {
-        let Some(users) = &self.users else {
-            return Some(Rights::All);
-        };
-        // The time of the comparison can reveal only the hash, which is no secret.
-        let hash = credentials.password_hash();
-        let is_it = |user: &&Arc<User>| user.password_hash == hash && user.name == credentials.user();
-        users.iter().find(is_it).cloned().map(Rights::Of)
     }
 }
 

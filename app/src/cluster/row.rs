@@ -138,6 +138,9 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
         details.push(("at", address(&node.host, node.port)));
         return details;
     };
+    if let Some(address) = status.nats.as_ref().filter(|_| node.live) {
+        details.push(("NATS", address.clone()));
+    }
     match &status.formation {
         Formation::Waiting { missing } if node.live => {
             let missing = if missing.is_empty() {

@@ -1,6 +1,7 @@
 //! Wakes those who wait for applied entries.
 
 pub(crate) mod deliveries;
+pub(crate) mod news;
 pub(crate) mod seats;
 pub(crate) mod summary;
 pub(crate) mod watermark;

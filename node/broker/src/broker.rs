@@ -172,6 +172,24 @@ impl Broker {
         self.board.clone()
     }
 
+    /// Puts the address of the node's NATS port into its status.
+    pub fn show_nats(&self, address: Option<String>) {
+        *self.board.nats.lock() = address;
+        self.board.touch();
+    }
+
+    pub fn nats_address(&self) -> Option<String> {
+        self.board.nats.lock().clone()
+    }
+
+    /// Notes that the node is about to stop. It is not ready from now on.
+    pub fn begin_lame_duck(&self) {
+        self.board
+            .is_lame_duck
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+        self.show_nats(None);
+    }
+
     /// Returns the functions with which an operator changes the cluster.
     pub fn operator(&self) -> &Arc<Operator> {
         &self.operator

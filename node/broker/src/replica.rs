@@ -151,6 +151,13 @@ impl Replica {
         self.log_format.refusal(format)
     }
 
+    /// Returns whether the log has this format, or every member is known to read it.
+    pub fn can_use_format(&self, format: u32) -> bool {
+        self.log_format.current() >= format
+            || self.log_format.is_new()
+            || self.log_format.obstacle(format).is_none()
+    }
+
     /// Returns whether local reads may begin, see [`Self::await_caught_up`].
     pub fn is_caught_up(&self) -> bool {
         *self.caught_up.borrow()

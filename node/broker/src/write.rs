@@ -58,6 +58,7 @@ pub fn weight(record: &Record) -> usize {
     match Command::of(record) {
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
+        Command::Stream(StreamOp::Consumer(_, ConsumerOp::Terminate { .. })) => 8,
         Command::Stream(_) => 512,
         Command::Work(op) => match &op.action {
             WorkAction::Answer { .. } | WorkAction::Drain { .. } | WorkAction::Abandon { .. } => 2,
@@ -144,7 +145,7 @@ impl Submission {
                 Command::of(record),
                 Command::Stream(StreamOp::Consumer(
                     _,
-                    ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_)
+                    ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_) | ConsumerOp::Terminate { .. }
                 ))
             );
             let answers = matches!(Command::of(record), Command::Work(op) if op.answer().is_some());

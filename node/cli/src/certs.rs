@@ -4,6 +4,7 @@ mod authority;
 mod files;
 
 use std::{
+    io::{BufRead as _, Read as _},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -36,6 +37,9 @@ pub(crate) struct CertsOptions {
     /// Make a password for this user instead, and print the user's entry for cluster.yaml
     #[arg(long, value_name = "NAME", value_parser = user_name)]
     user: Option<String>,
+    /// Read the user's password or token from stdin, and print a slow hash of it. No file is written
+    #[arg(long, requires = "user")]
+    password_stdin: bool,
     /// How long new certificates of nodes are valid
     #[arg(long, value_name = "N", default_value_t = 825, conflicts_with = "user",
         value_parser = clap::value_parser!(u64).range(1..=authority::CA_DAYS))]
@@ -49,6 +53,10 @@ fn user_name(text: &str) -> Result<String, CredentialsError> {
 }
 
 pub(crate) fn run(options: &CertsOptions) -> ExitCode {
+    if let Some(user) = options.user.as_ref().filter(|_| options.password_stdin) {
+        return hash_chosen_password(user)
+            .map_or_else(|error| exit::fail(format!("{error:#}")), |()| ExitCode::SUCCESS);
+    }
     let mut nodes = NodesOptions::default();
     nodes.config.clone_from(&options.config);
     let Some(path) = nodes.config_file() else {
@@ -75,11 +83,34 @@ fn make_password(dir: &TlsDir, user: &str) -> anyhow::Result<()> {
     if !path.exists() {
         files::write_random(&path)?;
     }
-    let credentials =
-        Credentials::new(user, &files::read(&path)?).with_context(|| path.display().to_string())?;
-    let (path, hash) = (path.display(), credentials.password_hash());
+    let password = files::read(&path)?;
+    let credentials = Credentials::new(user, &password).with_context(|| path.display().to_string())?;
+    let is_long = password.trim().len() >= 20 && !password.trim().contains(' ');
+    let hash = if is_long {
+        credentials.password_hash()
+    } else {
+        credentials.slow_password_hash(rand::random())
+    };
+    print_user(user, &format!(" # the password is in {}", path.display()), &hash)
+}
+
+fn hash_chosen_password(user: &str) -> anyhow::Result<()> {
+    let mut password = String::new();
+    std::io::stdin()
+        .lock()
+        .take(1_024)
+        .read_line(&mut password)
+        .context("cannot read the password")?;
+    print_user(
+        user,
+        "",
+        &Credentials::new(user, &password)?.slow_password_hash(rand::random()),
+    )
+}
+
+fn print_user(user: &str, comment: &str, hash: &str) -> anyhow::Result<()> {
     print(&format!(
-        "  - name: \"{user}\" # the password is in {path}\n    password_hash: {hash}\n    publish: []\n    subscribe: []\n"
+        "  - name: \"{user}\"{comment}\n    password_hash: {hash}\n    publish: []\n    subscribe: []\n"
     ))?;
     Ok(())
 }

@@ -50,3 +50,15 @@ pub(crate) fn warn(text: &str) {
     // If stderr is closed, the warning is lost.
     let _ = io::stderr().write_all(line.as_bytes());
 }
+
+/// Returns the line that names the nodes' NATS ports. It is empty if there are none.
+pub(crate) fn nats_line(addresses: impl Iterator<Item = String>) -> String {
+    let urls: Vec<_> = addresses
+        .map(|address| format!("nats://{}", address.escape_debug()))
+        .collect();
+    if urls.is_empty() {
+        String::new()
+    } else {
+        format!("NATS: {}\n", urls.join(","))
+    }
+}

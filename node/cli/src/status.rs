@@ -21,6 +21,7 @@ use crate::{
     format::escaped,
     grid::Style,
     nodes::NodesOptions,
+    output::nats_line,
     output::{self, print},
     runtime, watch,
 };
@@ -214,7 +215,8 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
         let hint = open.map(|format| {
             format!("every member reads log format {format}; `wiber switch-format` switches to it for good\n")
         });
-        table::table(&report.rows, &report.verdict, style) + &hint.unwrap_or_default()
+        let nats = nats_line(report.rows.iter().filter_map(|row| row.status()?.nats.clone()));
+        table::table(&report.rows, &report.verdict, style) + &nats + &hint.unwrap_or_default()
     })
 }
 

@@ -57,10 +57,12 @@ pub struct ConfigFile {
     pub limits: LimitsEntry,
     #[serde(default)]
     pub network: NetworkKind,
+    #[serde(default)]
+    pub nats: NatsEntry,
     pub tls: Option<TlsEntry>,
     /// Without this list, every client has all rights.
     pub users: Option<Vec<UserEntry>>,
-    /// Whether the warning about a node that is open to strangers is silenced.
+    /// Whether the warning about a node that is open to strangers is silenced, and `users` need no `tls`.
     #[serde(default)]
     pub insecure: bool,
 }
@@ -90,6 +92,25 @@ pub struct NodeEntry {
     pub advertise: Option<String>,
     /// The port for NATS clients. Without it, the node serves none.
     pub nats: Option<u16>,
+    /// The port with the monitoring documents of NATS.
+    pub nats_monitor: Option<u16>,
+    /// The port for NATS clients that use a WebSocket.
+    pub nats_websocket: Option<u16>,
+}
+
+/// The key `nats`: the settings for the NATS ports of all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NatsEntry {
+    /// Whether a node starts without those of its NATS ports that another program has.
+    pub optional: bool,
+    /// The origins of the web pages that may connect to `nats_websocket`.
+    pub origins: Vec<String>,
+    /// The `JetStream` domain that clients may name.
+    pub domain: Option<String>,
+    /// The user whose rights a NATS client has if it sends no login.
+    pub no_auth_user: Option<String>,
 }
 
 /// The retention limits of the log. When the log exceeds a limit, the cluster deletes the oldest records. `None` means
@@ -126,6 +147,26 @@ impl NodeEntry {
     /// Returns the address on which the node listens.
     pub fn listen_host(&self) -> &str {
         self.listen.as_ref().unwrap_or(&self.host)
+    }
+
+    /// Returns the address at which other machines reach one of the node's ports.
+    pub fn address(&self, port: u16) -> String {
+        let host = self.spec().host;
+        if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        }
+    }
+
+    /// Returns the node's ports for NATS, each behind its key.
+    fn nats_ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        let ports = [
+            ("nats", self.nats),
+            ("nats_monitor", self.nats_monitor),
+            ("nats_websocket", self.nats_websocket),
+        ];
+        ports.into_iter().filter_map(|(key, port)| Some((key, port?)))
     }
 
     /// Returns the node as other machines see it.

@@ -31,7 +31,7 @@ use self::form::{Names, put_record, read_record};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
-    stream_op::{ConsumerOp, StreamOp, WorkRules},
+    stream_op::StreamOp,
 };
 
 const VERSION: u8 = 1;
@@ -120,11 +120,9 @@ impl Record {
     /// Returns the oldest log format that can store the record.
     pub fn log_format(&self) -> u32 {
         let Some(extras) = &self.extras else { return 1 };
-        let has_rules = matches!(
-            extras.stream_op.as_deref(),
-            Some(StreamOp::Consumer(_, ConsumerOp::Define { definition, .. })) if definition.rules != WorkRules::default()
-        );
-        if has_rules || extras.work_op.is_some() {
+        let has_rules = extras.stream_op.as_deref().is_some_and(StreamOp::needs_format_3);
+        let has_long_key = extras.key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES);
+        if has_rules || has_long_key || extras.timing().is_some() || extras.work_op.is_some() {
             3
         } else {
             2

@@ -191,6 +191,9 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_log_format: Option<u32>,
+    /// The address at which the node takes NATS clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nats: Option<String>,
     #[cfg(not(target_arch = "wasm32"))]
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]

@@ -6,9 +6,11 @@
 mod form;
 #[cfg(test)]
 mod tests;
+mod timing;
 
 use bytes::Bytes;
 
+pub use self::timing::{DutyKind, Fulfilment, Life, Timing};
 use crate::{pattern::Pattern, topic_op::TopicSettings};
 
 /// What a stream has in addition to the settings of its topic.
@@ -24,8 +26,25 @@ pub struct StreamDefinition {
     pub is_sealed: bool,
     /// Whether an acknowledgement deletes its message.
     pub is_work_queue: bool,
+    pub rules: StreamRules,
     /// The configuration as clients see it, in JSON. Applying the log never reads it.
     pub config: String,
+}
+
+/// The settings of a stream that need log format 3, unless all have their defaults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
+pub struct StreamRules {
+    /// Whether a message is deleted once no consumer needs it.
+    pub by_interest: bool,
+    /// Whether the stream changes to ages by cluster time. A stream that is created in format 3 always has them.
+    pub by_cluster_time: bool,
+    /// Whether a subject gets a marker when its last message expires.
+    pub has_markers: bool,
+    /// Whether stored messages are also sent to the subscribers of another subject.
+    pub republishes: bool,
+    /// Whether the stream has other settings that nodes before format 3 would ignore.
+    pub is_extended: bool,
 }
 
 /// Which messages an acknowledgement covers.
@@ -44,7 +63,7 @@ pub enum AckPolicy {
 /// The settings of a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerDefinition {
-    /// The subjects to deliver. They do not overlap. An empty list stands for all subjects.
+    /// The subjects to deliver. An empty list stands for all subjects.
     pub filters: Vec<Pattern>,
     pub ack_policy: AckPolicy,
     /// The acknowledgement timeout of each delivery attempt. The last one also applies to all later attempts.
@@ -72,6 +91,10 @@ pub struct WorkRules {
     pub holds: bool,
     /// The delay after each nack that names none. The last one repeats.
     pub backoff_ms: Vec<u64>,
+    /// The consumer is paused for this long after its definition, and counts as used meanwhile.
+    pub pause_ms: u64,
+    /// The percentage of acknowledgements that cause an advisory.
+    pub sample_percent: u64,
 }
 
 /// The first messages of a new consumer.
@@ -86,7 +109,7 @@ pub struct ConsumerStart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
     Done,
-    /// The message is never delivered again. Unlike `Done`, this never covers earlier messages.
+    /// The message is never delivered again. Before log format 3, this never covers earlier messages.
     Terminate,
     /// The message is delivered again after this many milliseconds.
     Retry(u64),
@@ -130,6 +153,8 @@ pub enum StreamOp {
     DeleteMessage {
         offset: u64,
     },
+    /// Tells the cluster time, which is the time of its record. It needs log format 3.
+    Tick,
     /// Changes the consumer with this name.
     Consumer(String, ConsumerOp),
 }
@@ -137,7 +162,8 @@ pub enum StreamOp {
 /// A change to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerOp {
-    /// Creates or updates the consumer. An update ignores `start`.
+    /// Creates or updates the consumer. For an update in log format 3, `start` is the offset below which the old
+    /// filters have found no new message.
     Define {
         definition: ConsumerDefinition,
         start: ConsumerStart,
@@ -149,6 +175,16 @@ pub enum ConsumerOp {
     Deliver(DeliveryRequest),
     /// Answers by offset. An empty list only shows that the consumer is in use.
     Acknowledge(Vec<(u64, Ack)>),
+    /// [`Ack::Terminate`] with the worker's reason. It needs log format 3.
+    Terminate {
+        offset: u64,
+        reason: String,
+    },
+    /// Forgets all deliveries, and goes on at `offset`. It needs log format 3.
+    Reset {
+        offset: u64,
+        replaces: u64,
+    },
 }
 
 /// The older messages that a message replaces.
@@ -169,6 +205,8 @@ pub struct StreamMessage {
     /// The message is stored only if the newest message of these subjects has this offset. 0 stands for no message.
     pub expect_subject: Option<(Pattern, u64)>,
     pub rollup: Option<Rollup>,
+    /// A message that has this needs log format 3.
+    pub timing: Option<Box<Timing>>,
 }
 
 /// A reason to refuse a message or a change that only streams have.
@@ -197,13 +235,31 @@ pub enum StreamRefusal {
     TopicHasOtherLimits,
 }
 
+impl StreamDefinition {
+    /// Returns whether acknowledgements delete messages.
+    pub fn deletes_consumed(&self) -> bool {
+        self.is_work_queue || self.rules.by_interest
+    }
+}
+
 impl StreamOp {
+    pub(crate) fn needs_format_3(&self) -> bool {
+        match self {
+            Self::Define { definition, .. } => definition.rules != StreamRules::default(),
+            Self::Consumer(_, ConsumerOp::Define { definition, .. }) => {
+                definition.rules != WorkRules::default()
+            }
+            Self::Tick | Self::Consumer(_, ConsumerOp::Terminate { .. } | ConsumerOp::Reset { .. }) => true,
+            _ => false,
+        }
+    }
+
     /// Returns whether the change may delete something, so that a full disk must accept it.
     pub fn may_free_space(&self) -> bool {
         match self {
             Self::Define { replaces, .. } => *replaces > 0,
             Self::Consumer(_, op) => *op == ConsumerOp::Delete,
-            Self::Delete | Self::Purge { .. } | Self::DeleteMessage { .. } => true,
+            Self::Tick | Self::Delete | Self::Purge { .. } | Self::DeleteMessage { .. } => true,
         }
     }
 }

@@ -26,6 +26,27 @@ pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Requ
     }
 }
 
+/// Like [`check`], but also accepts the names that only a private network can have.
+pub(super) async fn check_service(
+    host_names: State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_private = |name: &str| {
+        name.trim_end_matches('.')
+            .rsplit_once('.')
+            .is_none_or(|(_, last)| matches!(last, "svc" | "local" | "internal" | "consul"))
+    };
+    if host_header(request.headers())
+        .map(without_port)
+        .is_some_and(is_private)
+    {
+        next.run(request).await
+    } else {
+        check(host_names, request, next).await
+    }
+}
+
 fn host_header(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(header::HOST).iter();
     let only = values.next().filter(|_| values.next().is_none());

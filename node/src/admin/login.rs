@@ -2,18 +2,19 @@
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderValue, Method, StatusCode, header},
+    http::{HeaderValue, Method, StatusCode, header, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use wiber_broker::rights::ClusterRight;
 use wiber_net::tls::Credentials;
 
-use crate::security::Caller;
+use crate::security::{Caller, Login};
 
 pub(super) async fn check(State(caller): State<Caller>, request: Request, next: Next) -> Response {
-    let mut response = match authorize(&caller, &request) {
-        Ok(()) => next.run(request).await,
+    let (head, body) = request.into_parts();
+    let mut response = match authorize(&caller, &head).await {
+        Ok(()) => next.run(Request::from_parts(head, body)).await,
         Err((status, reason)) => (
             status,
             [(header::WWW_AUTHENTICATE, "Basic realm=\"wiber\"")],
@@ -30,22 +31,29 @@ pub(super) async fn check(State(caller): State<Caller>, request: Request, next: 
     response
 }
 
-fn authorize(caller: &Caller, request: &Request) -> Result<(), (StatusCode, String)> {
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    let needed = match request.uri().path() {
+async fn authorize(caller: &Caller, request: &Parts) -> Result<(), (StatusCode, String)> {
+    let is_read = matches!(request.method, Method::GET | Method::HEAD);
+    let needed = match request.uri.path() {
         "/healthz" | "/readyz" => return Ok(()),
-        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" if is_read => {
+        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" | "/varz"
+        | "/connz" | "/jsz"
+            if is_read =>
+        {
             ClusterRight::Monitor
         }
         "/backup" => ClusterRight::Backup,
         _ => ClusterRight::Operate,
     };
     let sent = request
-        .headers()
+        .headers
         .get(header::AUTHORIZATION)
         .map(HeaderValue::as_bytes);
     let rights = caller
-        .rights(sent, Credentials::from_header)
+        .rights(
+            sent.map(Credentials::from_header)
+                .map_or(Login::None, Login::Password),
+        )
+        .await
         .map_err(|reason| (StatusCode::UNAUTHORIZED, reason.to_owned()))?;
     rights
         .check_cluster(needed)

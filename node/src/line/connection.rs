@@ -35,6 +35,7 @@ use self::{
 use super::{
     Clients,
     responder::{self, Step},
+    strangers,
 };
 use crate::{
     security::{Gate, NO_TLS_ALERT, TLS_START},
@@ -56,6 +57,9 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
         return;
     }
     let address = stream.peer_addr().ok();
+    if gate.is_open() {
+        strangers::await_first_byte(&stream, &clients.broker).await;
+    }
     if let Some((read, write, rights)) = gate.admit_lines(stream).await {
         run_with(rights, address, read, write, clients).await;
     }
@@ -164,6 +168,12 @@ impl Reader {
             if is_first && lines.buffer().starts_with(&TLS_START) {
                 // This node has no `tls:`. Without an answer, the client would wait for its timeout.
                 return self.step(Step::Line(NO_TLS_ALERT.to_vec())).await.is_some();
+            }
+            if is_first && strangers::is_nats_client(lines.buffer()) {
+                return self
+                    .step(Step::Line(strangers::nats_refusal(&self.clients.broker)))
+                    .await
+                    .is_some();
             }
             while let Some(line) = lines.next_line() {
                 // Release the memory permit now, because the command may take a while. An open batch still needs it.

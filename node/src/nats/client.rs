@@ -1,10 +1,12 @@
 //! Serves one NATS client: reads its operations, and writes its outbox.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use serde_json::{Map, Value};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
+    sync::Notify,
     task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
@@ -14,14 +16,15 @@ use wiber_protocol::pattern::Pattern;
 
 use super::{
     Registered,
-    jetstream::{Ingress, JetStream},
+    greeting::Greeted,
+    jetstream::Ingress,
     op::{self, Limits, Message, Op, Violation},
     outbox::Outbox,
     router::{Options, TooMany},
     subjects,
 };
 use crate::{
-    security::Caller,
+    security::{Caller, Login},
     socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 
@@ -29,25 +32,27 @@ use crate::{
 const PING_INTERVAL: Duration = Duration::from_mins(2);
 const MAX_PINGS: u32 = 2;
 /// The time that a client has to read its last bytes.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn serve(
-    (mut input, mut output): (Input, Output),
-    caller: Caller,
-    address: SocketAddr,
-    client: &Registered<'_>,
-    outbox: &Arc<Outbox>,
-    broker: &Broker,
-    jetstream: Arc<JetStream>,
-) {
+pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Caller, greeted: &Greeted<'_>) {
+    let Greeted {
+        client,
+        address,
+        outbox,
+        listens,
+        port,
+        ..
+    } = greeted;
+    let (broker, jetstream) = (&port.broker, &port.jetstream);
     let mut session = Session {
         client,
         outbox,
+        listens,
         caller,
         rights: None,
         options: Options::default(),
         unanswered_pings: 0,
-        ingress: Ingress::new(jetstream.clone()),
+        ingress: Ingress::new(jetstream.clone(), client.id),
     };
     // The rest of the chunk that is being written.
     let mut chunk = bytes::Bytes::new();
@@ -58,6 +63,7 @@ pub(super) async fn serve(
             false
         }
         _ = write(outbox, &mut chunk, &mut output) => false,
+        never = greeted.inform() => never,
         // An error line would make some clients give up instead of connecting to another node.
         () = jetstream.standing.await_refusal() => true,
         ended = session.read(&mut input, broker) => {
@@ -98,6 +104,7 @@ async fn write(outbox: &Outbox, chunk: &mut bytes::Bytes, output: &mut Output) -
 struct Session<'a> {
     client: &'a Registered<'a>,
     outbox: &'a Outbox,
+    listens: &'a Notify,
     caller: Caller,
     /// `None` before the first operation.
     rights: Option<Rights>,
@@ -115,7 +122,20 @@ impl Session<'_> {
         let (mut large_input, mut turn_bytes) = (None, 0);
         loop {
             while let Some((op, len)) = op::parse(&received, limits)? {
-                if let Some((message, rights)) = self.handle(op)? {
+                let plain;
+                let mut op = op;
+                if let Op::Pub(message) = &mut op
+                    && let Some(subject) = self.ingress.jetstream.without_domain(message.subject)
+                {
+                    plain = subject;
+                    message.subject = &plain;
+                }
+                let rights = match (op, &self.rights) {
+                    (Op::Connect(json), _) => Box::pin(self.connect(json)).await?,
+                    (_, Some(rights)) => rights.clone(),
+                    (_, None) => Box::pin(self.log_in(Login::None)).await?,
+                };
+                if let Some(message) = self.handle(op, &rights)? {
                     self.publish(&message, &rights).await;
                 }
                 received.advance(len);
@@ -135,7 +155,7 @@ impl Session<'_> {
                 received = BytesMut::new();
             } else if received.len() >= READ_BYTES && large_input.is_none() {
                 // A stranger must not use up the permits.
-                self.rights(None)?;
+                Box::pin(self.log_in(Login::None)).await?;
                 let permit = broker.input().for_large_input().await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
             }
@@ -164,29 +184,27 @@ impl Session<'_> {
     }
 
     /// Handles an operation, but returns an allowed message for the caller to publish.
-    fn handle<'a>(&mut self, op: Op<'a>) -> Result<Option<(Message<'a>, Rights)>, Violation> {
-        let rights = self.rights(if let Op::Connect(json) = op {
-            Some(json)
+    fn handle<'a>(&mut self, op: Op<'a>, rights: &Rights) -> Result<Option<Message<'a>>, Violation> {
+        let allowed = if let Op::Pub(message) = &op {
+            self.check_publish(message, rights)
         } else {
-            None
-        })?;
+            Ok(())
+        };
         let mut router = self.client.hub.router.lock();
         let id = self.client.id;
         let answer = match op {
-            Op::Connect(json) => {
-                self.options = serde_json::from_str(json).map_err(|_| Violation::Unknown)?;
-                router.set_options(id, self.options);
-                Ok(())
-            }
             Op::Ping | Op::Pong => {
                 self.unanswered_pings = 0;
                 if op == Op::Ping {
                     self.outbox.push("PONG\r\n");
+                    if self.options.protocol > 0 {
+                        self.listens.notify_one();
+                    }
                 }
                 router.limit_backlog(self.outbox);
                 return Ok(None);
             }
-            Op::Sub { subject, queue, sid } => pattern_for(subject, &rights).and_then(|pattern| {
+            Op::Sub { subject, queue, sid } => pattern_for(subject, rights).and_then(|pattern| {
                 let subscribed = router.subscribe(id, pattern, queue, sid);
                 self.client.hub.subscribed.notify_waiters();
                 subscribed.map_err(|TooMany| "maximum subscriptions exceeded".to_owned())
@@ -198,8 +216,8 @@ impl Session<'_> {
             Op::Pub(message) if message.header_bytes > 0 && !self.options.headers => {
                 return Err(Violation::Unknown);
             }
-            Op::Pub(message) => self.check_publish(&message, &rights),
-            Op::Queue(_) => return Err(Violation::Unknown),
+            Op::Connect(_) | Op::Pub(_) => allowed,
+            Op::Queue(_) | Op::To(_) | Op::Weight { .. } | Op::Node(_) => return Err(Violation::Unknown),
         };
         match &answer {
             Ok(()) if self.options.verbose => self.outbox.push("+OK\r\n"),
@@ -208,7 +226,15 @@ impl Session<'_> {
         }
         router.limit_backlog(self.outbox);
         Ok(match (op, answer) {
-            (Op::Pub(message), Ok(())) if subjects::is_valid(message.subject) => Some((message, rights)),
+            (Op::Pub(message), Ok(())) if subjects::is_valid(message.subject) => Some(message),
+            (Op::Pub(message), Ok(()))
+                if self.options.no_responders
+                    && self.options.headers
+                    && subjects::is_valid(message.reply) =>
+            {
+                router.tell_no_responders(id, &message);
+                None
+            }
             _ => None,
         })
     }
@@ -232,17 +258,49 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the client's rights. The first call logs the client in, with the JSON of its `CONNECT` if it sent one.
-    fn rights(&mut self, connect: Option<&str>) -> Result<Rights, Violation> {
+    /// Handles a `CONNECT`, and returns the client's rights.
+    async fn connect(&mut self, json: &str) -> Result<Rights, Violation> {
+        let fields: Option<Map<String, Value>> =
+            serde_json::from_str(json).map_err(|_| Violation::Unknown)?;
+        let mut fields = fields.unwrap_or_default();
+        fields.retain(|_, value| !value.is_null());
+        let text = |name: &str| {
+            fields
+                .get(name)
+                .and_then(Value::as_str)
+                .filter(|text| !text.is_empty())
+        };
+        let login = match (text("user"), text("pass"), text("auth_token")) {
+            (Some(user), Some(password), _) => Login::Password(Credentials::new(user, password).ok()),
+            (_, _, Some(token)) => Login::Token(token.to_owned()),
+            _ => Login::None,
+        };
+        let rights = self.log_in(login).await?;
+        let mut labels: Vec<_> = ["name", "lang", "version"]
+            .into_iter()
+            .filter_map(|name| Some((name, text(name)?.to_owned())))
+            .collect();
+        if let Rights::Of(user) = &rights {
+            labels.push(("authorized_user", user.name.clone()));
+        }
+        self.options = serde_json::from_value(fields.into()).map_err(|_| Violation::Unknown)?;
+        let mut router = self.client.hub.router.lock();
+        router.set_options(self.client.id, self.options);
+        if let Some(Some(profile)) = router.profile(self.client.id) {
+            profile.labels = labels;
+        }
+        Ok(rights)
+    }
+
+    /// Returns the client's rights. Only the first call logs the client in.
+    async fn log_in(&mut self, login: Login) -> Result<Rights, Violation> {
         if let Some(rights) = &self.rights {
             return Ok(rights.clone());
         }
-        let sent = connect
-            .map(str::as_bytes)
-            .filter(|json| credentials(json).is_some());
         let rights = self
             .caller
-            .rights(sent, credentials)
+            .rights(login)
+            .await
             .map_err(|_| Violation::Unauthorized)?;
         Ok(self.rights.insert(rights).clone())
     }
@@ -257,19 +315,13 @@ impl Session<'_> {
         if !rights.may_publish(subject) && !Ingress::owns(subject) {
             return Err(format!("Permissions Violation for Publish to \"{subject}\""));
         }
-        if !reply.is_empty() && !rights.may_direct_to(reply) {
+        if !reply.is_empty() && self.ingress.jetstream.check_destination(rights, reply).is_err() {
             return Err(format!(
                 "Permissions Violation for Publish with Reply of \"{reply}\""
             ));
         }
         Ok(())
     }
-}
-
-/// Returns the user and the password in the JSON of a `CONNECT`.
-fn credentials(json: &[u8]) -> Option<Credentials> {
-    let connect: serde_json::Value = serde_json::from_slice(json).ok()?;
-    Credentials::new(connect["user"].as_str()?, connect["pass"].as_str()?).ok()
 }
 
 /// Returns the pattern of a `SUB`, or the text of the refusal.

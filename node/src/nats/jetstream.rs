@@ -1,31 +1,38 @@
 //! `JetStream`: streams, consumers and key-value buckets for NATS clients (`docs/nats.md`).
 //!
 //! Every node serves its own clients. It submits their messages and changes to the log (`ingress.rs`, `pipeline.rs`),
-//! answers requests from its own state (`api/`), and delivers messages from its own log (`consumer/`). Nothing here
-//! depends on the leader's NATS port or on the connections of `mesh.rs`.
+//! answers requests from its own state (`api/`), and delivers messages from its own log (`consumer/`). The leader
+//! also publishes what no client has sent (`duties.rs`, `news.rs`).
 
 mod api;
+mod batches;
 mod config;
 mod consumer;
+mod duties;
 mod error;
 mod headers;
 mod ingress;
+mod news;
 mod pipeline;
 mod publish;
 mod rights;
+mod routes;
+mod schedule;
+mod times;
+mod transform;
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Broker, Replica, Route, Write, platform::runtime};
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamOp};
 
-use self::{consumer::Consumers, error::ApiError, ingress::Routes};
+use self::{consumer::Consumers, error::ApiError, routes::Routes};
 use super::{Hub, op::Message, standing::Standing};
 
-pub(super) use self::ingress::Ingress;
+pub(super) use self::{api::Details, ingress::Ingress, times::time_text};
 
 /// A message or a request waits this long for a leader. That covers an election, and ends before most clients give up.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +43,14 @@ pub(super) struct JetStream {
     broker: Arc<Broker>,
     routes: Mutex<Arc<Routes>>,
     consumers: Consumers,
+    batches: Mutex<batches::Batches>,
+    /// The number of requests that this node has answered, and of the errors among them.
+    requests: Mutex<(u64, u64)>,
     pub standing: Standing,
+    domain: Option<String>,
+    has_streams: CancellationToken,
+    /// Notified after each entry while the state has duties.
+    has_duties: Notify,
     stop: CancellationToken,
 }
 
@@ -46,6 +60,7 @@ impl JetStream {
         hub: Arc<Hub>,
         broker: Arc<Broker>,
         standing: Standing,
+        domain: Option<&str>,
         stop: CancellationToken,
     ) -> Arc<Self> {
         let jetstream = Arc::new(Self {
@@ -53,14 +68,56 @@ impl JetStream {
             broker,
             routes: Mutex::default(),
             consumers: Consumers::default(),
+            batches: Mutex::default(),
+            requests: Mutex::default(),
             standing,
+            has_streams: CancellationToken::new(),
+            has_duties: Notify::new(),
+            domain: domain.map(str::to_owned),
             stop,
         });
         runtime::spawn(jetstream.clone().supervise());
-        let own = jetstream.clone();
-        let checks = async move { own.standing.keep(own.broker.loaded().await).await };
-        runtime::spawn(jetstream.stop.clone().run_until_cancelled_owned(checks));
+        jetstream.spawn(|own, replica| async move { own.standing.keep(replica).await });
+        jetstream.spawn(Self::fulfil_duties);
+        jetstream.spawn(Self::spread_news);
+        jetstream.spawn(|own, _| ingress::store_own_messages(own));
         jetstream
+    }
+
+    /// Runs a task from the loading of the replica until the node stops.
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        task: fn(Arc<Self>, Arc<Replica>) -> F,
+    ) {
+        let own = self.clone();
+        let run = async move {
+            let replica = own.broker.loaded().await;
+            task(own, replica).await;
+        };
+        runtime::spawn(self.stop.clone().run_until_cancelled_owned(run));
+    }
+
+    /// Returns the plain form of a subject that names the cluster's domain.
+    pub(super) fn without_domain(&self, subject: &str) -> Option<String> {
+        let rest = subject
+            .strip_prefix("$JS.")?
+            .strip_prefix(self.domain.as_ref()?)?
+            .strip_prefix(".API.")?;
+        Some(if rest.starts_with("$KV.") || rest.starts_with("$O.") {
+            rest.to_owned()
+        } else {
+            format!("$JS.API.{rest}")
+        })
+    }
+
+    /// Waits until the cluster has had a stream.
+    pub(super) async fn await_streams(&self) {
+        self.has_streams.cancelled().await;
+    }
+
+    /// Returns the cluster time in microseconds since the Unix epoch.
+    pub(super) fn now_us(&self) -> i64 {
+        self.broker.stamper().moment().corrected_us
     }
 
     /// Returns the replica once it has applied everything that was committed before the call. Tries until `deadline`,
@@ -101,17 +158,14 @@ impl JetStream {
         self.hub.router.lock().send(&message);
     }
 
+    fn answer_no_responders(&self, reply: &str, subject: &str) {
+        let block = headers::status("503", &[("Nats-Subject", &subject)]);
+        self.answer(reply, block.len(), &block);
+    }
+
     /// Answers a request with a status such as `404 No Messages`.
     fn answer_status(&self, reply: &str, status: &str) {
         let block = headers::status(status, &[]);
         self.answer(reply, block.len(), &block);
-    }
-}
-
-/// Formats microseconds since the Unix epoch as in RFC 3339. `None` gives the time that NATS uses for "never".
-fn time_text(us: Option<i64>) -> String {
-    match us.and_then(chrono::DateTime::from_timestamp_micros) {
-        Some(time) => time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true),
-        None => "0001-01-01T00:00:00Z".to_owned(),
     }
 }

@@ -1,6 +1,6 @@
 //! Carries NATS messages between the nodes.
 //!
-//! A node with a NATS port opens one more connection to the node-to-node port of every other member, so that a burst of
+//! A node with a NATS port or with streams opens one more connection to the node-to-node port of every other member, so that a burst of
 //! messages delays no heartbeat. It sends its subscriptions and its messages there in the form of a client
 //! ([`super::op`]), cut into frames anywhere. Both travel in order, so a responder's node knows the subscription to the
 //! reply before it gets the request.
@@ -36,6 +36,9 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of empty frames that an idle end sends within [`wiber_broker::Timings::silence`].
 const BEATS: u32 = 3;
+/// The first frame of an accepting node that knows `TO`, `WEIGHT` and `NODE`. That of an earlier release is empty.
+const EXTENDED: &[u8] = b"+";
+
 const REPLACED: &str = "the other node has opened a newer connection";
 
 /// Keeps a connection to every other member, until the engine stops.
@@ -80,8 +83,8 @@ async fn connect(hub: &Hub, broker: &Broker, id: RaftId, member: &Member) -> any
     };
     let silence = broker.timings().silence;
     // The first answer says that the member has accepted the connection.
-    next_frame(&mut frames_in, silence).await?;
-    let outbox = hub.router.lock().open_to(id);
+    let is_extended = next_frame(&mut frames_in, silence).await?.starts_with(EXTENDED);
+    let outbox = hub.router.lock().open_to(id, is_extended);
     let Closing(outbox, _) = &Closing(outbox, hub);
     let listening = async {
         loop {
@@ -108,7 +111,7 @@ pub(crate) async fn accept(
     let Err(error) = tokio::select! {
         biased;
         ended = send(connection.frames_out, None, silence) => ended,
-        ended = receive(&registered, connection.frames_in, silence) => ended,
+        ended = receive(&registered, sender, connection.frames_in, silence) => ended,
     };
     format!("{error:#}")
 }
@@ -125,7 +128,7 @@ async fn send(
     outbox: Option<&Outbox>,
     silence: Duration,
 ) -> anyhow::Result<Infallible> {
-    let mut frame = Bytes::new();
+    let mut frame = Bytes::from_static(if outbox.is_none() { EXTENDED } else { b"" });
     loop {
         frames.send(frame).await?;
         let next = async {
@@ -140,15 +143,16 @@ async fn send(
 
 async fn receive(
     node: &Registered<'_>,
+    sender: RaftId,
     mut frames: FramesIn,
     silence: Duration,
 ) -> anyhow::Result<Infallible> {
-    let (mut input, mut queues) = (BytesMut::new(), Vec::new());
+    let (mut input, mut next) = (BytesMut::new(), Envelope::default());
     loop {
         input.extend_from_slice(&next_frame(&mut frames, silence).await?);
         ensure!(node.hub.router.lock().has(node.id), REPLACED);
         while let Some((op, len)) = op::parse(&input, Limits::OF_NODES)? {
-            handle(node, op, &mut queues)?;
+            handle(node, sender, op, &mut next)?;
             input.advance(len);
             if node.hub.router.lock().ends_turn() {
                 yield_now().await;
@@ -157,8 +161,15 @@ async fn receive(
     }
 }
 
-/// Handles an operation of another node. `queues` collects the queue groups of the next message.
-fn handle(node: &Registered<'_>, op: Op<'_>, queues: &mut Vec<String>) -> anyhow::Result<()> {
+/// The receivers of the next message.
+#[derive(Default)]
+struct Envelope {
+    to: Option<String>,
+    queues: Vec<String>,
+}
+
+/// Handles an operation of another node.
+fn handle(node: &Registered<'_>, sender: RaftId, op: Op<'_>, next: &mut Envelope) -> anyhow::Result<()> {
     let mut router = node.hub.router.lock();
     ensure!(router.has(node.id), REPLACED);
     match op {
@@ -166,9 +177,24 @@ fn handle(node: &Registered<'_>, op: Op<'_>, queues: &mut Vec<String>) -> anyhow
         Op::Sub { subject, queue, sid } => {
             _ = router.subscribe(node.id, Pattern::new(subject)?, queue, sid);
         }
-        Op::Unsub { sid, max } => router.unsubscribe(node.id, sid, max),
-        Op::Queue(queue) => queues.push(queue.to_owned()),
-        Op::Pub(message) => router.receive(&message, &std::mem::take(queues)),
+        Op::Unsub { sid, max } => {
+            router.unsubscribe(node.id, sid, max);
+            node.hub.subscribed.notify_waiters();
+        }
+        Op::Weight { sid, members } => router.set_weight(node.id, sid, members),
+        Op::Node(json) => {
+            let presence = serde_json::from_str(json)?;
+            drop(router);
+            node.hub
+                .presences
+                .send_modify(|all| _ = all.insert(sender, presence));
+        }
+        Op::Queue(queue) => next.queues.push(queue.to_owned()),
+        Op::To(subject) => next.to = Some(subject.to_owned()),
+        Op::Pub(message) => {
+            let Envelope { to, queues } = std::mem::take(next);
+            router.receive(to.as_deref(), &message, &queues);
+        }
         Op::Connect(_) | Op::Ping | Op::Pong => bail!("the other node sent an operation of a client"),
     }
     Ok(())

@@ -5,6 +5,9 @@ use std::io::Write as _;
 /// Maximum length of a client's control line without its line end, in bytes.
 const MAX_LINE_BYTES: usize = 4_096;
 
+/// Maximum size of a message between nodes. A stored message can gain headers.
+pub(super) const MAX_NODE_BODY_BYTES: usize = 2 * wiber_protocol::record::MAX_BODY_BYTES;
+
 /// An operation that a client or another node has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Op<'a> {
@@ -26,6 +29,15 @@ pub(super) enum Op<'a> {
     Pub(Message<'a>),
     /// Between nodes only: the receiver delivers the next message to one member of this queue group.
     Queue(&'a str),
+    /// Between nodes only: the next message is for the subscribers of this subject instead of its own.
+    To(&'a str),
+    /// Between nodes only: the subscription of a queue group stands for this many members.
+    Weight {
+        sid: &'a str,
+        members: usize,
+    },
+    /// Between nodes only: the sender's [`super::directory::Presence`] as JSON.
+    Node(&'a str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +74,8 @@ pub(super) struct Limits {
 impl Limits {
     /// The limits for other nodes. A forwarded line may be longer than the client's line.
     pub(super) const OF_NODES: Self = Self {
-        line_bytes: 2 * MAX_LINE_BYTES,
-        body_bytes: wiber_protocol::record::MAX_BODY_BYTES,
+        line_bytes: 8 * MAX_LINE_BYTES,
+        body_bytes: MAX_NODE_BODY_BYTES,
     };
 
     pub(super) fn of_clients(body_bytes: usize) -> Self {
@@ -90,7 +102,10 @@ pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usiz
         return Ok(None);
     }
     let line = std::str::from_utf8(line).map_err(|_| Violation::Unknown)?;
-    let (verb, rest) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+    let (verb, rest) = line.split_at(line.bytes().take_while(u8::is_ascii_alphabetic).count());
+    if !(rest.is_empty() || rest.starts_with([' ', '\t']) || verb.eq_ignore_ascii_case("CONNECT")) {
+        return Err(Violation::Unknown);
+    }
     let is = |name: &str| verb.eq_ignore_ascii_case(name);
     let mut fields = rest.split_ascii_whitespace();
     let fields: [&str; 5] = std::array::from_fn(|_| fields.next().unwrap_or_default());
@@ -100,7 +115,8 @@ pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usiz
         [subject, reply, bytes] if is("PUB") => (subject, reply, "0", bytes),
         [subject, header_bytes, bytes] if is("HPUB") => (subject, "", header_bytes, bytes),
         [subject, reply, header_bytes, bytes] if is("HPUB") => (subject, reply, header_bytes, bytes),
-        _ if is("CONNECT") => return Ok(Some((Op::Connect(rest), after_line))),
+        _ if is("CONNECT") => return Ok(Some((Op::Connect(rest.trim_start()), after_line))),
+        _ if is("NODE") => return Ok(Some((Op::Node(rest), after_line))),
         _ => return Ok(Some((without_body(is, fields)?, after_line))),
     };
     let (header_bytes, bytes): (usize, usize) = (number(header_bytes)?, number(bytes)?);
@@ -142,6 +158,11 @@ fn without_body<'a>(is: impl Fn(&str) -> bool, fields: &[&'a str]) -> Result<Op<
             max: number(max)?,
         },
         [queue] if is("QUEUE") => Op::Queue(queue),
+        [subject] if is("TO") => Op::To(subject),
+        [sid, members] if is("WEIGHT") => Op::Weight {
+            sid,
+            members: number(members)?,
+        },
         _ => return Err(Violation::Unknown),
     })
 }
@@ -208,6 +229,7 @@ mod tests {
         assert_eq!(whole("SUB a.* q 7\r\n"), Ok(sub("q")));
         assert_eq!(whole("UNSUB 7 3\r\n"), Ok(Op::Unsub { sid: "7", max: 3 }));
         assert_eq!(whole("connect {\"a\": 1}\r\n"), Ok(Op::Connect("{\"a\": 1}")));
+        assert_eq!(whole("CONNECT{}\r\n"), Ok(Op::Connect("{}")));
         // nats.js sends `HPUB` without headers.
         assert_eq!(whole("HPUB a r 0 1\r\nx\r\n"), whole("PUB a r 1\nx\n"));
     }

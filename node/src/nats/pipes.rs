@@ -10,16 +10,16 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::Broker;
 
-use super::{Hub, Info, Port, VERSION, client, jetstream::JetStream};
+use super::{Info, Port, Transport, VERSION, client, directory::Presence};
 use crate::{
-    security::Gate,
+    security::{Access, Demands, Gate},
     socket::{Input, Output},
 };
 
 /// Serves NATS clients on any streams of bytes.
 pub struct Pipes {
-    port: Port,
-    jetstream: Arc<JetStream>,
+    port: Arc<Port>,
+    gate: Arc<Gate>,
 }
 
 impl Pipes {
@@ -27,18 +27,24 @@ impl Pipes {
     pub fn start(broker: Arc<Broker>, others: Vec<String>, stop: CancellationToken) -> Arc<Self> {
         let info = Info {
             fields: json!({ "version": VERSION, "headers": true, "jetstream": true }),
-            others,
-            lame_duck: CancellationToken::new(),
+            configured: others
+                .into_iter()
+                .map(|name| {
+                    (
+                        name.clone(),
+                        Presence {
+                            address: Some(name),
+                            ..Presence::default()
+                        },
+                    )
+                })
+                .collect(),
+            ..Info::default()
         };
-        let gate = Gate::new(None, usize::MAX);
-        let port = Port {
-            hub: Hub::new(broker.output().clone()),
-            gate,
-            broker,
-            info,
-        };
-        let jetstream = port.start_jetstream(stop);
-        Arc::new(Self { port, jetstream })
+        Arc::new(Self {
+            port: Port::start(broker, info, stop),
+            gate: Gate::new(Access::default(), usize::MAX),
+        })
     }
 
     /// Serves one client until its connection ends. The future is boxed for the same reason as that of
@@ -47,15 +53,17 @@ impl Pipes {
         Box::pin(async move {
             let (port, address) = (&self.port, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
             // A client that has left before the greeting needs nothing more.
-            let Ok(Some(greeted)) = port.greet(&mut output, address, &self.jetstream).await else {
+            let Ok(Some(greeted)) = port
+                .greet(&mut output, address, &Demands::default(), Transport::Tcp)
+                .await
+            else {
                 return;
             };
-            let (caller, jetstream) = (port.gate.trusted(address.ip()), self.jetstream.clone());
-            let (client, outbox) = (&greeted.client, &greeted.outbox);
+            let caller = self.gate.trusted(address.ip());
             tokio::select! {
                 biased;
                 () = port.broker.await_end_of_service() => {}
-                () = client::serve((input, output), caller, address, client, outbox, &port.broker, jetstream) => {}
+                () = client::serve((input, output), caller, &greeted) => {}
             }
         })
     }

@@ -4,7 +4,10 @@
 //! Another node subscribes like a client, once for each subject and queue group that its clients want. It gets each
 //! message at most once, and passes it only to its own clients.
 
+mod consumers;
 mod delivery;
+mod links;
+mod report;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +19,8 @@ use std::{
 use wiber_broker::{budget::output::OutputBudget, observe::counters::Counters};
 use wiber_protocol::{ids::RaftId, pattern::Pattern};
 
+use self::links::Links;
+pub(super) use self::report::{Profile, Traffic};
 use super::{
     outbox::{Memory, Outbox},
     subjects::Patterns,
@@ -27,9 +32,7 @@ const MAX_SUBSCRIPTIONS: usize = 100_000;
 const MAX_SUBSCRIPTION_BYTES: usize = 16 << 20;
 /// A client with a larger backlog is disconnected as a slow consumer.
 const MAX_CLIENT_BACKLOG: usize = 64 << 20;
-/// While another node has a larger backlog, messages for it are dropped. Changes of subscriptions must not be dropped,
-/// so at twice this size the connection is closed, and the next one repeats all subscriptions.
-const MAX_NODE_BACKLOG: usize = 32 << 20;
+
 /// After this much work, a connection lets other tasks run: the subscribers' writers, and the node's heartbeats. Each
 /// copy of a message counts with its size and [`COPY_WORK_BYTES`].
 const TURN_WORK_BYTES: usize = 2 << 20;
@@ -57,6 +60,8 @@ pub(super) struct Options {
     pub headers: bool,
     /// Whether a request without subscribers gets the status 503.
     pub no_responders: bool,
+    /// From 1 on, the client takes further `INFO` lines.
+    pub protocol: i64,
 }
 
 impl Default for Options {
@@ -67,6 +72,7 @@ impl Default for Options {
             echo: true,
             headers: false,
             no_responders: false,
+            protocol: 0,
         }
     }
 }
@@ -80,6 +86,8 @@ enum Party {
 struct Connection {
     party: Party,
     subscriptions: BTreeMap<Arc<str>, Subscription>,
+    profile: Option<Box<Profile>>,
+    traffic: Traffic,
 }
 
 struct Subscription {
@@ -100,7 +108,8 @@ impl Subscription {
 #[derive(Default)]
 struct Subscribers {
     clients: BTreeSet<Key>,
-    nodes: BTreeSet<Key>,
+    /// The subscriptions of other nodes, each with the number of its members.
+    nodes: BTreeMap<Key, usize>,
     /// The id under which the other nodes know of `clients`.
     announced: u64,
 }
@@ -112,8 +121,16 @@ pub(super) struct Router {
     /// The subscribers by pattern and queue group. The empty name stands for no queue group.
     subscribers: Patterns<BTreeMap<Arc<str>, Subscribers>>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// The outboxes of the connections on which this node sends to other nodes.
-    nodes: BTreeMap<RaftId, Arc<Outbox>>,
+    links: Links,
+    /// The other nodes that deliver for a push consumer in place of this one, if they have a subscriber, too.
+    pub seniors: BTreeSet<RaftId>,
+    pub is_leader: bool,
+    /// The subjects of the streams.
+    pub stored: Patterns<()>,
+    /// The node's own messages to these subjects. Each follows an [`super::op::Op::To`].
+    pub sink: Arc<Outbox>,
+    /// The traffic of the clients that have left, and their number.
+    past: (Traffic, u64),
     /// The number and the total size of the clients' subscriptions.
     subscribed: (usize, usize),
     last_id: u64,
@@ -128,7 +145,12 @@ impl Router {
         Self {
             subscribers: Patterns::default(),
             connections: BTreeMap::new(),
-            nodes: BTreeMap::new(),
+            links: Links::default(),
+            seniors: BTreeSet::new(),
+            is_leader: false,
+            stored: Patterns::default(),
+            sink: Outbox::new(Memory(budget.clone())),
+            past: Default::default(),
             subscribed: (0, 0),
             last_id: 0,
             work_bytes: 0,
@@ -172,8 +194,15 @@ impl Router {
     fn add(&mut self, party: Party) -> ConnectionId {
         self.last_id += 1;
         let subscriptions = BTreeMap::new();
-        self.connections
-            .insert(self.last_id, Connection { party, subscriptions });
+        self.connections.insert(
+            self.last_id,
+            Connection {
+                party,
+                subscriptions,
+                profile: None,
+                traffic: Traffic::default(),
+            },
+        );
         self.last_id
     }
 
@@ -194,20 +223,14 @@ impl Router {
         for sid in sids {
             self.unsubscribe(id, &sid, 0);
         }
-        self.connections.remove(&id);
-    }
-
-    /// Returns the outbox for a new connection to `node`. It begins with all subscriptions of this node's clients.
-    pub(super) fn open_to(&mut self, node: RaftId) -> Arc<Outbox> {
-        let outbox = Outbox::new(self.memory.clone());
-        for (pattern, queues) in self.subscribers.iter() {
-            for (queue, subscribers) in queues.iter().filter(|(_, found)| !found.clients.is_empty()) {
-                outbox.push(&subscribe_line(pattern, queue, subscribers.announced));
-            }
+        if let Some(Connection {
+            party: Party::Client(..),
+            traffic,
+            ..
+        }) = self.connections.remove(&id)
+        {
+            self.past = (self.past.0 + traffic, self.past.1 + 1);
         }
-        self.nodes.retain(|_, outbox| !outbox.is_closed());
-        self.nodes.insert(node, outbox.clone());
-        outbox
     }
 
     /// Adds a subscription. Does nothing if the connection already has one with this `sid`.
@@ -245,14 +268,15 @@ impl Router {
             if is_client && subscribers.clients.is_empty() {
                 self.last_id += 1;
                 subscribers.announced = self.last_id;
-                announce(&self.nodes, &subscribe_line(pattern, queue, self.last_id));
+                self.links
+                    .announce(&links::subscribe_line(pattern, queue, self.last_id));
             }
-            let keys = if is_client {
-                &mut subscribers.clients
+            if is_client {
+                subscribers.clients.insert((id, sid.clone()));
+                self.links.weigh(queue, subscribers);
             } else {
-                &mut subscribers.nodes
-            };
-            keys.insert((id, sid.clone()));
+                subscribers.nodes.insert((id, sid.clone()), 1);
+            }
             true
         });
         connection.subscriptions.insert(sid, subscription);
@@ -279,7 +303,10 @@ impl Router {
             if subscribers.clients.remove(&key) {
                 self.subscribed = (self.subscribed.0 - 1, self.subscribed.1 - size_bytes);
                 if subscribers.clients.is_empty() {
-                    announce(&self.nodes, &format!("UNSUB {}\r\n", subscribers.announced));
+                    self.links
+                        .announce(&format!("UNSUB {}\r\n", subscribers.announced));
+                } else {
+                    self.links.weigh(&subscription.queue, subscribers);
                 }
             }
             if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {
@@ -299,19 +326,5 @@ impl Router {
 
     pub(super) fn count_dropped(&self, messages: u64) {
         self.counters.nats_dropped.fetch_add(messages, Relaxed);
-    }
-}
-
-fn subscribe_line(pattern: &Pattern, queue: &str, sid: u64) -> String {
-    format!("SUB {} {queue} {sid}\r\n", pattern.as_str())
-}
-
-/// Tells all other nodes of a change in the subscriptions.
-fn announce(nodes: &BTreeMap<RaftId, Arc<Outbox>>, line: &str) {
-    for outbox in nodes.values() {
-        outbox.push(line);
-        if outbox.backlog() > 2 * MAX_NODE_BACKLOG {
-            outbox.close();
-        }
     }
 }

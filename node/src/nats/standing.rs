@@ -15,6 +15,8 @@ use wiber_broker::{Replica, read::standing::Finding};
 use wiber_protocol::membership::Member;
 use wiber_state::mutant::{self, Mutant};
 
+use super::directory::Directory;
+
 /// A successful check is valid for this multiple of [`wiber_broker::Timings::read_index`]. A node that fails every
 /// check for as long sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
@@ -28,8 +30,9 @@ struct Known {
 }
 
 pub(super) struct Standing {
-    /// The names of the other nodes that have a NATS port.
-    others: Vec<String>,
+    others: watch::Receiver<Directory>,
+    /// Whether the last check, if any, has found this node current.
+    pub is_fit: watch::Sender<bool>,
     known: Mutex<Known>,
     /// Why this node refuses NATS clients. Each connected client holds a receiver.
     refusal: watch::Sender<Option<&'static str>>,
@@ -37,8 +40,9 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) fn new(others: Vec<String>) -> Self {
+    pub(super) fn new(others: watch::Receiver<Directory>) -> Self {
         Self {
+            is_fit: watch::Sender::new(true),
             others,
             known: Mutex::default(),
             refusal: watch::Sender::new(None),
@@ -76,7 +80,11 @@ impl Standing {
                 self.has_client.notified().await;
             }
             let began = Instant::now();
-            let (refusal, pause) = match replica.check_standing().await {
+            let finding = replica.check_standing().await;
+            let is_fit = matches!(finding, Finding::Current);
+            self.is_fit
+                .send_if_modified(|old| std::mem::replace(old, is_fit) != is_fit);
+            let (refusal, pause) = match finding {
                 Finding::Current => {
                     *self.known.lock() = Known {
                         current_until: Some(began + valid),
@@ -119,9 +127,13 @@ impl Standing {
     /// Returns whether the leader, or a node of any majority without this node, has a NATS port.
     fn is_served_elsewhere(&self, replica: &Replica, leader: &Member) -> bool {
         let voters = replica.voters();
-        let without_port = voters
-            .iter()
-            .filter(|(name, is_own)| !is_own && !self.others.contains(name));
-        self.others.contains(&leader.name) || without_port.count() <= voters.len() / 2
+        let has_port = |name: &String| {
+            self.others
+                .borrow()
+                .get(name)
+                .is_some_and(|other| other.address.is_some())
+        };
+        let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));
+        has_port(&leader.name) || without_port.count() <= voters.len() / 2
     }
 }

@@ -81,6 +81,9 @@ pub(crate) struct Args {
         default_value_t
     )]
     pub log_format: LogFormat,
+    /// The address on which the NATS ports listen, such as 0.0.0.0 in a container [default: that of the other ports]
+    #[arg(long, env = "WIBER_NATS_LISTEN", value_name = "ADDRESS")]
+    pub nats_listen: Option<String>,
     /// The log format in which a new cluster begins. Tests of the switch need an older one
     #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
     pub first_log_format: u32,

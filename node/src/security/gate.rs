@@ -23,7 +23,7 @@ use wiber_net::{
     tls::{Credentials, Stream},
 };
 
-use super::{Security, transport::ACCEPTED};
+use super::{Access, Login, transport::ACCEPTED};
 use crate::socket::{Input, Output};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
@@ -48,8 +48,7 @@ const WRONG_LOGIN: &str = "unauthorized: wrong user or password; see `users` in 
 
 /// The checks and the limit of one port.
 pub struct Gate {
-    /// `None` if everybody has all rights.
-    security: Option<Arc<Security>>,
+    access: Access,
     limit: usize,
     pending: Pending,
     refusal_logged: Mutex<LogInterval>,
@@ -76,16 +75,13 @@ pub(crate) struct Demands {
 }
 
 impl Caller {
-    /// Returns the caller's rights, or the text of the refusal. `sent` is what the caller has sent to log in.
-    pub(crate) fn rights(
-        &self,
-        sent: Option<&[u8]>,
-        parse: fn(&[u8]) -> Option<Credentials>,
-    ) -> Result<Rights, &'static str> {
-        let rights = match (&self.gate.security, sent) {
-            (Some(security), Some(sent)) if self.is_password_accepted => parse(sent)
-                .and_then(|credentials| security.log_in(&credentials))
-                .ok_or(WRONG_LOGIN),
+    /// Returns the caller's rights, or the text of the refusal.
+    pub(crate) async fn rights(&self, login: Login) -> Result<Rights, &'static str> {
+        let rights = match &self.gate.access.users {
+            Some(users) if self.is_password_accepted && !matches!(login, Login::None) => {
+                users.log_in(&login).await.ok_or(WRONG_LOGIN)
+            }
+            _ if self.refusal == Some(NEEDS_LOGIN) => self.gate.access.guest.clone().ok_or(NEEDS_LOGIN),
             _ => self.refusal.map_or(Ok(Rights::All), Err),
         };
         match rights {
@@ -102,14 +98,19 @@ impl Caller {
 
 impl Gate {
     /// Creates the gate of a port that has up to `limit` connections at once.
-    pub fn new(security: Option<Arc<Security>>, limit: usize) -> Arc<Self> {
+    pub(crate) fn new(access: Access, limit: usize) -> Arc<Self> {
         let pending = Pending::new((limit / 2).clamp(1, MAX_PENDING));
         Arc::new(Self {
-            security,
+            access,
             limit,
             pending,
             refusal_logged: Mutex::default(),
         })
+    }
+
+    /// Returns whether everybody has all rights.
+    pub(crate) fn is_open(&self) -> bool {
+        self.access.is_open()
     }
 
     pub(crate) fn limit(&self) -> usize {
@@ -117,13 +118,12 @@ impl Gate {
     }
 
     pub(crate) fn demands(&self, address: IpAddr) -> Demands {
-        self.security
-            .as_ref()
-            .map_or_else(Demands::default, |security| Demands {
-                offers_tls: true,
-                needs_tls: !security.trusts(address),
-                needs_login: !security.trusts(address) && security.users.is_some(),
-            })
+        let (offers_tls, is_stranger) = (self.access.security.is_some(), !self.access.trusts(address));
+        Demands {
+            offers_tls,
+            needs_tls: is_stranger && offers_tls,
+            needs_login: is_stranger && self.access.users.is_some(),
+        }
     }
 
     /// Returns a caller that needs no password.
@@ -146,21 +146,18 @@ impl Gate {
     ) -> Option<F::Output> {
         let address = socket.peer_addr().ok()?.ip();
         let mut caller = self.trusted(address);
-        let Some(security) = self
-            .security
-            .as_ref()
-            .filter(|security| !security.trusts(address))
-        else {
+        let demands = self.demands(address);
+        if self.access.trusts(address) {
             let stream = timeout(LOGIN_TIMEOUT, self.handshake(socket, address))
                 .await
                 .ok()??;
             return Some(serve(stream, caller).await);
-        };
+        }
         let slot = self.pending.add(address);
         let stream = slot.run(self.handshake(socket, address)).await??;
-        if !stream.is_tls() {
+        if demands.needs_tls && !stream.is_tls() {
             (caller.refusal, caller.is_password_accepted) = (Some(NEEDS_TLS), false);
-        } else if security.users.is_some() && !stream.is_with_node() {
+        } else if demands.needs_login && !stream.is_with_node() {
             caller.refusal = Some(NEEDS_LOGIN);
         } else {
             caller.authenticated.cancel();
@@ -175,12 +172,12 @@ impl Gate {
 
     /// Admits a client that sends lines. Its first line may be `AUTH`.
     pub(crate) async fn admit_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Rights)> {
-        let Some(security) = &self.security else {
+        if self.access.is_open() {
             let (input, output) = Stream::Plain(socket).into_split();
             return Some((input, output, Rights::All));
-        };
+        }
         // A client that needs no login may be idle before its first command.
-        if security.trusts(socket.peer_addr().ok()?.ip()) {
+        if self.access.trusts(socket.peer_addr().ok()?.ip()) {
             socket.peek(&mut [0]).await.ok()?;
         }
         // The box is freed after the login, so that an open connection does not keep this memory.
@@ -189,7 +186,7 @@ impl Gate {
 
     /// Admits another node. With `tls:` it needs a certificate, even on this machine.
     pub(crate) async fn admit_node(&self, socket: TcpStream) -> Option<Stream> {
-        let Some(security) = &self.security else {
+        let Some(security) = &self.access.security else {
             return Some(Stream::Plain(socket));
         };
         let address = socket.peer_addr().ok()?.ip();
@@ -213,7 +210,7 @@ impl Gate {
     }
 
     async fn handshake(&self, socket: TcpStream, address: IpAddr) -> Option<Stream> {
-        let Some(security) = &self.security else {
+        let Some(security) = &self.access.security else {
             return Some(Stream::Plain(socket));
         };
         let mut first = [0];
@@ -248,7 +245,10 @@ async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Ri
     }
     let line = start.starts_with(AUTH).then(|| std::mem::take(&mut start));
     let parse = |line: &[u8]| Credentials::from_line(line.strip_suffix(b"\n")?);
-    match caller.rights(line.as_deref(), parse) {
+    match caller
+        .rights(line.as_deref().map(parse).map_or(Login::None, Login::Password))
+        .await
+    {
         Ok(rights) => {
             if line.is_some() {
                 send(&mut stream, b"OK authenticated\n").await.ok()?;

@@ -17,6 +17,15 @@ pub(super) struct Claims<'a> {
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The topic and key of each record that displaces older ones.
     keys: BTreeSet<(&'a str, &'a str)>,
+    /// The messages of each subject that refuses new ones when it is full.
+    pub(super) subjects: BTreeMap<&'a str, u64>,
+}
+
+impl Claims<'_> {
+    /// Returns the number of records that a topic which refuses new ones would have.
+    pub(super) fn records_of(&self, topic: &str) -> Option<u64> {
+        self.sizes.get(topic).map(|(records, _)| *records)
+    }
 }
 
 impl State {
@@ -55,7 +64,7 @@ impl State {
             return Some(PublishOutcome::TopicBusy);
         }
         if let Some(message) = &extras.stream_message {
-            return self.stream_refusal(record, message);
+            return self.stream_refusal(record, message, claims);
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);

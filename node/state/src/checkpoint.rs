@@ -93,6 +93,7 @@ impl Checkpoint {
         }
         if let Some(sweeps) = &self.sweeps {
             sweeps.put(out);
+            self.streams.put_rest(out);
         }
     }
 
@@ -154,6 +155,7 @@ impl Checkpoint {
         }
         if version == VERSION_WITH_SWEEPS {
             checkpoint.sweeps = Some(Sweeps::read(reader)?);
+            checkpoint.streams.read_rest(reader)?;
         }
         Ok((checkpoint, ends))
     }

@@ -30,6 +30,7 @@ const EXPIRIES_PER_ENTRY: usize = 2_048;
 /// The same before log format 3.
 const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 const EARLIER_MAX_CONSUMERS: usize = 1_000;
+const EARLIER_MAX_STREAMS: usize = 1_000;
 
 /// Refuses a record that a log in this format cannot store.
 pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
@@ -87,6 +88,14 @@ impl State {
             MAX_CONSUMERS
         } else {
             EARLIER_MAX_CONSUMERS
+        }
+    }
+
+    pub fn max_streams(&self) -> usize {
+        if self.is_format_3 {
+            crate::streams::MAX_STREAMS
+        } else {
+            EARLIER_MAX_STREAMS
         }
     }
 

@@ -12,10 +12,12 @@ mod changes;
 mod consumer;
 mod crew;
 mod dispatch;
+mod filters;
 mod finish;
 mod form;
 mod letters;
 mod locks;
+mod nats;
 mod plan;
 mod report;
 mod selector;
@@ -117,7 +119,7 @@ struct Facts {
     wake_ms: Option<u64>,
     burial_ms: Option<u64>,
     /// Whether the consumer belongs to each of [`Summary::sets`].
-    sets: [bool; 3],
+    sets: [bool; 4],
     needs_letters: bool,
 }
 
@@ -127,6 +129,8 @@ const PUSHING: usize = 0;
 const ATTENDED: usize = 1;
 /// The groups whose members can take more records.
 const HUNGRY: usize = 2;
+/// The NATS consumers with unacknowledged messages.
+const BUSY: usize = 3;
 
 #[derive(Clone, Debug, Default)]
 struct Summary {
@@ -138,7 +142,7 @@ struct Summary {
     wakes: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next dead letter.
     burials: BTreeSet<(u64, Key)>,
-    sets: [BTreeSet<Key>; 3],
+    sets: [BTreeSet<Key>; 4],
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose number has changed in the current entry.
@@ -154,6 +158,7 @@ pub struct Consumers {
     /// The number of NATS consumers of each stream.
     of_streams: BTreeMap<Arc<str>, usize>,
     nats_count: usize,
+    pub(crate) filters: filters::Filters,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
 }
@@ -164,12 +169,17 @@ impl Facts {
             pending: consumer.pending_count(),
             bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
             expiry_ms: consumer.expiry_ms(),
-            wake_ms: consumer.wake_ms,
-            burial_ms: consumer.dying.first().map(|(due_ms, _)| *due_ms),
+            wake_ms: consumer.wake_ms.or_else(|| consumer.give_up_ms()),
+            burial_ms: consumer
+                .dying
+                .first()
+                .filter(|_| consumer.definition.rules.has_dead_letters)
+                .map(|(due_ms, _)| *due_ms),
             sets: [
                 consumer.definition.is_push,
                 consumer.crew.member_count() > 0,
                 consumer.is_hungry,
+                key.kind == Kind::Nats && consumer.pending_count() + consumer.kept_count() > 0,
             ],
             needs_letters: consumer.copies > 0,
         }
@@ -223,7 +233,7 @@ impl Consumers {
             consumers
                 .summary
                 .update(key, Facts::default(), Facts::of(key, consumer));
-            consumers.count(key, true);
+            consumers.count(key, consumer, true);
         }
         consumers.summary.repinned.clear();
         Self { all, ..consumers }
@@ -270,6 +280,13 @@ impl Consumers {
 
     pub fn pushing(&self) -> impl Iterator<Item = &Key> {
         self.summary.sets[PUSHING].iter()
+    }
+
+    /// Returns the consumers of a stream that have unacknowledged messages.
+    pub(crate) fn busy(&self, stream: &Arc<str>) -> impl Iterator<Item = &Key> {
+        self.summary.sets[BUSY]
+            .range(Key::nats(stream.clone(), "")..)
+            .take_while(move |key| key.topic == *stream)
     }
 
     /// Returns the groups that have members.
@@ -324,7 +341,7 @@ impl Consumers {
     pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
         self.summary
             .update(&key, Facts::default(), Facts::of(&key, &consumer));
-        self.count(&key, true);
+        self.count(&key, &consumer, true);
         self.all.insert(key, Arc::new(consumer));
     }
 
@@ -335,7 +352,7 @@ impl Consumers {
         };
         self.summary
             .update(key, Facts::of(key, &consumer), Facts::default());
-        self.count(key, false);
+        self.count(key, &consumer, false);
         self.woken
             .extend(consumer.crew.members().map(|(_, member)| member.token));
         true
@@ -367,8 +384,12 @@ impl Consumers {
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
             let old = Facts::of(key, consumer);
-            let last_skip = consumer.skips.back().copied();
+            let (last_skip, definition) = (consumer.skips.back().copied(), consumer.definition.clone());
             let result = change(consumer, &mut self.woken);
+            if !Arc::ptr_eq(&definition, &consumer.definition) {
+                self.filters.remove(key, &definition.filters);
+                self.filters.add(key, &consumer.definition.filters);
+            }
             if consumer.skips.back() != last_skip.as_ref() {
                 self.woken.extend(consumer.members().map(|member| member.token));
             }
@@ -377,14 +398,16 @@ impl Consumers {
         })
     }
 
-    fn count(&mut self, key: &Key, adds: bool) {
+    fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);
-            self.nats_count = if adds {
-                self.nats_count + 1
+            if adds {
+                self.nats_count += 1;
+                self.filters.add(key, &consumer.definition.filters);
             } else {
-                self.nats_count - 1
-            };
+                self.nats_count -= 1;
+                self.filters.remove(key, &consumer.definition.filters);
+            }
         }
     }
 }

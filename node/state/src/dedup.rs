@@ -43,7 +43,7 @@ impl Default for WindowLimits {
     }
 }
 
-type Key = [u64; 2];
+pub(super) type Key = [u64; 2];
 /// This bit is set in the second word of a key if the word contains a sequence number.
 const NUMBERED: u64 = 1 << 63;
 
@@ -219,7 +219,7 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
     (number - forgotten) as usize
 }
 
-fn key(record: &Record, scope: u64) -> Key {
+pub(super) fn key(record: &Record, scope: u64) -> Key {
     let numbered = numbered(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
     let mut hasher = blake3::Hasher::new();

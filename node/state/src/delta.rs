@@ -2,11 +2,11 @@
 //! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
 //!
 //! ```text
-//! delta = [2 · consumers] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [2 · consumers · duties · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! Only log format 3 has consumers here. The byte 2 announces them, where the flag of `expired` would be.
+//! Only log format 3 has the part in brackets. The byte 2 announces it, where the flag of `expired` would be.
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -17,9 +17,10 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Ages, ChunkPlace, Consumer, Due, Key, Topic, Waiting, consumers,
+    Age, Ages, ChunkPlace, Consumer, Due, Duties, Duty, DutyName, Key, Topic, Waiting, consumers,
     delayed::Name,
     journal::{Changes, Journaled},
+    streams::{LongId, LongIds},
     topic::Since,
     topics::put_topic,
 };
@@ -34,6 +35,8 @@ pub struct Delta {
     pub(super) chunks: Changes<u64, ChunkPlace>,
     pub(super) delayed: Changes<Name, Waiting>,
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
+    pub(super) duties: Changes<DutyName, Duty>,
+    pub(super) long_ids: Changes<LongId, u64>,
     pub(super) topics: Bytes,
 }
 
@@ -46,13 +49,20 @@ impl Delta {
             .filter_map(|(_, consumer)| consumer.as_deref());
         let consumers =
             usize::try_from(consumers.map(Consumer::encoded_bytes).sum::<u64>()).unwrap_or(usize::MAX);
-        self.topics.len() + size_of_val(&*self.chunks) + size_of_val(&*self.delayed) + consumers
+        self.topics.len()
+            + size_of_val(&*self.chunks)
+            + size_of_val(&*self.delayed)
+            + size_of_val(&*self.duties)
+            + size_of_val(&*self.long_ids)
+            + consumers
     }
 
     pub fn put(&self, out: &mut BytesMut) {
-        if !self.consumers.is_empty() {
+        if !(self.consumers.is_empty() && self.duties.is_empty() && self.long_ids.is_empty()) {
             out.put_u8(WITH_CONSUMERS);
             consumers::put_changes(out, &self.consumers);
+            Duties::put_changes(out, &self.duties);
+            LongIds::put_changes(out, &self.long_ids);
         }
         put_option(out, self.expired);
         put_varint(out, self.ages.len() as u64);
@@ -79,14 +89,22 @@ impl Delta {
     }
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let (consumers, expired) = match reader.u8("expired index")? {
-            0 => (Vec::new(), None),
-            1 => (Vec::new(), Some(reader.varint("expired index")?)),
-            WITH_CONSUMERS => (consumers::read_changes(reader)?, reader.option("expired index")?),
+        let (mut consumers, mut duties, mut long_ids) = Default::default();
+        let expired = match reader.u8("expired index")? {
+            0 => None,
+            1 => Some(reader.varint("expired index")?),
+            WITH_CONSUMERS => {
+                consumers = consumers::read_changes(reader)?;
+                duties = Duties::read_changes(reader)?;
+                long_ids = LongIds::read_changes(reader)?;
+                reader.option("expired index")?
+            }
             other => return Err(DecodeError::unknown("expired index", other)),
         };
         Ok(Self {
             consumers,
+            duties,
+            long_ids,
             expired,
             ages: reader.list("ages", |reader| {
                 Ok(Age {
@@ -155,6 +173,8 @@ pub(super) struct Sum {
     pub ages: Ages,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<Name, Waiting>,
+    pub duties: Journaled<DutyName, Duty>,
+    pub long_ids: Journaled<LongId, u64>,
     pub consumers: Journaled<Key, Arc<Consumer>>,
     cut: Option<u64>,
     readers: Vec<Reader>,
@@ -177,6 +197,8 @@ impl Sum {
             chunks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.chunks)),
             delayed: Journaled::replay(deltas.iter().flat_map(|delta| &delta.delayed)),
             consumers: Journaled::replay(deltas.iter().flat_map(|delta| &delta.consumers)),
+            duties: Journaled::replay(deltas.iter().flat_map(|delta| &delta.duties)),
+            long_ids: Journaled::replay(deltas.iter().flat_map(|delta| &delta.long_ids)),
             cut,
             readers: deltas
                 .iter()
@@ -231,6 +253,8 @@ impl Sum {
             ages: self.ages.all(),
             chunks: self.chunks.whole(),
             delayed: self.delayed.whole(),
+            duties: self.duties.whole(),
+            long_ids: self.long_ids.whole(),
             consumers: self.consumers.whole(),
             topics: topics.freeze(),
         })

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Deref};
 pub(crate) type Changes<K, V> = Vec<(K, Option<V>)>;
 
 #[derive(Clone, Debug)]
-pub(super) struct Journaled<K, V> {
+pub(crate) struct Journaled<K, V> {
     map: BTreeMap<K, V>,
     /// The values are repeated here, because looking them up in a large map would make sealing slow.
     changed: BTreeMap<K, Option<V>>,

@@ -80,7 +80,9 @@ pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;
-pub use streams::{MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream, Streams};
+pub use streams::{
+    Advisory, AdvisoryKind, Duties, Duty, DutyName, MAX_STREAM_SUBJECTS, News, Stream, Streams, Task,
+};
 pub use survey::{Survey, Usage};
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};
@@ -130,6 +132,7 @@ pub struct Applied {
     pub deliveries: Vec<Delivery>,
     /// The tokens of the members that have new records, or whose membership has ended.
     pub woken: Vec<u64>,
+    pub news: Vec<News>,
 }
 
 /// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
@@ -170,6 +173,9 @@ pub struct State {
     /// The topics whose consumers the current entry has changed.
     stirred: Vec<Arc<str>>,
     pub streams: Streams,
+    pub duties: Duties,
+    long_ids: streams::LongIds,
+    news: Vec<News>,
     pub delayed: Delayed,
     pub chunks: Chunks,
     pub ages: Ages,
@@ -227,6 +233,8 @@ impl State {
             streams: checkpoint.streams,
             topics: std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?,
             delayed: Delayed::new(sum.delayed),
+            duties: Duties::new(sum.duties),
+            long_ids: streams::LongIds::new(sum.long_ids),
             chunks: Chunks {
                 uncleaned: checkpoint.uncleaned,
                 by_last_index: sum.chunks,
@@ -303,7 +311,8 @@ impl State {
         let changes = if self.is_format_3 {
             // Each part counts by the time that sealing needs for it.
             topics * 4
-                + (delayed + self.consumers.changed()) * 2
+                + (delayed + self.consumers.changed() + self.duties.by_name.changed()) * 2
+                + self.long_ids.by_age.changed() / 2
                 + self.growing.rows / 2
                 + self.growing.ids / 8
         } else {
@@ -344,6 +353,8 @@ impl State {
                 ages: age.into_iter().collect(),
                 chunks: self.chunks.by_last_index.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
+                duties: self.duties.by_name.take_changes(),
+                long_ids: self.long_ids.by_age.take_changes(),
                 consumers: Some(self.consumers.take_changes())
                     .filter(|_| self.is_format_3)
                     .unwrap_or_default(),

@@ -61,6 +61,16 @@ pub enum Mutant {
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.
     BufferCostsAttempts,
+    /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
+    InterestIgnoresPending,
+    /// A checkpoint omits the schedules, markers and advisories that are still to be published.
+    DutiesNotInCheckpoint,
+    /// A schedule, marker or advisory stays due after it was published once.
+    DutyRepeated,
+    /// A checkpoint omits the ids of long duplicate windows.
+    LongIdsNotInCheckpoint,
+    /// The messages of streams do not age while the cluster has no leader.
+    DowntimeNotCounted,
 }
 
 #[cfg(feature = "mutants")]

@@ -28,6 +28,8 @@ impl State {
             ..Applied::default()
         };
         self.advance_clock(batch.clock_ms);
+        self.observe_time(&batch.records);
+        self.expire_long_ids();
         self.expire_records(&mut applied.trimmed);
         self.forget_deleted_topics(&mut applied.trimmed);
         self.sweep(&mut applied.trimmed);
@@ -76,11 +78,13 @@ impl State {
         // The records may have made a topic overdue, for example by setting its `max_age`.
         self.expire_records(&mut applied.trimmed);
         self.expire_consumers(log_index);
+        self.review_losses();
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         self.dispatch(runs.map(|run| &run[0].topic).chain(&applied.trimmed));
         applied.trimmed.append(&mut self.stirred);
         applied.trimmed.dedup();
         applied.woken = self.consumers.take_woken();
+        applied.news = std::mem::take(&mut self.news);
         self.weigh(entry_bytes, batch);
         applied
     }
@@ -91,8 +95,18 @@ impl State {
     }
 
     fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
-        let (steps, in_steps) = (0..self.expiries_per_entry(), self.is_format_3);
-        trimmed.extend(steps.map_while(|_| self.topics.expire_next(self.clock_ms, in_steps)));
+        for _ in 0..self.expiries_per_entry() {
+            let Some((name, row)) =
+                self.topics
+                    .expire_next(self.clock_ms, self.streams.time.downtime_ms, self.is_format_3)
+            else {
+                return;
+            };
+            if let Some(row) = row {
+                self.mark_expired(&name, row);
+            }
+            trimmed.push(name);
+        }
     }
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
@@ -143,6 +157,9 @@ impl State {
     }
 
     fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+        if !self.fulfil(record) {
+            return PublishOutcome::NotDelayed;
+        }
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
             return outcome;
         }
@@ -174,9 +191,11 @@ impl State {
             log_index,
             segment: self.growing.first_index,
             clock_ms: self.clock_ms,
+            downtime_ms: self.downtime_before(record),
             is_hurried: self.is_format_3 && self.work.0 == 0,
             sweeps_key: swept_key.is_some(),
         };
+        self.announce(record);
         let tracked = self.topics.totals().tracked_records;
         let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
             (topic.add(record, now), topic.high_watermark, topic.id_scope())
@@ -197,7 +216,7 @@ impl State {
         self.record_count += 1;
         self.growing.rows += usize::from(record.extras().is_tracked());
         self.remember(record, scope, offset);
-        self.stored_in_stream(record, offset);
+        self.stored_in_stream(record, scope, offset);
         if self.is_format_3
             && let Command::DeadLetter { topic, group, offset } = Command::of(record)
         {

@@ -2,17 +2,30 @@
 //! has only the definitions.
 
 mod changes;
+mod cluster_time;
+mod consumers;
+mod duties;
 mod form;
+mod interest;
+mod long_ids;
+mod losses;
 mod messages;
+mod news;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use wiber_protocol::stream_op::StreamDefinition;
+use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
+
+pub(crate) use self::long_ids::{LongId, LongIds};
+pub use self::{
+    duties::{Duties, Duty, DutyName, Task},
+    news::{Advisory, AdvisoryKind, News},
+};
 
 // These limits must be the same on every node.
-pub const MAX_STREAMS: usize = 1_000;
+pub(crate) const MAX_STREAMS: usize = 4_096;
 /// Maximum number of subjects in the definitions of all streams.
 pub const MAX_STREAM_SUBJECTS: usize = 10_000;
 
@@ -39,6 +52,14 @@ pub struct Streams {
     pub streams_revision: u64,
     /// The last log entry that defined or deleted a consumer.
     pub consumers_revision: u64,
+    pub(crate) time: cluster_time::ClusterTime,
+    /// When the consumers of a stream next look for deleted messages among their pending ones, see `losses.rs`.
+    pub(crate) reviews: BTreeMap<Arc<str>, u64>,
+    /// The serial number of the last duty or advisory.
+    last_serial: u64,
+    /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
+    listeners: Vec<(Pattern, Arc<str>)>,
+    longest_window_ms: u64,
 }
 
 impl Streams {
@@ -46,9 +67,34 @@ impl Streams {
         self.by_name.get(name)
     }
 
-    pub fn is_work_queue(&self, name: &str) -> bool {
+    /// See [`StreamDefinition::deletes_consumed`].
+    pub fn deletes_consumed(&self, name: &str) -> bool {
         self.get(name)
-            .is_some_and(|stream| stream.definition.is_work_queue)
+            .is_some_and(|stream| stream.definition.deletes_consumed())
+    }
+
+    pub fn keeps_by_interest(&self, name: &str) -> bool {
+        self.get(name)
+            .is_some_and(|stream| stream.definition.rules.by_interest)
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+
+    /// Updates the fields that follow from the definitions.
+    fn derive(&mut self) {
+        (self.listeners, self.longest_window_ms) = Default::default();
+        for (name, Stream { definition, .. }) in &self.by_name {
+            let events = definition
+                .subjects
+                .iter()
+                .filter(|subject| subject.as_str().starts_with("$JS.EVENT."));
+            self.listeners
+                .extend(events.map(|subject| (subject.clone(), name.clone())));
+            self.longest_window_ms = self.longest_window_ms.max(definition.duplicate_window_ms);
+        }
     }
 
     /// Returns the streams, sorted by name.
@@ -65,6 +111,8 @@ impl Streams {
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
         if self.by_name.remove(name).is_some() {
             (self.streams_revision, self.consumers_revision) = (log_index, log_index);
+            self.reviews.remove(name);
+            self.derive();
         }
     }
 }

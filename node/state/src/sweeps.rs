@@ -8,10 +8,13 @@ mod form;
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    mem::discriminant,
     sync::Arc,
 };
 
-use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp};
+use wiber_protocol::{
+    pattern::Pattern, record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp,
+};
 
 use super::{
     Command, State, Topic,
@@ -47,7 +50,7 @@ pub struct Sweeps {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sweep {
     topic: Arc<str>,
-    /// The log entry of the request.
+    /// The log entry of the request, or the highest number if there is none.
     log_index: u64,
     /// The deleted records that the request's outcome does not count. `None` if it counts all in advance.
     uncounted: Option<u64>,
@@ -58,8 +61,13 @@ struct Sweep {
 pub(super) enum Task {
     /// If the flag is set, [`Self::Pending`] follows.
     Records(Purge, bool),
-    /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on.
-    Pending(Arc<str>, u64),
+    /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on. The pattern has
+    /// the subjects of the purge, if one was the cause.
+    Pending(Arc<str>, u64, Option<Pattern>),
+    /// Deletes the messages that no consumer needs, from this offset on. If the flag is set, it then begins again.
+    Unwanted(u64, bool),
+    /// Ends the schedules below the stream's first message.
+    Schedules,
     /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
 }
@@ -199,7 +207,7 @@ impl State {
     fn left_to_sweep(&self, name: &str, task: &Task) -> Option<u64> {
         match task {
             Task::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
-            Task::Pending(..) => Some(0),
+            Task::Pending(..) | Task::Unwanted(..) | Task::Schedules => Some(0),
             Task::Deletion => Some(self.records_of(name)),
         }
     }
@@ -215,13 +223,32 @@ impl State {
                 if !is_complete || !*has_consumers {
                     return is_complete;
                 }
-                *task = Task::Pending("".into(), 0);
+                let subjects = if let Keys::Matching(subjects) = &purge.keys {
+                    Some(subjects.clone())
+                } else {
+                    Pattern::new(">").ok()
+                };
+                *task = Task::Pending("".into(), 0, subjects.filter(|_| self.is_format_3));
                 self.sweep_some(name, task, work)
             }
-            Task::Pending(consumer, offset) => self.forget_deleted_pending(name, consumer, offset, work),
+            Task::Pending(consumer, offset, purged) => {
+                self.forget_deleted_pending(name, consumer, offset, purged.as_ref(), work)
+            }
+            Task::Unwanted(next, again) => {
+                let is_complete = self.delete_unwanted(name, next, work);
+                if is_complete && std::mem::take(again) {
+                    *next = 0;
+                    return false;
+                }
+                is_complete
+            }
+            Task::Schedules => self
+                .duties
+                .remove_some(name, Some(self.topics.log_start_offset(name)), work),
             Task::Deletion => {
-                let is_complete =
-                    self.delayed.remove_some(name, work) && self.consumers.remove_some(name, work);
+                let is_complete = self.delayed.remove_some(name, work)
+                    && self.consumers.remove_some(name, work)
+                    && self.duties.remove_some(name, None, work);
                 if is_complete {
                     self.delete_topic(self.next_index() - 1, name);
                 }
@@ -233,6 +260,31 @@ impl State {
     /// Deletes the selected records: in log format 3 as a sweep, and before that at once.
     pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> Unfinished {
         self.start_task(name, Task::Records(purge, has_consumers))
+    }
+
+    /// Starts a task that no request waits for. Returns false if the stream has one of this kind already.
+    pub(super) fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
+        let is_same =
+            |sweep: &&mut Sweep| sweep.topic == *name && discriminant(&sweep.task) == discriminant(&task);
+        match self
+            .sweeps
+            .queue
+            .iter_mut()
+            .find(is_same)
+            .map(|sweep| &mut sweep.task)
+        {
+            Some(Task::Unwanted(_, again)) => *again = true,
+            Some(_) => {}
+            None => {
+                if self.begin_sweep(name, task).is_some()
+                    && let Some(sweep) = self.sweeps.queue.back_mut()
+                {
+                    sweep.log_index = u64::MAX;
+                }
+                return true;
+            }
+        }
+        false
     }
 
     pub(super) fn start_task(&mut self, name: &Arc<str>, mut task: Task) -> Unfinished {

@@ -13,6 +13,7 @@ use std::{
 
 pub use rows::Row;
 use rows::Rows;
+use wiber_protocol::stream_op::Life;
 
 /// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
 fn few_rows() -> usize {
@@ -53,6 +54,10 @@ pub struct Table {
     saved_offset: u64,
     /// The saved rows that were deleted from the middle since the last segment was sealed.
     removed: Vec<u64>,
+    /// The rows that the current change of the topic has deleted from the middle.
+    pub(super) dropped: Vec<u64>,
+    /// All rows below this offset have [`Life::Lasting`].
+    lasting_below: u64,
 }
 
 impl Table {
@@ -150,6 +155,21 @@ impl Table {
         self.bytes += u64::from(row.bytes);
         self.key_bytes += row.key.as_ref().map_or(0, |key| key.len() as u64);
         self.rows.push(row);
+        self.pass_lasting();
+    }
+
+    /// Returns the oldest row that can expire, provided that the very oldest cannot.
+    pub(super) fn first_mortal(&self) -> Option<&Row> {
+        self.starting_at(self.lasting_below).next()
+    }
+
+    fn pass_lasting(&mut self) {
+        if self.first().is_some_and(|row| row.life == Life::Lasting) {
+            let lasting = self
+                .starting_at(self.lasting_below)
+                .take_while(|row| row.life == Life::Lasting);
+            self.lasting_below = lasting.last().map_or(self.lasting_below, |row| row.offset + 1);
+        }
     }
 
     /// Deletes a record and leaves a gap in the offsets.
@@ -157,6 +177,7 @@ impl Table {
         if offset <= self.saved_offset {
             self.removed.push(offset);
         }
+        self.dropped.push(offset);
         self.take(offset)
     }
 
@@ -206,6 +227,7 @@ impl Table {
         self.bytes -= u64::from(row.bytes);
         self.key_bytes -= row.key.as_ref().map_or(0, |key| key.len() as u64);
         self.lookup.remove(&row);
+        self.pass_lasting();
         Some(row)
     }
 }

@@ -5,6 +5,7 @@
 //! the record, so cleaning has no influence on any decision.
 
 mod change;
+mod expiry;
 mod form;
 mod lookup;
 mod purge;
@@ -84,6 +85,9 @@ struct Rare {
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
+    /// For ages by cluster time: the cluster's downtime before they began. The topic's clock is the replicated clock plus
+    /// the downtime since then.
+    uncounted_ms: Option<u64>,
 }
 
 impl Span {

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Table, Topic, topic::Since, weight::weight};
+use super::{Row, Table, Topic, topic::Since, weight::weight};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{codec::put_bytes, pattern::Pattern, status::STATUS_TOPICS};
 
@@ -38,6 +38,7 @@ pub struct Totals {
 struct Facts {
     totals: Totals,
     due_ms: Option<u64>,
+    aged_ms: Option<u64>,
     deleted_ms: Option<u64>,
     /// The last log entry with a record. `None` for a deleted topic.
     written: Option<Reverse<u64>>,
@@ -48,6 +49,8 @@ struct Summary {
     totals: Totals,
     /// The topics whose records expire, by the time of the next expiry.
     due: BTreeSet<(u64, Arc<str>)>,
+    /// The same for topics that age by cluster time. These times include the cluster's whole downtime.
+    aged: BTreeSet<(u64, Arc<str>)>,
     /// The deleted topics, by the time of the deletion.
     deleted: BTreeSet<(u64, Arc<str>)>,
     /// The topics that were written last. The list has spare rows for those that get deleted.
@@ -62,17 +65,23 @@ pub struct Topics {
     summary: Summary,
     /// The topics that changed in the growing segment.
     changed: Vec<Arc<str>>,
+    /// The topics with settings that have lost records in the current entry, with the offsets above their start.
+    pub(super) losses: BTreeMap<Arc<str>, Vec<u64>>,
 }
 
 impl Facts {
     fn of(name: &str, topic: &Topic) -> Self {
+        let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
         Self {
             totals: Totals {
                 tracked_records: topic.table().map_or(0, Table::records),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
-            due_ms: topic.due_ms(),
+            due_ms: due_ms.filter(|_| uncounted_ms.is_none()),
+            aged_ms: due_ms
+                .zip(uncounted_ms)
+                .map(|(due_ms, ms)| due_ms.saturating_add(ms)),
             deleted_ms: topic.deleted_ms(),
             written: topic.exists().then_some(Reverse(topic.last_log_index)),
         }
@@ -102,6 +111,7 @@ impl Summary {
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
         refile(&mut self.due, name, old.due_ms, new.due_ms);
+        refile(&mut self.aged, name, old.aged_ms, new.aged_ms);
         refile(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
         refile(&mut self.latest, name, old.written, new.written);
         if self.latest.len() > LATEST {
@@ -198,7 +208,25 @@ impl Topics {
         if !std::mem::replace(&mut topic.is_changed, true) {
             self.changed.push(name.clone());
         }
-        self.summary.edit(name, topic, change)
+        let start = topic.log_start_offset;
+        let result = self.summary.edit(name, topic, change);
+        let dropped = topic.take_dropped();
+        if (topic.log_start_offset > start || !dropped.is_empty()) && topic.settings().is_some() {
+            self.losses.entry(name.clone()).or_default().extend(dropped);
+        }
+        result
+    }
+
+    /// Returns a topic with records that will expire by cluster time.
+    pub(super) fn any_aging(&self) -> Option<&Arc<str>> {
+        self.summary.aged.first().map(|(_, name)| name)
+    }
+
+    fn next_due(&self, downtime_ms: u64) -> Option<(u64, &Arc<str>)> {
+        let sets = [(&self.summary.due, 0), (&self.summary.aged, downtime_ms)];
+        sets.into_iter()
+            .filter_map(|(set, ahead_ms)| set.first().map(|(ms, name)| (ms.saturating_sub(ahead_ms), name)))
+            .min()
     }
 
     /// Changes the topics from `first` on without saving them, for a change that [`super::Delta`] repeats when it is read.
@@ -220,7 +248,7 @@ impl Topics {
     }
 
     /// Returns the time of the replicated clock at which the next record expires or a deleted topic is forgotten.
-    pub(super) fn due_ms(&self) -> Option<u64> {
+    pub(super) fn due_ms(&self, downtime_ms: u64) -> Option<u64> {
         let forgotten = self
             .summary
             .deleted
@@ -228,20 +256,24 @@ impl Topics {
             .map(|(ms, _)| ms.saturating_add(DELETED_TOPIC_MS));
         forgotten
             .into_iter()
-            .chain(self.summary.due.first().map(|(ms, _)| *ms))
+            .chain(self.next_due(downtime_ms).map(|(ms, _)| ms))
             .min()
     }
 
-    /// Deletes the next records that have expired by `clock_ms`, and returns their topic.
-    pub(super) fn expire_next(&mut self, clock_ms: u64, in_steps: bool) -> Option<Arc<str>> {
-        let (_, name) = self
-            .summary
-            .due
-            .first()
+    /// Deletes the next records that have expired by `clock_ms`. Returns their topic, and the row whose time was over.
+    pub(super) fn expire_next(
+        &mut self,
+        clock_ms: u64,
+        downtime_ms: u64,
+        in_steps: bool,
+    ) -> Option<(Arc<str>, Option<Row>)> {
+        let name = self
+            .next_due(downtime_ms)
             .filter(|(due_ms, _)| *due_ms <= clock_ms)?
+            .1
             .clone();
-        self.edit(&name, 0, |topic| topic.expire_next(in_steps));
-        Some(name)
+        let row = self.edit(&name, 0, |topic| topic.expire_next(in_steps));
+        Some((name, row))
     }
 
     /// Forgets the topic that was deleted first, if its time is over or more than `limit` topics are deleted.
@@ -297,7 +329,7 @@ impl FromIterator<(Arc<str>, Topic)> for Topics {
         Self {
             by_name: topics.collect(),
             summary,
-            changed: Vec::new(),
+            ..Self::default()
         }
     }
 }

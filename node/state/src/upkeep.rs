@@ -33,8 +33,9 @@ impl State {
     /// unused consumer is deleted, or a sweep goes on.
     pub fn due_ms(&self) -> Option<u64> {
         self.topics
-            .due_ms()
+            .due_ms(self.streams.time.downtime_ms)
             .into_iter()
+            .chain(self.streams.reviews.values().copied())
             .chain(self.consumers.expiry_ms())
             .chain((!self.sweeps.is_empty()).then_some(0))
             .min()

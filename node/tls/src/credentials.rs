@@ -1,12 +1,21 @@
 //! A user's name and password, and their forms in the line protocol, in HTTP and in `cluster.yaml`.
 //!
-//! Passwords are long random texts that a program makes. Nobody can guess such a text from its hash, so plain SHA-256 is
-//! enough. A slow hash would let strangers occupy a node's processor.
+//! Nobody can guess a long random password from its hash, so plain SHA-256 is enough for it. A password that a person has
+//! chosen gets a salt and a slow hash, PBKDF2 (RFC 8018).
 
-use std::fmt::{self, Write as _};
+use std::{
+    fmt::{self, Write as _},
+    num::NonZeroU32,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ring::digest::{SHA256, digest};
+use ring::{
+    digest::{SHA256, digest},
+    pbkdf2,
+};
+
+/// The number that OWASP recommends for SHA-256.
+const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("the number is not 0");
 
 /// The name and the password of a user in `cluster.yaml`.
 #[derive(Clone)]
@@ -21,9 +30,7 @@ pub struct Credentials {
 pub enum CredentialsError {
     #[error("a user's name has 1 to 32 of the characters A-Z a-z 0-9 _ -")]
     User,
-    #[error(
-        "a password has 20 to 256 ASCII characters without white space; `wiber certs --user NAME` makes one"
-    )]
+    #[error("a password has 1 to 256 bytes without control characters; `wiber certs --user NAME` makes one")]
     Password,
 }
 
@@ -35,7 +42,7 @@ impl Credentials {
             return Err(CredentialsError::User);
         }
         let password = password.trim_start_matches('\u{feff}').trim();
-        if !(20..=256).contains(&password.len()) || !password.chars().all(|c| c.is_ascii_graphic()) {
+        if !(1..=256).contains(&password.len()) || password.chars().any(char::is_control) {
             return Err(CredentialsError::Password);
         }
         Ok(Self {
@@ -48,14 +55,40 @@ impl Credentials {
         &self.user
     }
 
-    /// Returns the value of `password_hash` in `cluster.yaml`.
+    /// Returns the value of `password_hash` in `cluster.yaml` for a long random password.
     pub fn password_hash(&self) -> String {
-        let mut text = "sha256:".to_owned();
-        for byte in digest(&SHA256, self.password.as_bytes()).as_ref() {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{byte:02x}");
+        format!(
+            "sha256:{}",
+            hex(digest(&SHA256, self.password.as_bytes()).as_ref())
+        )
+    }
+
+    /// Returns the value of `password_hash` for any password. `salt` must be random. Takes a fraction of a second.
+    pub fn slow_password_hash(&self, salt: [u8; 16]) -> String {
+        self.stretched(ROUNDS, &hex(&salt))
+    }
+
+    fn stretched(&self, rounds: NonZeroU32, salt: &str) -> String {
+        let mut hash = [0; 32];
+        pbkdf2::derive(
+            pbkdf2::PBKDF2_HMAC_SHA256,
+            rounds,
+            salt.as_bytes(),
+            self.password.as_bytes(),
+            &mut hash,
+        );
+        format!("pbkdf2-sha256:{rounds}:{salt}:{}", hex(&hash))
+    }
+
+    /// Returns whether the password has this hash of either kind. Takes as long as making the hash.
+    pub fn has_hash(&self, hash: &str) -> bool {
+        // The time of the comparison can reveal only the hash, and without its salt not even that.
+        match hash.split(':').collect::<Vec<_>>()[..] {
+            ["pbkdf2-sha256", rounds, salt, _] => rounds
+                .parse()
+                .is_ok_and(|rounds| self.stretched(rounds, salt) == hash),
+            _ => self.password_hash() == hash,
         }
-        text
     }
 
     pub(crate) fn to_line(&self) -> String {
@@ -86,6 +119,14 @@ impl Credentials {
             .ok()
             .filter(|_| scheme.eq_ignore_ascii_case("basic"))
     }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
 }
 
 /// Leaves the password out, so that it never reaches a log.

@@ -25,6 +25,7 @@ fn mailbox_of(receiver: u64) -> u64 {
 
 #[derive(Default)]
 pub struct Deliveries {
+    pub news: super::news::NewsQueue,
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
     /// The results for other nodes.
     recent: Mutex<Recent>,

@@ -158,6 +158,11 @@ impl<'a> Grants<'a> {
         self.unsent.extend(unsent);
     }
 
+    /// Acknowledges a sent message in place of its client, see [`Delivery::awaits_sending`].
+    pub fn confirm(&mut self, grant: Grant) {
+        self.unsent.push((grant.offset, Ack::Done));
+    }
+
     /// Waits for the next result that this node applies. Returns it if it belongs to the open request. The grants of an
     /// earlier request are given back.
     pub async fn receive_any(&mut self) -> Option<Granted> {

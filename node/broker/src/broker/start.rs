@@ -112,6 +112,8 @@ impl Broker {
         let board = Arc::new(StatusBoard {
             commit: start.commit,
             warnings: start.warnings,
+            nats: Mutex::default(),
+            is_lame_duck: false.into(),
             faults: start.machine.faults.clone(),
             configured: configured.clone(),
             local: local.clone(),

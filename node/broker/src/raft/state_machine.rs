@@ -107,6 +107,9 @@ impl StateMachine {
         if let Change::Records(batch) = &change {
             self.deliveries
                 .applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
+            self.deliveries
+                .news
+                .add(at, entry.bytes().len(), std::mem::take(&mut applied.news));
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
             let touched = published(batch, &applied);
             self.rates

@@ -27,13 +27,22 @@ impl Replica {
             selector.filters
         };
         let mut steps = 0;
-        for filter in filters {
+        for (at, filter) in filters.iter().enumerate() {
+            let earlier: Vec<_> = filters[..at]
+                .iter()
+                .filter(|earlier| earlier.overlaps(filter))
+                .collect();
+            let is_new = |key: &str| !earlier.iter().any(|earlier| earlier.matches(key));
             let mut after: Option<Arc<str>> = None;
             loop {
                 after = self.in_topic(selector.stream, |topic| {
                     let keys = topic.keys_matching(filter, after.as_deref()).take(STEP);
-                    let visited = keys
-                        .inspect(|(key, versions)| versions.iter().for_each(|versions| visit(key, versions)));
+                    let visited = keys.inspect(|(key, versions)| {
+                        versions
+                            .iter()
+                            .filter(|_| is_new(key))
+                            .for_each(|versions| visit(key, versions));
+                    });
                     visited
                         .enumerate()
                         .last()

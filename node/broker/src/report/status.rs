@@ -53,6 +53,10 @@ pub(crate) struct StatusBoard {
     /// Warnings from the start of the process.
     pub warnings: Vec<String>,
     pub faults: Option<Faults>,
+    /// The address of the node's NATS port.
+    pub nats: Mutex<Option<String>>,
+    /// Whether the node is about to stop.
+    pub is_lame_duck: std::sync::atomic::AtomicBool,
     pub configured: Vec<Member>,
     pub local: Arc<Local>,
     pub links: Arc<Links>,
@@ -259,6 +263,7 @@ impl StatusSource for StatusBoard {
             version: Some(wiber_protocol::VERSION.to_owned()),
             commit: Some(self.commit.to_owned()),
             pid: std::process::id(),
+            nats: self.nats.lock().clone(),
             activity: Some(local.counters.activity()),
             at_us: local.clock.wall_us(),
             uptime_ms: (local.clock.monotonic_us() - self.started_us) / 1000,
@@ -316,6 +321,9 @@ impl StatusSource for StatusBoard {
 
     fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
         Box::pin(async move {
+            if self.is_lame_duck.load(std::sync::atomic::Ordering::Relaxed) {
+                return Err("this node is in lame duck mode, and stops soon".to_owned());
+            }
             let StorageStatus {
                 damage, lost_tail, ..
             } = self.repairs.status();

@@ -33,12 +33,17 @@ fn consuming_bytes(state: &State) -> u64 {
     let queues = state
         .streams
         .iter()
-        .filter(|(_, stream)| stream.definition.is_work_queue);
-    let of_queues = queues.map(|(name, _)| {
+        .filter(|(_, stream)| stream.definition.deletes_consumed());
+    let of_queues = queues.map(|(name, stream)| {
+        let readers = if stream.definition.is_work_queue {
+            1
+        } else {
+            state.consumers.count_in(name).max(1) as u64
+        };
         let consumers = state.consumers.of_topic(Key::nats(name.clone(), ""));
         let names = name.len() + consumers.map(|(key, _)| key.name.len()).max().unwrap_or(0);
         let messages = state.topics.get(name).map_or(0, Topic::records);
-        messages * (CONSUMING_BYTES + 2 * names as u64)
+        readers * messages * (CONSUMING_BYTES + 2 * names as u64)
     });
     of_queues.sum()
 }

@@ -14,6 +14,7 @@ use std::{
 use wiber_protocol::{
     entry::EntryKind,
     record::{Batch, Extras, Origin, Record},
+    stream_op::StreamOp,
     work::DelayedRecord,
 };
 use wiber_state::{Due, State, Waiting};
@@ -86,6 +87,15 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
             needs_tick(&state, clock_ms, true),
         )
     };
+    let has_space = !replica.disk_space.is_full() || replica.disk_space.budget(Purpose::Expiry) > 0;
+    let aging = replica
+        .state
+        .read()
+        .needs_time(clock_ms, moment.corrected_us, moment.error_bound_us)
+        .filter(|_| moment.synchronised && has_space)
+        .cloned();
+    let time = aging.map(|stream| stamper.stream_op(&stream, StreamOp::Tick));
+    let needs_tick = needs_tick || time.is_some();
     if due.is_empty() && !needs_tick {
         return Ok(false);
     }
@@ -97,6 +107,7 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     let records: Vec<_> = copies
         .into_iter()
         .map(|copy| stamper.restamp(&moment, copy))
+        .chain(time)
         .collect();
     let has_records = !records.is_empty();
     let proposal = Proposal {

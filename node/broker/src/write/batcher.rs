@@ -76,10 +76,10 @@ impl Intake {
 impl Batcher {
     /// Returns whether the submission may use the reserve of a full disk.
     fn helps_full_disk(&self, submission: &Submission) -> bool {
-        let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
+        let deletes_consumed = |name: &str| self.log_format.state.read().streams.deletes_consumed(name);
         submission.may_free_space()
             || (self.disk_space.budget(Purpose::Expiry) > 0 && submission.only_leaves())
-            || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(is_work_queue))
+            || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(deletes_consumed))
     }
 
     pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {

@@ -63,8 +63,8 @@ impl Forwarder {
             };
             let mut batch = PendingBatch::default();
             // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
-            let is_work_queue = |name: &str| self.log_format.state.read().streams.is_work_queue(name);
-            let kind = |of: &Submission| (of.term, of.may_free_space(), of.only_consumes(is_work_queue));
+            let deletes_consumed = |name: &str| self.log_format.state.read().streams.deletes_consumed(name);
+            let kind = |of: &Submission| (of.term, of.may_free_space(), of.only_consumes(deletes_consumed));
             let first_kind = kind(&first.submission);
             batch.add(first.submission);
             while !batch.is_full() {

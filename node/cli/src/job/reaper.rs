@@ -40,7 +40,7 @@ impl Reaper {
         let started = started.inspect_err(|error| {
             warn(&format!(
                 "cannot start /bin/sh, so jobs outlive a killed worker: {error}"
-            ))
+            ));
         });
         Self(started.ok().and_then(|shell| shell.stdin))
     }

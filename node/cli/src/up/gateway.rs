@@ -49,6 +49,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let mut end = End::new().context("cannot wait for signals")?;
     let port = options.port.unwrap_or_else(setup::gateway_port);
+    let nats = setup::nats_lines(&cluster.config, &cluster.data_root)?;
     let mut child = Command::new(binary)
         .args(["--start-nodes", "--until-stdin-closes"])
         .env("GATEWAY_PORT", port.to_string())
@@ -63,7 +64,7 @@ pub(super) async fn run(
         .spawn()
         .with_context(|| format!("cannot start {}", binary.display()))?;
     let stdout = child.stdout.take().context("the gateway has no stdout")?;
-    let relayed = end.unless(relay(stdout, options, cluster)).await;
+    let relayed = end.unless(relay(stdout, options, cluster, &nats)).await;
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
     let Some(status) = again.unless(child.wait()).await.transpose()? else {
@@ -80,7 +81,12 @@ pub(super) async fn run(
 }
 
 /// Prints the gateway's output until the gateway ends. The address is held back until the cluster can be used.
-async fn relay(stdout: ChildStdout, options: &UpOptions, cluster: &RunningCluster) -> io::Result<()> {
+async fn relay(
+    stdout: ChildStdout,
+    options: &UpOptions,
+    cluster: &RunningCluster,
+    nats: &str,
+) -> io::Result<()> {
     let mut lines = BufReader::new(stdout).lines();
     let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
@@ -97,7 +103,7 @@ async fn relay(stdout: ChildStdout, options: &UpOptions, cluster: &RunningCluste
         }
     }
     show(&format!(
-        "{held}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
+        "{held}{nats}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
         cluster.config.display(),
         cluster.data_root.display()
     ));

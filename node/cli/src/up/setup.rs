@@ -16,7 +16,13 @@ use wiber_protocol::{
 };
 
 use super::UpOptions;
-use crate::nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config};
+use crate::{
+    nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config},
+    output::nats_line,
+};
+
+/// In a new configuration, a node's monitoring port is this far above its NATS port.
+const MONITOR_OFFSET: u16 = 4_000;
 
 /// Returns the path of a valid configuration whose ports are free. Creates the file if there is none.
 pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
@@ -36,7 +42,9 @@ pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
         .nodes
         .iter()
         .filter(|node| !is_running(&options.data_root, node));
-    if let Some((id, port)) = stopped.find_map(|node| Some((&node.id, port_in_use(node)?))) {
+    if let Some((id, port)) =
+        stopped.find_map(|node| Some((&node.id, port_in_use(node, file.nats.optional)?)))
+    {
         bail!(
             "port {port} of {id} is in use, perhaps by another cluster; stop that program, or change the ports in {name}"
         );
@@ -62,12 +70,19 @@ fn create(node_port: Option<u16>) -> anyhow::Result<PathBuf> {
 fn with_free_ports(firsts: impl IntoIterator<Item = u16>) -> anyhow::Result<String> {
     let mut taken = Vec::new();
     for first in firsts {
-        let mut text = "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\nnodes:\n".to_owned();
-        for (number, port) in (1..=3).zip(first..) {
-            writeln!(text, "  - {{ id: n{number}, host: 127.0.0.1, port: {port} }}")?;
+        let mut text =
+            "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\n\
+            # A node starts without a NATS port that another program has.\nnats: { optional: true }\nnodes:\n"
+                .to_owned();
+        for ((number, port), nats) in (1..=3).zip(first..).zip(first_nats_port(first)..) {
+            let monitor = nats + MONITOR_OFFSET;
+            writeln!(
+                text,
+                "  - {{ id: n{number}, host: 127.0.0.1, port: {port}, nats: {nats}, nats_monitor: {monitor} }}"
+            )?;
         }
         let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
-        match file.nodes.iter().find_map(port_in_use) {
+        match file.nodes.iter().find_map(|node| port_in_use(node, true)) {
             Some(port) => taken.push(port.to_string()),
             None => return Ok(text),
         }
@@ -81,10 +96,47 @@ fn with_free_ports(firsts: impl IntoIterator<Item = u16>) -> anyhow::Result<Stri
 /// Returns a port of `node` that is in use.
 ///
 /// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
-fn port_in_use(node: &NodeEntry) -> Option<u16> {
+fn port_in_use(node: &NodeEntry, is_nats_optional: bool) -> Option<u16> {
     // With `listen: 0.0.0.0`, the ports of another machine's node could be opened here.
     TcpListener::bind((node.host.as_str(), 0)).ok()?;
-    Ports::bind(node).err()?.port_in_use()
+    Ports::bind(node)
+        .and_then(|mut ports| ports.bind_nats(node, None, is_nats_optional))
+        .err()?
+        .port_in_use()
+}
+
+/// Returns the first node's NATS port: 4222, or 4232 and so on if that is in use. The nodes' own ports begin at `first`.
+fn first_nats_port(first: u16) -> u16 {
+    let ports = |nats: u16| (nats..nats + 3).flat_map(|port| [port, port + MONITOR_OFFSET]);
+    let is_own = |port: u16| {
+        [0, 100, 200, 1_000]
+            .iter()
+            .any(|offset| (first + offset..=first + offset + 2).contains(&port))
+    };
+    let candidates = (4222..4322).step_by(10).filter(|nats| !ports(*nats).any(is_own));
+    candidates
+        .clone()
+        .find(|nats| ports(*nats).all(is_free))
+        .or(candidates.min())
+        .unwrap_or(4222)
+}
+
+/// Returns the lines that say where the nodes will take NATS clients.
+pub(super) fn nats_lines(config: &Path, data_root: &Path) -> anyhow::Result<String> {
+    let (mut addresses, mut warnings) = (Vec::new(), String::new());
+    for node in &read_config(config)?.nodes {
+        let Some(port) = node.nats else { continue };
+        if !is_running(data_root, node) && port_in_use(node, false) == Some(port) {
+            writeln!(
+                warnings,
+                "{} takes no NATS clients, because another program has port {port}.",
+                node.id
+            )?;
+        } else {
+            addresses.push(node.address(port));
+        }
+    }
+    Ok(nats_line(addresses.into_iter()) + &warnings)
 }
 
 fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
@@ -94,13 +146,14 @@ fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
 
 /// Returns the first free port from 8080, or 0, which lets the system choose.
 pub(super) fn gateway_port() -> u16 {
+    (8080..8100).find(|port| is_free(*port)).unwrap_or(0)
+}
+
+fn is_free(port: u16) -> bool {
     // On macOS, a port on all addresses can be opened although another program has it on one address.
-    let is_free = |port: &u16| {
-        [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED]
-            .iter()
-            .all(|host| TcpListener::bind((*host, *port)).is_ok())
-    };
-    (8080..8100).find(is_free).unwrap_or(0)
+    [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED]
+        .iter()
+        .all(|host| TcpListener::bind((*host, port)).is_ok())
 }
 
 #[cfg(test)]

@@ -70,6 +70,16 @@ pub enum Broken {
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.
     BufferCostsAttempts,
+    /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
+    InterestIgnoresPending,
+    /// A checkpoint omits the schedules, markers and advisories that are still to be published.
+    DutiesNotInCheckpoint,
+    /// A schedule, marker or advisory stays due after it was published once.
+    DutyRepeated,
+    /// A checkpoint omits the ids of long duplicate windows.
+    LongIdsNotInCheckpoint,
+    /// The messages of streams do not age while the cluster has no leader.
+    DowntimeNotCounted,
 }
 
 impl Broken {
@@ -104,6 +114,11 @@ impl Broken {
             Self::DedupOff | Self::BoundTooSmall | Self::CleaningSkipsRecord | Self::BatchNotAtomic => {
                 (&[Fault::Noise], 1_500)
             }
+            Self::InterestIgnoresPending
+            | Self::DutiesNotInCheckpoint
+            | Self::DutyRepeated
+            | Self::LongIdsNotInCheckpoint
+            | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
             Self::HistoriesNotCompared => return,
         };
         let needs_format_2 = matches!(
@@ -139,6 +154,11 @@ impl Broken {
             | Self::FinishNotFenced
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts => settings.use_workers(Duration::ZERO),
+            Self::InterestIgnoresPending
+            | Self::DutiesNotInCheckpoint
+            | Self::DutyRepeated
+            | Self::LongIdsNotInCheckpoint
+            | Self::DowntimeNotCounted => settings.use_nats(Nats::Shop),
             _ => {}
         }
     }
@@ -174,6 +194,11 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
         Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
         Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),
+        Some(Broken::InterestIgnoresPending) => Some(Mutant::InterestIgnoresPending),
+        Some(Broken::DutiesNotInCheckpoint) => Some(Mutant::DutiesNotInCheckpoint),
+        Some(Broken::DutyRepeated) => Some(Mutant::DutyRepeated),
+        Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
+        Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
     });
 }

@@ -248,6 +248,7 @@ async fn whole(world: &World) {
     }
     // Log format 2 brings clients of its own. The others are then fewer, so that all simulations take about equally long.
     let clients = match world.settings().format_2_after {
+        _ if world.settings().nats == Some(Nats::Shop) => Clients::start_shop(&cluster),
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),

@@ -15,7 +15,9 @@ use crate::dice::Dice;
 pub(crate) enum Nats {
     /// NATS clients replace most other clients.
     Clients,
-    /// The same, and after the other faults a follower cannot write.
+    /// The same, with the clients for what log format 3 adds to streams.
+    Shop,
+    /// Like `Clients`, and after the other faults a follower cannot write.
     StuckFollower(Cause),
     /// The scenario of [`crate::full_work_queue`] replaces all clients and faults.
     FullWorkQueue,
@@ -55,6 +57,7 @@ impl Settings {
             16..19 => settings.use_nats(Nats::FullWorkQueue),
             19..31 => settings.use_workers(Duration::ZERO),
             31..37 => settings.use_workers(Duration::from_secs(3)),
+            37..46 => settings.use_nats(Nats::Shop),
             _ => {}
         }
         settings
@@ -64,6 +67,10 @@ impl Settings {
     pub(crate) fn use_nats(&mut self, nats: Nats) {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
+        if nats == Nats::Shop {
+            // The shop repeats ids that have left this window.
+            (self.first_log_format, self.window.ids) = (3, 60);
+        }
         self.has_latecomer &= nats != Nats::FullWorkQueue;
     }
 

@@ -9,6 +9,7 @@ use crate::{
     clients::Clients,
     cluster::Cluster,
     count::Count,
+    settings::Nats,
     wait::{PROGRESS, until},
 };
 
@@ -27,7 +28,15 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     if world.oracle().is_format_2() != (has_topics || has_nats || world.settings().workers_after.is_some()) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
-    if has_nats && let Err(reason) = clients.settle_nats().await {
+    if world.settings().nats == Some(Nats::Shop) {
+        let debt = || {
+            cluster.look();
+            world.oracle().shop_debt()
+        };
+        if timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
+            return world.fail(debt().unwrap_or_default());
+        }
+    } else if has_nats && let Err(reason) = clients.settle_nats().await {
         return world.fail(reason);
     }
     if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {

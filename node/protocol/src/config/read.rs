@@ -142,10 +142,18 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
             }
         }
     }
-    if config.users.is_some() && config.tls.is_none() {
+    if config.users.is_some() && config.tls.is_none() && !config.insecure {
         let reason = "needs `tls:`, because passwords would be readable on the network and anybody could pose as a \
-                      node; `wiber certs` makes the certificates";
+                      node; `wiber certs` makes the certificates, or `insecure: true` accepts this";
         return fault("users", reason);
+    }
+    if let Some(name) = config
+        .nats
+        .no_auth_user
+        .as_ref()
+        .filter(|name| users.iter().all(|user| user.name != **name))
+    {
+        return fault("nats.no_auth_user", &format!("`users` has no `{name}`"));
     }
     for (at, user) in users.iter().enumerate() {
         if users[..at].iter().any(|other| other.name == user.name) {
@@ -172,16 +180,20 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
                 return fault(&format!("nodes[{at}]"), &reason);
             }
         }
-        let Some(port) = node.nats else { continue };
-        let mut neighbours = nodes
-            .iter()
-            .filter(|other| other.spec().has_host_of(&node.spec()));
-        let uses_port = |other: &&NodeEntry| {
-            other.spec().ports().contains(&port) || (other.id != node.id && other.nats == Some(port))
-        };
-        if let Some(NodeEntry { id, .. }) = neighbours.find(uses_port) {
-            let reason = format!("node `{id}` uses port {port} on the same host; choose another port");
-            return fault(&format!("nodes[{at}].nats"), &reason);
+        for (key, port) in node.nats_ports() {
+            let mut neighbours = nodes
+                .iter()
+                .filter(|other| other.spec().has_host_of(&node.spec()));
+            let uses_port = |other: &&NodeEntry| {
+                other.spec().ports().contains(&port)
+                    || other
+                        .nats_ports()
+                        .any(|(name, used)| used == port && (other.id != node.id || name != key))
+            };
+            if let Some(NodeEntry { id, .. }) = neighbours.find(uses_port) {
+                let reason = format!("node `{id}` uses port {port} on the same host; choose another port");
+                return fault(&format!("nodes[{at}].{key}"), &reason);
+            }
         }
     }
     Ok(())

@@ -12,15 +12,22 @@ const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orde
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 30] = [
+pub(super) const EXPECTED: [(&str, &str); 38] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
-    ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise` and `nats`"),
+    ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
     ("nodes[].host", "a host name or address without a port and without white space"),
     ("nodes[].listen", "an address of this machine without a port, or 0.0.0.0 for all"),
     ("nodes[].advertise", "a host name or address without a port and without white space"),
     ("nodes[].port", "a port from 1 to 64535 without quotes (port + 1000 must fit, too)"),
     ("nodes[].nats", "a port from 1 to 65535 without quotes, such as 4222"),
+    ("nodes[].nats_monitor", "a port from 1 to 65535 without quotes, such as 8222"),
+    ("nodes[].nats_websocket", "a port from 1 to 65535 without quotes, such as 9222"),
+    ("nats", "a mapping with `optional`, `origins`, `domain` or `no_auth_user`; the ports belong to each node"),
+    ("nats.optional", SWITCH),
+    ("nats.domain", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ -, other than API, ACK, FC and EVENT"),
+    ("nats.no_auth_user", "the name of one of the `users`"),
+    ("nats.origins", r#"a list of origins without a path, such as ["https://shop.example.org", "http://localhost:5173"], or ["*"]"#),
     ("retention", "a mapping with `max_age` or `max_bytes`"),
     ("retention.max_age", "an age with its unit, such as 30m, 12h or 7d (ms, s, m, h, d)"),
     ("retention.max_bytes", "a size with its unit, such as 500MB or 10GiB (B, KB, MB, GB, TB, KiB, MiB, GiB, TiB)"),
@@ -35,13 +42,14 @@ pub(super) const EXPECTED: [(&str, &str); 30] = [
     ("tls.optional", SWITCH),
     ("tls.trust_loopback", SWITCH),
     ("users", "a list of users, each `{ name, password_hash }` with rights"),
-    ("users[]", "a user `{ name, password_hash }`, with any of `publish`, `subscribe`, `manage` and `monitor`"),
+    ("users[]", "a user `{ name, password_hash }`, with any of `publish`, `subscribe`, `manage`, `monitor` and `token`"),
     ("users[].name", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
-    ("users[].password_hash", "`sha256:` and 64 digits 0-9 a-f, as `wiber certs --user NAME` prints it"),
+    ("users[].password_hash", "`sha256:` and 64 digits 0-9 a-f, as `wiber certs --user NAME` prints it, or the hash that it prints with `--password-stdin`"),
     ("users[].publish", PATTERNS),
     ("users[].subscribe", PATTERNS),
     ("users[].manage", PATTERNS),
     ("users[].monitor", SWITCH),
+    ("users[].token", SWITCH),
     ("insecure", SWITCH),
 ];
 
@@ -51,10 +59,16 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
     match place {
         _ if matches!(value, Value::Tagged(_)) => false,
         "nodes" => value.as_sequence().is_some_and(|nodes| !nodes.is_empty()),
-        "nodes[].id" | "users[].name" => is_node_id(text),
+        "nodes[].id" | "users[].name" | "nats.no_auth_user" => is_node_id(text),
+        "nats.domain" => is_node_id(text) && !matches!(text, "API" | "ACK" | "FC" | "EVENT"),
         "nodes[].host" | "nodes[].listen" | "nodes[].advertise" => address::host(text).is_some(),
         "nodes[].port" => (1..=MAX_PORT.into()).contains(&value.as_u64().unwrap_or_default()),
-        "nodes[].nats" => (1..=u16::MAX.into()).contains(&value.as_u64().unwrap_or_default()),
+        "nats.origins" => value
+            .as_sequence()
+            .is_some_and(|items| items.iter().all(|item| item.as_str().is_some_and(is_origin))),
+        "nodes[].nats" | "nodes[].nats_monitor" | "nodes[].nats_websocket" => {
+            (1..=u16::MAX.into()).contains(&value.as_u64().unwrap_or_default())
+        }
         "retention.max_age" => age_ms(text).is_some(),
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
@@ -63,14 +77,10 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
             value.as_u64().is_some_and(|count| count > 0)
         }
         "tls.dir" => !text.is_empty(),
-        "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "insecure" => value.is_bool(),
+        "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "users[].token" | "nats.optional"
+        | "insecure" => value.is_bool(),
         "users" => value.is_sequence(),
-        "users[].password_hash" => text.strip_prefix("sha256:").is_some_and(|digits| {
-            digits.len() == 64
-                && digits
-                    .bytes()
-                    .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
-        }),
+        "users[].password_hash" => is_password_hash(text),
         "users[].publish" | "users[].subscribe" | "users[].manage" => {
             let is_pattern = |item: &Value| item.as_str().is_some_and(|text| check_pattern(text).is_ok());
             value
@@ -78,6 +88,27 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
                 .is_some_and(|items| items.iter().all(is_pattern))
         }
         _ => value.is_mapping(),
+    }
+}
+
+fn is_origin(text: &str) -> bool {
+    let host = text.trim_end_matches('/').split_once("://").map(|(_, host)| host);
+    text == "*" || host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', ' ', '?', '#']))
+}
+
+fn is_password_hash(text: &str) -> bool {
+    let is_hex = |digits: &str, len| {
+        digits.len() == len
+            && digits
+                .bytes()
+                .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+    };
+    match text.split(':').collect::<Vec<_>>()[..] {
+        ["sha256", hash] => is_hex(hash, 64),
+        ["pbkdf2-sha256", rounds, salt, hash] => {
+            matches!(rounds.parse(), Ok(1..=10_000_000_u32)) && is_hex(salt, 32) && is_hex(hash, 64)
+        }
+        _ => false,
     }
 }
 

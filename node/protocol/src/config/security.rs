@@ -28,8 +28,11 @@ fn yes() -> bool {
 #[serde(deny_unknown_fields)]
 pub struct UserEntry {
     pub name: String,
-    /// `sha256:` and 64 hexadecimal digits in lower case.
+    /// `sha256:HASH` or `pbkdf2-sha256:ROUNDS:SALT:HASH`, with hexadecimal digits in lower case.
     pub password_hash: String,
+    /// Whether a NATS client may send the password alone, as its token.
+    #[serde(default)]
+    pub token: bool,
     #[serde(default)]
     pub publish: Vec<String>,
     #[serde(default)]

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
-    stream_op::{StreamMessage, StreamOp},
+    stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicOp,
     work_op::WorkOp,
 };
@@ -112,6 +112,10 @@ impl Extras {
     /// Returns whether the record can be deleted from the middle of its topic, so that nodes must track it in memory.
     pub fn is_tracked(&self) -> bool {
         self.key.is_some() || self.ttl_ms.is_some()
+    }
+
+    pub fn timing(&self) -> Option<&Timing> {
+        self.stream_message.as_ref()?.timing.as_deref()
     }
 
     /// Returns whether the record changes a topic, a stream or a group.

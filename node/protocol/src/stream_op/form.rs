@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup, StreamDefinition,
-    StreamMessage, StreamOp, StreamRefusal, WorkRules,
+    StreamMessage, StreamOp, StreamRefusal, Timing, WorkRules,
 };
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
@@ -25,11 +25,33 @@ fn read_pattern(reader: &mut Reader) -> Result<Pattern, DecodeError> {
 }
 
 /// Reads the tag of an enum without fields. `all` lists the variants in the order of their declaration.
-fn read_variant<T: Copy>(reader: &mut Reader, what: &'static str, all: &[T]) -> Result<T, DecodeError> {
+pub(super) fn read_variant<T: Copy>(
+    reader: &mut Reader,
+    what: &'static str,
+    all: &[T],
+) -> Result<T, DecodeError> {
     let tag = reader.u8(what)?;
     all.get(usize::from(tag))
         .copied()
         .ok_or(DecodeError::unknown(what, tag))
+}
+
+/// Writes up to seven flags as one byte, the first in its lowest bit.
+fn put_flags(out: &mut BytesMut, flags: &[bool]) {
+    out.put_u8(
+        flags
+            .iter()
+            .rev()
+            .fold(0, |byte, flag| byte << 1 | u8::from(*flag)),
+    );
+}
+
+fn read_flags<const N: usize>(reader: &mut Reader, what: &'static str) -> Result<[bool; N], DecodeError> {
+    let byte = reader.u8(what)?;
+    if byte >> N > 0 {
+        return Err(DecodeError::unknown(what, byte));
+    }
+    Ok(std::array::from_fn(|bit| byte >> bit & 1 == 1))
 }
 
 impl StreamDefinition {
@@ -37,20 +59,42 @@ impl StreamDefinition {
         put_patterns(out, &self.subjects);
         put_varint(out, self.duplicate_window_ms);
         put_option(out, self.max_consumers);
-        out.put_slice(&[self.refuses_full_subjects, self.is_sealed, self.is_work_queue].map(u8::from));
+        out.put_slice(&[self.refuses_full_subjects, self.is_sealed].map(u8::from));
+        let rules = self.rules;
+        put_flags(
+            out,
+            &[
+                self.is_work_queue,
+                rules.by_interest,
+                rules.by_cluster_time,
+                rules.has_markers,
+                rules.republishes,
+                rules.is_extended,
+            ],
+        );
         put_bytes(out, self.config.as_bytes());
     }
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
+        let mut definition = Self {
             subjects: reader.list("stream subjects", read_pattern)?,
             duplicate_window_ms: reader.varint("duplicate window")?,
             max_consumers: reader.option("max consumers")?,
             refuses_full_subjects: reader.flag("refuses full subjects")?,
             is_sealed: reader.flag("sealed")?,
-            is_work_queue: reader.flag("work queue")?,
-            config: reader.string("stream configuration")?,
-        })
+            ..Self::default()
+        };
+        let rules = &mut definition.rules;
+        [
+            definition.is_work_queue,
+            rules.by_interest,
+            rules.by_cluster_time,
+            rules.has_markers,
+            rules.republishes,
+            rules.is_extended,
+        ] = read_flags(reader, "stream flags")?;
+        definition.config = reader.string("stream configuration")?;
+        Ok(definition)
     }
 }
 
@@ -68,20 +112,27 @@ impl ConsumerDefinition {
             has_dead_letters,
             holds,
             backoff_ms,
+            pause_ms,
+            sample_percent,
         } = &self.rules;
-        let flags = [
-            self.is_push,
-            *by_key,
-            *has_dead_letters,
-            *holds,
-            !backoff_ms.is_empty(),
-        ];
-        out.put_u8(
-            flags
-                .iter()
-                .rev()
-                .fold(0, |byte, flag| byte << 1 | u8::from(*flag)),
+        put_flags(
+            out,
+            &[
+                self.is_push,
+                *by_key,
+                *has_dead_letters,
+                *holds,
+                !backoff_ms.is_empty(),
+                *pause_ms > 0,
+                *sample_percent > 0,
+            ],
         );
+        for number in [*pause_ms, *sample_percent]
+            .into_iter()
+            .filter(|number| *number > 0)
+        {
+            put_varint(out, number);
+        }
         if !backoff_ms.is_empty() {
             put_varint(out, backoff_ms.len() as u64);
             put_varints(out, backoff_ms);
@@ -100,18 +151,21 @@ impl ConsumerDefinition {
             inactive_ms: reader.option("inactive time")?,
             ..Self::default()
         };
-        let flags = reader.u8("consumer flags")?;
-        if flags >= 1 << 5 {
-            return Err(DecodeError::unknown("consumer flags", flags));
-        }
-        let (has, rules) = (|bit: u8| flags >> bit & 1 == 1, &mut definition.rules);
+        let rules = &mut definition.rules;
+        let [flags @ .., has_backoff, is_paused, is_sampled] = read_flags::<7>(reader, "consumer flags")?;
         [
             definition.is_push,
             rules.by_key,
             rules.has_dead_letters,
             rules.holds,
-        ] = [0, 1, 2, 3].map(has);
-        if has(4) {
+        ] = flags;
+        if is_paused {
+            rules.pause_ms = reader.varint("pause")?;
+        }
+        if is_sampled {
+            rules.sample_percent = reader.varint("samples")?;
+        }
+        if has_backoff {
             rules.backoff_ms = reader.list("backoff", |reader| reader.varint("backoff"))?;
         }
         definition.config = reader.string("consumer configuration")?;
@@ -143,6 +197,7 @@ impl StreamOp {
                 out.put_u8(3);
                 put_varint(out, *offset);
             }
+            Self::Tick => out.put_u8(5),
             Self::Consumer(name, op) => {
                 out.put_u8(4);
                 put_bytes(out, name.as_bytes());
@@ -172,6 +227,7 @@ impl StreamOp {
                 offset: reader.varint("deleted offset")?,
             },
             4 => Self::Consumer(reader.string("consumer name")?, ConsumerOp::read(reader)?),
+            5 => Self::Tick,
             other => return Err(DecodeError::unknown("stream action", other)),
         })
     }
@@ -201,6 +257,11 @@ impl ConsumerOp {
                     &[request.revision, request.skip_to, request.count, request.receiver],
                 );
             }
+            Self::Terminate { offset, reason } => {
+                put_varints(out, &[4, *offset]);
+                put_bytes(out, reason.as_bytes());
+            }
+            Self::Reset { offset, replaces } => put_varints(out, &[5, *offset, *replaces]),
             Self::Acknowledge(acks) => {
                 out.put_u8(3);
                 put_varint(out, acks.len() as u64);
@@ -233,6 +294,14 @@ impl ConsumerOp {
             3 => Self::Acknowledge(reader.list("acknowledgements", |reader| {
                 Ok((reader.varint("acknowledged offset")?, Ack::read(reader)?))
             })?),
+            4 => Self::Terminate {
+                offset: reader.varint("terminated offset")?,
+                reason: reader.string("reason")?,
+            },
+            5 => Self::Reset {
+                offset: reader.varint("consumer start")?,
+                replaces: reader.varint("consumer revision")?,
+            },
             other => return Err(DecodeError::unknown("consumer action", other)),
         })
     }
@@ -263,7 +332,7 @@ impl Ack {
 
 impl StreamMessage {
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        out.put_u8(u8::from(self.header_block.is_some()));
+        put_flags(out, &[self.header_block.is_some(), self.timing.is_some()]);
         if let Some(block) = &self.header_block {
             put_bytes(out, block);
         }
@@ -276,14 +345,15 @@ impl StreamMessage {
             put_varint(out, offset);
         }
         out.put_u8(self.rollup.map_or(0, |rollup| rollup as u8 + 1));
+        if let Some(timing) = &self.timing {
+            timing.put(out);
+        }
     }
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let [has_block, has_timing] = read_flags(reader, "message flags")?;
         Ok(Self {
-            header_block: reader
-                .flag("header block")?
-                .then(|| reader.bytes("header block"))
-                .transpose()?,
+            header_block: has_block.then(|| reader.bytes("header block")).transpose()?,
             expect_id: reader.optional_text("expected id")?,
             expect_subject: if reader.flag("expected subject")? {
                 Some((read_pattern(reader)?, reader.varint("expected offset")?))
@@ -295,6 +365,9 @@ impl StreamMessage {
                 "rollup",
                 &[None, Some(Rollup::Subject), Some(Rollup::All)],
             )?,
+            timing: has_timing
+                .then(|| Timing::read(reader).map(Box::new))
+                .transpose()?,
         })
     }
 }

@@ -23,6 +23,11 @@ fn ops() -> Vec<StreamOp> {
                 duplicate_window_ms: 1,
                 max_consumers: Some(2),
                 is_sealed: true,
+                rules: StreamRules {
+                    by_interest: true,
+                    republishes: true,
+                    ..StreamRules::default()
+                },
                 config: "{}".to_owned(),
                 ..StreamDefinition::default()
             },
@@ -52,6 +57,7 @@ fn ops() -> Vec<StreamOp> {
                 rules: WorkRules {
                     by_key: true,
                     holds: true,
+                    pause_ms: 9,
                     backoff_ms: vec![0, 900],
                     ..WorkRules::default()
                 },
@@ -65,6 +71,15 @@ fn ops() -> Vec<StreamOp> {
             stream_revision: 9,
         }),
         consumer(ConsumerOp::Delete),
+        StreamOp::Tick,
+        consumer(ConsumerOp::Reset {
+            offset: 1,
+            replaces: 2,
+        }),
+        consumer(ConsumerOp::Terminate {
+            offset: 1,
+            reason: "bad".to_owned(),
+        }),
         consumer(ConsumerOp::Deliver(DeliveryRequest {
             revision: 1,
             skip_to: 2,
@@ -82,6 +97,16 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
         expect_id: Some("id".to_owned()),
         expect_subject: Some((pattern("a.*"), 7)),
         rollup: Some(Rollup::All),
+        timing: Some(Box::new(Timing {
+            life: Life::Lasting,
+            due_us: Some(-1),
+            ends_schedule: Some("a".to_owned()),
+            fulfils: Some(Fulfilment {
+                kind: DutyKind::Marker,
+                number: 1,
+                serial: 2,
+            }),
+        })),
     };
     let messages = [StreamMessage::default(), conditional].map(|message| Extras {
         stream_message: Some(message),

@@ -1,8 +1,12 @@
 //! Answers the requests to `$JS.API.…`. This node has caught up with the leader before, so every answer is current.
 
+mod consumer_info;
 mod consumers;
+mod control;
+mod gets;
 mod messages;
 mod streams;
+mod usage;
 
 use std::sync::Arc;
 
@@ -14,7 +18,8 @@ use wiber_broker::{
     rights::{Rights, SubjectUse, TopicRight},
 };
 
-use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, headers, time_text};
+pub(in crate::nats) use self::usage::Details;
+use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, time_text};
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
@@ -116,15 +121,12 @@ impl Call {
             rights: &self.rights,
         });
         let parts: Vec<&str> = self.name.split('.').collect();
-        let no_responders = || {
-            let block = headers::status("503", &[("Nats-Subject", &format_args!("$JS.API.{}", self.name))]);
-            jetstream.answer(&self.reply, block.len(), &block);
-        };
+        let no_responders = || jetstream.answer_no_responders(&self.reply, &format!("$JS.API.{}", self.name));
         match (&parts[..], api) {
             (["CONSUMER", "MSG", "NEXT", ..], api) if self.pull(jetstream, api.is_ok()) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
-                match api.direct_get(stream, &subject.join(".")).await {
-                    Ok((header_bytes, message)) => jetstream.answer(&self.reply, header_bytes, &message),
+                match api.direct_get(stream, &subject.join("."), &self.reply).await {
+                    Ok(()) => {}
                     Err(Some(status)) => jetstream.answer_status(&self.reply, &status),
                     Err(None) => no_responders(),
                 }
@@ -132,12 +134,23 @@ impl Call {
             (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) => no_responders(),
             (parts, api) => {
                 let answered = match api {
-                    Ok(api) => api.dispatch_until_current(parts).await,
+                    Ok(api) => Box::pin(api.dispatch_until_current(parts)).await,
                     Err(error) => Err(error),
                 };
+                jetstream.count_request(answered.is_err());
                 let kind = kind(parts);
+                if kind == "consumer_reset" && answered.as_ref().is_err_and(|error| error.code == 404) {
+                    return no_responders();
+                }
                 let mut answer = answered.unwrap_or_else(|error| match &*kind {
                     "stream_info" => json!({ "error": error, "total": 0, "offset": 0, "limit": 0 }),
+                    "consumer_pause" => {
+                        json!({ "error": error, "paused": false, "pause_until": time_text(None) })
+                    }
+                    "consumer_reset" => json!({ "error": error, "reset_seq": 0 }),
+                    "consumer_names" | "consumer_list" => {
+                        json!({ "error": error, "total": 0, "offset": 0, "limit": 0, "consumers": [] })
+                    }
                     "stream_purge" => json!({ "error": error, "purged": 0 }),
                     _ => json!({ "error": error }),
                 });
@@ -206,6 +219,8 @@ impl Api<'_> {
                 self.consumer_info(stream, name).await
             }
             ["CONSUMER", "DELETE", stream, name] => self.delete_consumer(stream, name).await,
+            ["CONSUMER", "PAUSE", stream, name] => self.pause(stream, name).await,
+            ["CONSUMER", "RESET", stream, name] => self.reset(stream, name).await,
             ["CONSUMER", "NAMES", stream] => self.list_consumers(stream, false).await,
             ["CONSUMER", "LIST", stream] => self.list_consumers(stream, true).await,
             _ => Err(ApiError::new(
@@ -252,13 +267,18 @@ impl Api<'_> {
     }
 
     fn now(&self) -> String {
-        time_text(Some(self.jetstream.broker.stamper().moment().corrected_us))
+        time_text(Some(self.jetstream.now_us()))
+    }
+
+    /// Returns the field `cluster` of a stream or a consumer.
+    fn cluster(&self) -> Value {
+        json!({ "name": "wiber", "leader": self.replica.leader_name().unwrap_or_default() })
     }
 }
 
 /// Returns the fields of a page of a listing. `key` names the field of the `items`.
 fn page(total: usize, offset: usize, is_full: bool, key: &str, items: &[Value]) -> Value {
-    json!({ "total": total, "offset": offset, "limit": page_size(is_full), key: items })
+    json!({ "total": total, "offset": offset.min(total), "limit": page_size(is_full), key: items })
 }
 
 fn page_size(is_full: bool) -> usize {

@@ -14,13 +14,15 @@ use wiber_protocol::{line::check_topic, pattern::Pattern};
 
 pub(super) use self::{
     consumer::{ConsumerConfig, DeliverPolicy},
-    stream::StreamConfig,
+    stream::{Retention, StreamConfig},
 };
-use super::error::ApiError;
+use super::error::{ApiError, require_with};
 use crate::nats::subjects;
 
 /// Maximum size of a configuration in JSON.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
+const MAX_DESCRIPTION: usize = 4_096;
+
 const SECOND: i64 = 1_000_000_000;
 /// Shorter times of a stream, and shorter heartbeat intervals, are refused.
 const SHORTEST_TIME: i64 = SECOND / 10;
@@ -55,19 +57,46 @@ fn without_defaults(fields: Map<String, Value>) -> Map<String, Value> {
     chosen.collect()
 }
 
-/// Fails with an error of these numbers if `unknown` has a field.
-pub(super) fn refuse_unknown(
-    unknown: &Map<String, Value>,
-    (code, err_code): (u16, u16),
-) -> Result<(), ApiError> {
+/// The fields of `nats-server` whose features Wiber lacks.
+const UNSUPPORTED: [&str; 13] = [
+    "allow_batched",
+    "allow_msg_counter",
+    "direct",
+    "mirror",
+    "persist_mode",
+    "placement",
+    "priority_groups",
+    "priority_policy",
+    "priority_timeout",
+    "rate_limit_bps",
+    "sources",
+    "sourcing",
+    "template_owner",
+];
+
+/// Fails if `unknown` has a field: with an error of these numbers if `nats-server` knows the field.
+fn refuse_unknown(unknown: &Map<String, Value>, (code, err_code): (u16, u16)) -> Result<(), ApiError> {
     match unknown.keys().next() {
-        Some(key) => Err(ApiError::new(
+        Some(key) if UNSUPPORTED.contains(&key.as_str()) => Err(ApiError::new(
             code,
             err_code,
             format!("Wiber does not support {key}"),
         )),
+        Some(key) => Err(ApiError::invalid_json(&format_args!(
+            "json: unknown field {key:?}"
+        ))),
         None => Ok(()),
     }
+}
+
+/// Fails if a `pedantic` client has left something for the server to correct.
+fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
+    require_with(!is_corrected, (400, 10157), format_args!("pedantic mode: {text}"))
+}
+
+/// Returns whether the text of a request says nothing.
+pub(super) fn is_empty(json: &[u8]) -> bool {
+    matches!(json.trim_ascii(), [] | b"{}" | b"null")
 }
 
 /// Parses a subject that may contain wildcards.
@@ -78,11 +107,13 @@ pub(super) fn pattern(subject: &str) -> Option<Pattern> {
         .filter(|_| is_word && subjects::is_valid(subject))
 }
 
-fn have_overlap(patterns: &[Pattern]) -> bool {
-    (0..patterns.len()).any(|at| {
-        patterns[..at]
-            .iter()
-            .any(|earlier| earlier.overlaps(&patterns[at]))
+/// Returns the first two patterns that overlap.
+fn overlap(patterns: &[Pattern]) -> Option<(&Pattern, &Pattern)> {
+    patterns.iter().enumerate().find_map(|(at, first)| {
+        Some((
+            first,
+            patterns[at + 1..].iter().find(|second| first.overlaps(second))?,
+        ))
     })
 }
 

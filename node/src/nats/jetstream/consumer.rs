@@ -7,8 +7,10 @@
 pub(super) mod acks;
 mod delivery;
 mod outgoing;
+mod pace;
 mod pulls;
 mod request;
+mod review;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -17,9 +19,8 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64},
     },
-    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -28,11 +29,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{
-    Replica,
-    platform::{pauses::share_thread, runtime},
-    rights::Rights,
-};
+use wiber_broker::{Replica, platform::runtime, rights::Rights};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 use wiber_state::Consumer;
 
@@ -43,8 +40,7 @@ pub(super) use self::request::PullRequest;
 
 /// Maximum number of local consumers. Further ones are refused.
 const MAX_LOCAL: usize = 10_000;
-/// A review visits every consumer with a task. So after one, the next waits this long for each of them.
-const REVIEW_PAUSE: Duration = Duration::from_micros(20);
+
 /// Maximum number of waiting pulls of all consumers on this node. Further ones are refused.
 const MAX_PULLS: usize = 100_000;
 
@@ -83,12 +79,25 @@ struct Inner {
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
     pulls: Pulls,
+    /// A number of [`Consumer::resets`], and the offset below which this node has found no new message since then. A wider
+    /// filter does not bring back what was passed.
+    searched: (u64, u64),
     /// When a client of this node last pulled or waited.
     used_at: Option<Instant>,
     /// The earliest time for the next check whether the consumer is in use.
     check_at: Instant,
     /// When the task of the timers wakes next.
     tick_at: Option<Instant>,
+}
+
+impl Inner {
+    fn searched(&self, consumer: &Consumer) -> u64 {
+        if self.searched.0 == consumer.resets {
+            self.searched.1
+        } else {
+            0
+        }
+    }
 }
 
 impl Default for Consumers {
@@ -126,6 +135,17 @@ impl Consumers {
             .collect()
     }
 
+    /// Returns the offset below which this node has found no new message for a consumer.
+    pub(super) fn searched(&self, stream: &str, name: &str) -> u64 {
+        let Some(served) = self.get(stream, name) else {
+            return 0;
+        };
+        let inner = served.inner.lock();
+        served
+            .look(&inner, |consumer, _| inner.searched(consumer))
+            .unwrap_or(0)
+    }
+
     /// Counts the pulls that wait on this node.
     pub(super) fn waiting_pulls(&self, stream: &str, name: &str) -> usize {
         let Some(served) = self.get(stream, name) else {
@@ -137,15 +157,6 @@ impl Consumers {
         }
         inner.pulls.forget_abandoned(&served.jetstream.hub.router.lock());
         inner.pulls.len()
-    }
-}
-
-/// Forgets the consumers when it is dropped. They refer back to [`JetStream`], so they would keep it alive.
-struct Cleared<'a>(&'a Consumers);
-
-impl Drop for Cleared<'_> {
-    fn drop(&mut self) {
-        self.0.served.lock().clear();
     }
 }
 
@@ -162,7 +173,7 @@ impl JetStream {
         Some(self.serve(&replica, (stream, name), id, None))
     }
 
-    /// Creates or updates a local consumer.
+    /// Creates a local consumer.
     pub(super) fn define_local(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -170,18 +181,14 @@ impl JetStream {
         definition: ConsumerDefinition,
         start: ConsumerStart,
     ) -> Result<(), ApiError> {
-        if let Some(served) = self.consumer(stream, name) {
-            let mut inner = served.inner.lock();
-            let local = inner.local.as_mut().ok_or(ApiError::OUTDATED)?;
-            local.redefine(local.revision + 1, definition.into());
-            served.wake();
-            return Ok(());
+        if self.consumer(stream, name).is_some() {
+            return Err(ApiError::OUTDATED);
         }
         let id = replica.state().streams.get(stream).ok_or(ApiError::NO_STREAM)?.id;
         if !self.consumers.has_room_for_local() {
             return Err(ApiError::TOO_MANY_CONSUMERS);
         }
-        let created_us = self.broker.stamper().moment().corrected_us;
+        let created_us = self.now_us();
         self.serve(
             replica,
             (stream, name),
@@ -212,6 +219,7 @@ impl JetStream {
                     local,
                     config: (Arc::default(), 0),
                     pulls: Pulls::default(),
+                    searched: (0, 0),
                     check_at: Instant::now(),
                     tick_at: None,
                 }),
@@ -225,46 +233,6 @@ impl JetStream {
             served
         });
         served.clone()
-    }
-
-    /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
-    pub(super) async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
-        let all: Vec<Arc<Served>> = self.consumers.served.lock().values().cloned().collect();
-        for served in all {
-            match served.with_state(|consumer| consumer.revision) {
-                None => served.end(),
-                Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => served.wake(),
-                Some(_) => {}
-            }
-            share_thread().await;
-        }
-        let pushing: Vec<_> = replica.state().consumers.pushing().cloned().collect();
-        for key in pushing {
-            self.consumer(&key.topic, &key.name);
-            share_thread().await;
-        }
-    }
-
-    /// Reviews the consumers whenever one is defined or deleted, until the node stops.
-    pub(super) async fn supervise(self: Arc<Self>) {
-        let _cleared = Cleared(&self.consumers);
-        self.stop.run_until_cancelled(self.review_at_changes()).await;
-    }
-
-    async fn review_at_changes(self: &Arc<Self>) {
-        let replica = self.broker.loaded().await;
-        let (mut applied, mut reviewed) = (replica.watch_applied(), 0);
-        loop {
-            let revision = replica.state().streams.consumers_revision;
-            if std::mem::replace(&mut reviewed, revision) != revision {
-                self.review_consumers(&replica).await;
-                let tasks = u32::try_from(self.consumers.served.lock().len()).unwrap_or(u32::MAX);
-                tokio::time::sleep(REVIEW_PAUSE * tasks).await;
-            }
-            if applied.changed().await.is_err() {
-                return;
-            }
-        }
     }
 
     /// Handles a confirmation of flow control. `rest` is `<stream>.<consumer>.<number>`.
@@ -307,6 +275,13 @@ impl Served {
         inner
             .pulls
             .end_all(&mut self.jetstream.hub.router.lock(), "409 Consumer Deleted");
+    }
+
+    pub(super) fn change_local(&self, change: impl FnOnce(&mut Consumer)) {
+        if let Some(local) = &mut self.inner.lock().local {
+            change(local);
+        }
+        self.wake();
     }
 
     fn wake(&self) {

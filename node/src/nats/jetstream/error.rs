@@ -9,7 +9,7 @@ use wiber_protocol::{
     stream_op::StreamRefusal,
     work_op::{Expiry, WorkOutcome},
 };
-use wiber_state::{MAX_STREAM_SUBJECTS, MAX_STREAMS};
+use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use super::JetStream;
 
@@ -79,7 +79,7 @@ impl ApiError {
         Self::new(403, 10003, reason)
     }
 
-    pub(super) fn invalid_json(error: &serde_json::Error) -> Self {
+    pub(super) fn invalid_json(error: &dyn std::fmt::Display) -> Self {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
 
@@ -93,6 +93,19 @@ impl ApiError {
             PublishResult::NoRoom => Err(fixed(503, 10077, "a node's disk is full, so nothing was stored")),
             PublishResult::Unknown => Err(Self::UNKNOWN_RESULT),
         }
+    }
+}
+
+/// Like [`require`], for a text that is made only if it is needed.
+pub(super) fn require_with(
+    condition: bool,
+    (code, err_code): (u16, u16),
+    text: std::fmt::Arguments<'_>,
+) -> Result<(), ApiError> {
+    if condition {
+        Ok(())
+    } else {
+        Err(ApiError::new(code, err_code, text.to_string()))
     }
 }
 
@@ -153,15 +166,20 @@ impl JetStream {
                     })
                     .unwrap_or_default(),
             ),
-            PublishOutcome::Stream(refusal) => stream_refusal(refusal, || {
-                Some(replica?.state().streams.get(stream)?.last_id.clone())
-            }),
+            PublishOutcome::Stream(refusal) => stream_refusal(
+                refusal,
+                stream,
+                replica.as_ref().map(|replica| replica.state()).as_deref(),
+            ),
             other => ApiError::new(500, 10051, format!("unexpected result: {other:?}")),
         }
     }
 }
 
-fn stream_refusal(refusal: StreamRefusal, last_id: impl FnOnce() -> Option<String>) -> ApiError {
+fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -> ApiError {
+    let (max_streams, last_id) = (state.map_or(0, State::max_streams), || {
+        Some(&*state?.streams.get(stream)?.last_id)
+    });
     match refusal {
         StreamRefusal::Outdated => ApiError::OUTDATED,
         StreamRefusal::SubjectsOverlap => fixed(400, 10065, "subjects overlap with an existing stream"),
@@ -169,7 +187,7 @@ fn stream_refusal(refusal: StreamRefusal, last_id: impl FnOnce() -> Option<Strin
             400,
             10027,
             format!(
-                "maximum number of streams reached: {MAX_STREAMS} streams with {MAX_STREAM_SUBJECTS} subjects in all"
+                "maximum number of streams reached: {max_streams} streams with {MAX_STREAM_SUBJECTS} subjects in all"
             ),
         ),
         StreamRefusal::TooManyConsumers => ApiError::TOO_MANY_CONSUMERS,

@@ -16,7 +16,7 @@ const FIRST_LINE: &str = "NATS/1.0";
 pub(super) type Added<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the keys and values of a block. Skips lines of another form.
-fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(super) fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     block.split(|byte| *byte == b'\n').skip(1).filter_map(|line| {
         let colon = line.iter().position(|byte| *byte == b':')?;
         Some((&line[..colon], line[colon + 1..].trim_ascii()))
@@ -34,11 +34,19 @@ pub(super) fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
 pub(super) fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
     let is_it = |key: &[u8]| key.eq_ignore_ascii_case(name.as_bytes());
     let (_, value) = fields(block).find(|(key, _)| is_it(key))?;
+    Some((value, without(block, is_it)))
+}
+
+/// Returns a block without the headers whose names meet a condition.
+pub(super) fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let lines = block.split_inclusive(|byte| *byte == b'\n');
-    let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(is_it));
+    let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(&is_it));
     let rest: Vec<u8> = others.flatten().copied().collect();
-    let has_others = fields(&rest).next().is_some();
-    Some((value, if has_others { rest } else { Vec::new() }))
+    if fields(&rest).next().is_some() {
+        rest
+    } else {
+        Vec::new()
+    }
 }
 
 /// Returns the keys and values that are UTF-8.
@@ -66,21 +74,38 @@ pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         .stream_message
         .as_ref()
         .and_then(|message| message.header_block.as_ref());
-    let mut block = kept.map_or_else(|| render(&record.headers), |block| block.to_vec());
+    let block = kept.map_or_else(|| render(&record.headers), |block| block.to_vec());
     // This is how NATS clients know a deleted key.
     let tombstone: Added<'_> = if record.extras().ends_key {
         &[("KV-Operation", &"DEL")]
     } else {
         &[]
     };
-    if !(added.is_empty() && tombstone.is_empty()) {
+    with(with(block, tombstone), added)
+}
+
+/// Adds headers to a block, which may be empty.
+pub(super) fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
+    if !added.is_empty() {
         block.truncate(block.trim_ascii_end().len());
         if block.is_empty() {
             block.extend_from_slice(FIRST_LINE.as_bytes());
         }
-        finish(&mut block, tombstone.iter().chain(added).copied());
+        finish(&mut block, added.iter().copied());
     }
     block
+}
+
+/// Returns the block of a stored message that is sent outside a consumer, with the headers that say where it is.
+pub(super) fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
+    let time = super::time_text(Some(record.corrected_us));
+    let place: Added<'_> = &[
+        ("Nats-Stream", &record.topic),
+        ("Nats-Subject", &subject_of(record)),
+        ("Nats-Sequence", &offset),
+        ("Nats-Time-Stamp", &time),
+    ];
+    with(of_record(record, place), added)
 }
 
 /// Returns the block of a status such as `404 No Messages`.

@@ -1,30 +1,33 @@
 //! Picks out the messages of one client that concern `JetStream`: messages for streams, acknowledgements and requests.
 //! Those that arrive together are submitted together.
 
+mod acks;
+
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::{sync::mpsc, time::Instant};
-use wiber_broker::{clock::Moment, rights::Rights};
-use wiber_protocol::{
-    record::Record,
-    stream_op::{ConsumerOp, StreamOp},
-    work::stored_error,
-    work_op::{Receipt, Verdict, WorkAction},
+use wiber_broker::{
+    clock::Moment,
+    observe::counters::count,
+    rights::{Rights, TopicRight},
 };
-use wiber_state::{Key, Streams};
+use wiber_protocol::record::Record;
 
 use super::{
     JetStream,
     api::Call,
-    config::StreamConfig,
     consumer::acks::AckSubject,
-    error::ApiError,
+    error::{ApiError, require},
     headers,
     pipeline::{self, Answer, Batch, Step},
-    publish::Target,
+    publish::{Draft, Target},
+    routes::Routes,
 };
-use crate::nats::{op::Message, subjects::Patterns};
+use crate::nats::{
+    op::{self, Limits, Message, Op},
+    router::ConnectionId,
+};
 
 /// A batch is submitted when it reaches this number of messages or bytes.
 const BATCH_MESSAGES: usize = 512;
@@ -32,102 +35,6 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// The header that makes a message the result of a job, and acknowledges that job in the same commit.
 const FINISH_HEADER: &str = "Wiber-Ack";
-
-/// The streams by their subjects.
-#[derive(Default)]
-pub(super) struct Routes {
-    /// The [`Streams::streams_revision`] that the routes show.
-    revision: u64,
-    targets: Patterns<Option<Arc<Target>>>,
-}
-
-impl Routes {
-    fn of(streams: &Streams) -> Self {
-        let mut targets = Patterns::default();
-        for (name, stream) in streams.iter() {
-            let target = Arc::new(Target::new(
-                name.clone(),
-                StreamConfig::stored(&stream.definition),
-                stream.definition.subjects.clone(),
-            ));
-            for subject in &stream.definition.subjects {
-                targets.change(subject, |known: &mut Option<_>| {
-                    *known = Some(target.clone());
-                    true
-                });
-            }
-        }
-        let revision = streams.streams_revision;
-        Self { revision, targets }
-    }
-}
-
-impl JetStream {
-    fn has_stream(&self, name: &str) -> bool {
-        self.broker
-            .replica()
-            .is_some_and(|replica| replica.state().streams.get(name).is_some())
-    }
-
-    /// Returns the acknowledgement of a finish. `subject` is the reply subject of the delivery.
-    fn finish_record(&self, subject: &[u8], rights: &Rights) -> Result<Record, ApiError> {
-        let subject = str::from_utf8(subject)
-            .ok()
-            .and_then(|subject| subject.strip_prefix("$JS.ACK."));
-        let Some(AckSubject {
-            stream,
-            consumer,
-            receipt,
-        }) = subject
-            .and_then(AckSubject::parse)
-            .filter(AckSubject::has_valid_names)
-        else {
-            return Err(ApiError::new(
-                400,
-                10003,
-                "the header Wiber-Ack must be the reply subject of a delivery",
-            ));
-        };
-        self.check_consumer(rights, stream, consumer)
-            .map_err(ApiError::forbidden)?;
-        Ok(self
-            .broker
-            .stamper()
-            .finish(&Key::nats(stream, consumer), receipt))
-    }
-
-    /// Returns the record that takes the reason of a `+TERM` into the dead letter, if the consumer writes one.
-    fn rejection(&self, stream: &str, consumer: &str, receipt: Receipt, body: &[u8]) -> Option<Record> {
-        let reason = String::from_utf8_lossy(body.strip_prefix(b"+TERM ")?);
-        let (key, replica) = (Key::nats(stream, consumer), self.broker.replica()?);
-        let has_dead_letters = replica
-            .state()
-            .consumers
-            .get(&key)?
-            .definition
-            .rules
-            .has_dead_letters;
-        let verdict = Verdict::Reject {
-            error: Some(stored_error(&reason).to_owned()),
-        };
-        has_dead_letters.then(|| {
-            self.broker
-                .stamper()
-                .work_op(&key, WorkAction::Answer { receipt, verdict })
-        })
-    }
-
-    fn routes(&self) -> Arc<Routes> {
-        let mut routes = self.routes.lock();
-        if let Some(replica) = self.broker.replica() {
-            let streams = &replica.state().streams;
-            if streams.streams_revision != routes.revision {
-                *routes = Arc::new(Routes::of(streams));
-            }
-        }
-        routes.clone()
-    }
-}
 
 /// Copies small bodies into shared blocks of memory, which saves an allocation for each.
 #[derive(Default)]
@@ -150,7 +57,8 @@ impl Bodies {
 
 /// The `JetStream` side of one connection.
 pub(in crate::nats) struct Ingress {
-    jetstream: Arc<JetStream>,
+    pub jetstream: Arc<JetStream>,
+    client: ConnectionId,
     /// The routes and the time for the messages of one read.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     /// Whether this node has caught up with the leader since the last read.
@@ -166,9 +74,10 @@ pub(in crate::nats) struct Ingress {
 }
 
 impl Ingress {
-    pub(in crate::nats) fn new(jetstream: Arc<JetStream>) -> Self {
+    pub(in crate::nats) fn new(jetstream: Arc<JetStream>, client: ConnectionId) -> Self {
         Self {
             jetstream,
+            client,
             current: None,
             has_caught_up: false,
             batch: Batch::default(),
@@ -195,53 +104,34 @@ impl Ingress {
         if let Some(name) = rest.strip_prefix("API.") {
             self.call = Some(Call::new(name, message.reply, body, rights));
         } else if let Some(subject) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
-            self.acknowledge(subject, message.reply, body, rights);
+            self.acknowledge(subject, message, rights);
         } else if let Some(rest) = rest.strip_prefix("FC.") {
             self.jetstream.resume_flow(rest, rights);
         } else {
-            return false;
+            return self.store(message, rights);
         }
         true
     }
 
-    fn store(&mut self, message: &Message<'_>, rights: &Rights) -> bool {
+    /// Returns the stream of a subject, and the time for its message.
+    fn target(&mut self, subject: &str) -> Option<(Arc<Target>, Moment)> {
         let (routes, moment) = self
             .current
             .get_or_insert_with(|| (self.jetstream.routes(), None));
-        let Some(target) = routes.targets.matching(message.subject).flatten().next() else {
+        Some((
+            routes.storing(subject)?.clone(),
+            *moment.get_or_insert_with(|| self.jetstream.broker.stamper().moment()),
+        ))
+    }
+
+    fn store(&mut self, message: &Message<'_>, rights: &Rights) -> bool {
+        let Some((target, moment)) = self.target(message.subject) else {
             return false;
         };
-        let stamper = self.jetstream.broker.stamper();
         let reply = if target.config.no_ack { "" } else { message.reply };
-        let (block, body) = message.body.split_at(message.header_bytes);
-        let moment = moment.get_or_insert_with(|| stamper.moment());
-        let finish = headers::take(block, FINISH_HEADER);
-        let block = finish.as_ref().map_or(block, |(_, rest)| rest);
-        let record = target.record(
-            message.subject,
-            block,
-            self.bodies.copy(body),
-            rights,
-            stamper,
-            moment,
-        );
-        let ack = finish
-            .as_ref()
-            .map(|(subject, _)| self.jetstream.finish_record(subject, rights));
-        match ack.transpose().and_then(|ack| Ok((ack, record?))) {
-            Ok((ack, record)) => {
-                let answer = if ack.is_some() {
-                    Answer::Finished
-                } else {
-                    Answer::Stored
-                };
-                for record in ack.into_iter().chain([record]) {
-                    self.batch.bytes += record.size_bytes();
-                    self.messages += wiber_broker::write::weight(&record);
-                    self.batch.records.push(record);
-                }
-                self.batch.answer_last(reply, answer(target.clone()));
-            }
+        match self.add_records(&target, &moment, message, rights) {
+            Ok(Some(answer)) => self.batch.answer_last(reply, answer),
+            Ok(None) => self.jetstream.answer(reply, 0, &[]),
             Err(error) => {
                 let mut answer = Vec::new();
                 target.write_answer(Err(&error), &mut answer);
@@ -251,52 +141,100 @@ impl Ingress {
         true
     }
 
-    fn acknowledge(&mut self, subject: AckSubject<'_>, mut reply: &str, body: &[u8], rights: &Rights) {
-        let AckSubject {
-            stream,
-            consumer,
-            receipt: receipt @ Receipt { offset, .. },
-        } = subject;
-        if let Err(reason) = self.jetstream.check_consumer(rights, stream, consumer) {
-            return self.jetstream.answer_status(reply, &format!("403 {reason}"));
-        }
-        if let Some(pull) = body.strip_prefix(b"+NXT") {
-            let name = format!("CONSUMER.MSG.NEXT.{stream}.{consumer}");
-            self.call = Some(Call::new(&name, std::mem::take(&mut reply), pull, rights));
-        }
-        let Some(ack) = super::consumer::acks::parse(body) else {
-            return self
-                .jetstream
-                .answer_status(reply, "400 Bad Request - unknown acknowledgement");
+    /// Adds the records for a message. Returns `None` if it waits for the commit of its atomic batch.
+    fn add_records(
+        &mut self,
+        target: &Arc<Target>,
+        moment: &Moment,
+        message: &Message<'_>,
+        rights: &Rights,
+    ) -> Result<Option<Answer>, ApiError> {
+        let (block, body) = message.body.split_at(message.header_bytes);
+        let finish = headers::take(block, FINISH_HEADER);
+        let draft = Draft::new(
+            message.subject,
+            finish.as_ref().map_or(block, |(_, rest)| rest),
+            self.bodies.copy(body),
+        );
+        let Some(id) = draft.header("Nats-Batch-Id") else {
+            let ack = finish
+                .as_ref()
+                .map(|(subject, _)| self.jetstream.finish_record(subject, rights))
+                .transpose()?;
+            let record = target.record(
+                target.check(draft, rights)?,
+                self.jetstream.broker.stamper(),
+                moment,
+            );
+            let answer = if ack.is_some() {
+                Answer::Finished
+            } else {
+                Answer::Stored
+            };
+            ack.into_iter()
+                .chain([record])
+                .for_each(|record| self.add(record));
+            return Ok(Some(answer(target.clone())));
         };
-        // The rejection needs a current receipt. The plain `+TERM` behind it also counts late.
-        if let Some(record) = self.jetstream.rejection(stream, consumer, receipt, body) {
-            self.batch.bytes += size_of_val(&record) + body.len();
-            self.batch.records.push(record);
+        target.allow(rights, TopicRight::Publish)?;
+        target.check_size(message.subject, 0, message.body.len())?;
+        require(
+            finish.is_none(),
+            (400, 10177),
+            "atomic publish unsupported header used: Wiber-Ack",
+        )?;
+        let Some(drafts) = self
+            .jetstream
+            .batches
+            .lock()
+            .add(self.client, target, &id, &draft)?
+        else {
+            return Ok(None);
+        };
+        let count = drafts.len();
+        for (number, draft) in (1..).zip(target.check_batch(drafts, rights)?) {
+            let mut record = target.record(draft, self.jetstream.broker.stamper(), moment);
+            record.extras.get_or_insert_default().with_next = number < count;
+            self.add(record);
         }
-        let last = self
-            .batch
-            .records
-            .last_mut()
-            .filter(|record| *record.topic == *stream);
-        match last.and_then(|record| record.extras.as_mut()?.stream_op.as_deref_mut()) {
-            Some(StreamOp::Consumer(name, ConsumerOp::Acknowledge(acks))) if name == consumer => {
-                acks.push((offset, ack));
-            }
-            _ if self.jetstream.consumers.local(stream, consumer).is_some() => {
-                return self.jetstream.answer(reply, 0, &[]);
-            }
-            _ if !self.jetstream.has_stream(stream) => return self.jetstream.answer_status(reply, "503"),
-            _ => {
-                let op =
-                    StreamOp::Consumer(consumer.to_owned(), ConsumerOp::Acknowledge(vec![(offset, ack)]));
-                let record = self.jetstream.broker.stamper().stream_op(stream, op);
-                self.batch.bytes += size_of_val(&record) + record.size_bytes();
-                self.batch.records.push(record);
-            }
+        Ok(Some(Answer::Committed(target.clone(), id.into(), count)))
+    }
+
+    fn add(&mut self, record: Record) {
+        self.batch.bytes += record.size_bytes();
+        self.messages += wiber_broker::write::weight(&record);
+        self.batch.records.push(record);
+    }
+
+    /// Stores a message that the node itself has sent to the subject `to`. Its headers were meant for another stream, so only
+    /// its id and its time to live count.
+    fn copy(&mut self, to: &str, message: &Message<'_>) {
+        let Some((target, moment)) = self.target(to) else {
+            return;
+        };
+        let (block, body) = message.body.split_at(message.header_bytes);
+        // A delivery keeps its subject, unless that would pass for one that the consumer's creator may have no right to.
+        let is_foreign = !target
+            .subjects
+            .iter()
+            .any(|stored| stored.matches(message.subject));
+        let mut draft = Draft::new(
+            if is_foreign { message.subject } else { to },
+            block,
+            self.bodies.copy(body),
+        );
+        target.transform(&mut draft);
+        let has_valid_ttl = !target.config.allow_msg_ttl || target.read_ttl(&mut draft).is_ok();
+        if has_valid_ttl
+            && target
+                .check_size(&draft.subject, block.len(), message.body.len())
+                .is_ok()
+        {
+            self.add(target.record(draft, self.jetstream.broker.stamper(), &moment));
+            self.batch.answer_last("", Answer::Stored(target));
+        } else {
+            count(&self.jetstream.broker.counters().nats_dropped);
         }
-        self.batch.answer_last(reply, Answer::Acknowledged);
-        self.messages += 1;
     }
 
     pub(in crate::nats) fn is_full(&self) -> bool {
@@ -336,5 +274,31 @@ impl Ingress {
         self.submit().await;
         // Without a leader, the message is treated like any other that nobody answers.
         drop(self.jetstream.current_replica(Instant::now()).await);
+    }
+}
+
+impl Drop for Ingress {
+    fn drop(&mut self) {
+        self.jetstream.batches.lock().forget(self.client);
+    }
+}
+
+/// Stores the answers, deliveries and republished messages that this node sends to the subjects of streams. Runs forever.
+pub(super) async fn store_own_messages(jetstream: Arc<JetStream>) {
+    let sink = jetstream.hub.router.lock().sink.clone();
+    let (mut ingress, mut input, mut to) = (Ingress::new(jetstream, 0), BytesMut::new(), String::new());
+    loop {
+        input.extend_from_slice(&sink.next().await);
+        while let Some((op, len)) =
+            op::parse(&input, Limits::OF_NODES).expect("the router writes valid operations within the limits")
+        {
+            match op {
+                Op::To(subject) => subject.clone_into(&mut to),
+                Op::Pub(message) => ingress.copy(&to, &message),
+                _ => {}
+            }
+            input.advance(len);
+        }
+        ingress.submit().await;
     }
 }

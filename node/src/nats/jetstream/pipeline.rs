@@ -6,12 +6,16 @@
 
 use std::{ops::Range, sync::Arc};
 
+use serde_json::json;
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, oneshot},
     time::Instant,
 };
 use wiber_broker::{
-    Pending, Route, Write, budget::input::MemoryBudget, observe::counters::count, platform::runtime,
+    Pending, Route, Write,
+    budget::input::MemoryBudget,
+    observe::counters::{count, count_many},
+    platform::runtime,
     write::PublishResult,
 };
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
@@ -27,7 +31,10 @@ pub(super) enum Answer {
     Stored(Arc<Target>),
     /// The record before this one is the acknowledgement of a finish.
     Finished(Arc<Target>),
-    Acknowledged,
+    /// The record is the last one of an atomic batch, which has this id and this size.
+    Committed(Arc<Target>, Box<str>, usize),
+    /// The subject of the acknowledgement, if it wants an answer.
+    Acknowledged(Box<str>),
 }
 
 /// Records that are submitted together.
@@ -173,6 +180,32 @@ fn finish_result(
     }
 }
 
+/// Returns the sequence of the last message of an atomic batch.
+fn batch_result(
+    jetstream: &JetStream,
+    target: &Target,
+    outcomes: &[PublishOutcome],
+) -> Result<u64, ApiError> {
+    if let Some(PublishOutcome::Published { offset, .. }) = outcomes.last() {
+        count_many(&jetstream.broker.counters().publishes, outcomes.len());
+        return Ok(*offset);
+    }
+    Err(
+        match outcomes
+            .iter()
+            .find(|outcome| **outcome != PublishOutcome::BatchRefused)
+        {
+            Some(PublishOutcome::Duplicate { .. } | PublishOutcome::Conflict) => {
+                ApiError::new(400, 10201, "atomic publish batch contains duplicate message id")
+            }
+            cause => jetstream.refusal(
+                &target.name,
+                cause.copied().unwrap_or(PublishOutcome::BatchRefused),
+            ),
+        },
+    )
+}
+
 fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
     // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
     if result == PublishResult::Unknown {
@@ -185,6 +218,20 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
         body.clear();
         let mut header_bytes = 0;
         match (answer, outcome) {
+            (Answer::Committed(target, id, size), _) => {
+                let committed = outcomes
+                    .as_ref()
+                    .map_err(Clone::clone)
+                    .and_then(|outcomes| batch_result(jetstream, target, &outcomes[at + 1 - size..=*at]));
+                match committed {
+                    Ok(offset) => {
+                        body = json!({ "stream": *target.name, "seq": offset, "batch": id, "count": size })
+                            .to_string()
+                            .into();
+                    }
+                    Err(error) => target.write_answer(Err(&error), &mut body),
+                }
+            }
             (Answer::Finished(target), _) => {
                 let finished = outcomes
                     .as_ref()
@@ -204,11 +251,11 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
                 target.write_answer(Err(&jetstream.refusal(&target.name, refusal)), &mut body);
             }
             (Answer::Stored(target), Err(error)) => target.write_answer(Err(error), &mut body),
-            (Answer::Acknowledged, Ok(PublishOutcome::TopicChanged { .. })) => {}
+            (Answer::Acknowledged(_), Ok(PublishOutcome::TopicChanged { .. })) => {}
             // Some clients take any other answer as a confirmation.
-            (Answer::Acknowledged, Err(_)) => continue,
-            (Answer::Acknowledged, Ok(_)) => {
-                body = headers::status("503", &[]);
+            (Answer::Acknowledged(_), Err(_)) => continue,
+            (Answer::Acknowledged(subject), Ok(_)) => {
+                body = headers::status("503", &[("Nats-Subject", subject)]);
                 header_bytes = body.len();
             }
         }

@@ -12,29 +12,100 @@ use wiber_broker::{
 use wiber_protocol::{
     line::check_id,
     pattern::Pattern,
-    record::{Extras, MAX_KEY_BYTES, Record},
-    stream_op::{Rollup, StreamMessage},
+    record::{Extras, Record},
+    stream_op::{Life, Rollup, StreamMessage, Timing},
 };
 
 use super::{
     config::StreamConfig,
     error::{ApiError, require},
     headers,
+    times::parse_duration,
+    transform::Transform,
 };
+
+/// Maximum length of a stored subject. It has room for the encoded name of an object with 1,024 bytes.
+const MAX_SUBJECT_BYTES: usize = 2_048;
+
+/// A message on its way into a stream.
+pub(super) struct Draft<'a> {
+    pub subject: Cow<'a, str>,
+    pub block: Cow<'a, [u8]>,
+    pub body: Bytes,
+    pub rules: StreamMessage,
+    pub expect: Option<u64>,
+    ttl_ms: Option<u64>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(
+        subject: impl Into<Cow<'a, str>>,
+        block: impl Into<Cow<'a, [u8]>>,
+        body: Bytes,
+    ) -> Self {
+        Self {
+            subject: subject.into(),
+            block: block.into(),
+            body,
+            rules: StreamMessage::default(),
+            expect: None,
+            ttl_ms: None,
+        }
+    }
+
+    pub(super) fn header(&self, name: &str) -> Option<String> {
+        headers::value(&self.block, name).map(|value| String::from_utf8_lossy(value).into_owned())
+    }
+
+    pub(super) fn add_header(&mut self, name: &str, value: &str) {
+        self.block = headers::with(self.block.to_vec(), &[(name, &value)]).into();
+    }
+
+    pub(super) fn timing(&mut self) -> &mut Timing {
+        self.rules.timing.get_or_insert_default()
+    }
+}
+
+/// Returns whether a block has headers that ask the server for something, other than an id.
+pub(super) fn has_requests(block: &[u8]) -> bool {
+    headers::fields(block).any(|(name, _)| name.starts_with(b"Nats-") && name != b"Nats-Msg-Id")
+}
+
+/// Parses a time to live. Returns whole seconds, and 0 for `never`.
+pub(super) fn parse_ttl(text: &str) -> Option<u64> {
+    let seconds = parse_duration(text)
+        .map(|time| time.as_secs())
+        .or_else(|| text.parse().ok());
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .or(text.eq_ignore_ascii_case("never").then_some(0))
+}
 
 /// What the publishers of a stream need to know about it.
 pub(super) struct Target {
     pub name: Arc<str>,
     pub config: StreamConfig,
-    subjects: Vec<Pattern>,
+    pub subjects: Vec<Pattern>,
+    transform: Option<Transform>,
+    pub republish: Option<Transform>,
     /// The start of the answer to a stored message.
     answer_start: String,
 }
 
 impl Target {
-    pub(super) fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
-        let answer_start = format!(r#"{{"stream":{},"seq":"#, json!(*name));
+    pub(super) fn new(
+        name: Arc<str>,
+        config: StreamConfig,
+        subjects: Vec<Pattern>,
+        domain: Option<&str>,
+    ) -> Self {
+        let domain = domain
+            .map(|name| format!(r#""domain":"{name}","#))
+            .unwrap_or_default();
+        let answer_start = format!(r#"{{"stream":{},{domain}"seq":"#, json!(*name));
         Self {
+            transform: config.transform(),
+            republish: config.republisher(),
             name,
             config,
             subjects,
@@ -42,86 +113,156 @@ impl Target {
         }
     }
 
-    /// Returns the record of a message. The conditions in its `block` of headers are checked when the record is applied.
-    pub(super) fn record(
-        &self,
-        subject: &str,
-        block: &[u8],
-        body: Bytes,
-        rights: &Rights,
-        stamper: &Stamper,
-        moment: &Moment,
-    ) -> Result<Record, ApiError> {
-        let value = |name: &str| headers::value(block, name).map(String::from_utf8_lossy);
-        let id = |name: &str| headers::value(block, name).map(record_id);
+    /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
+    pub(super) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         self.allow(rights, TopicRight::Publish)?;
-        let is_expected = value("Nats-Expected-Stream").is_none_or(|name| name == *self.name);
-        require(is_expected, (400, 10060), "expected stream does not match")?;
+        self.transform(&mut draft);
+        self.check_size(
+            &draft.subject,
+            draft.block.len(),
+            draft.block.len() + draft.body.len(),
+        )?;
+        if has_requests(&draft.block) {
+            if self.config.sealed {
+                return Err(ApiError::SEALED);
+            }
+            let is_expected = draft
+                .header("Nats-Expected-Stream")
+                .is_none_or(|name| name == *self.name);
+            require(is_expected, (400, 10060), "expected stream does not match")?;
+            self.read_ttl(&mut draft)?;
+            require(
+                draft.header("Nats-Incr").is_none(),
+                (400, 10168),
+                "message counters is disabled",
+            )?;
+            self.read_expectations(&mut draft, rights)?;
+            self.read_schedule(&mut draft, rights)?;
+            let rollup = draft
+                .header("Nats-Rollup")
+                .map(|kind| self.rollup(&kind, &draft.subject, rights));
+            draft.rules.rollup = rollup.transpose()?;
+        }
+        Ok(draft)
+    }
+
+    pub(super) fn transform(&self, draft: &mut Draft<'_>) {
+        if let Some(subject) = self
+            .transform
+            .as_ref()
+            .and_then(|transform| transform.apply(&draft.subject))
+        {
+            draft.subject = subject.into();
+        }
+    }
+
+    pub(super) fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()
-            .is_none_or(|max| block.len() + body.len() <= max);
+            .is_none_or(|max| bytes <= max);
         require(fits, (400, 10054), "message size exceeds maximum allowed")?;
-        let is_short = subject.len() <= MAX_KEY_BYTES;
         require(
-            is_short,
+            block_bytes < 64 << 10,
+            (400, 10097),
+            "header size exceeds maximum allowed of 64k",
+        )?;
+        require(
+            (1..=MAX_SUBJECT_BYTES).contains(&subject.len()),
             (400, 10003),
-            "the subject of a stored message has at most 256 bytes",
-        )?;
-        require(
-            value("Nats-TTL").is_none(),
-            (400, 10166),
-            "per-message TTL is disabled",
-        )?;
-        for name in ["Nats-Batch-Id", "Nats-Incr", "Nats-Schedule"] {
-            if value(name).is_some() {
-                return Err(ApiError::new(
-                    400,
-                    10003,
-                    format!("Wiber does not support the header {name}"),
-                ));
+            "the subject of a stored message has 1 to 2048 bytes",
+        )
+    }
+
+    pub(super) fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
+        if let Some(text) = draft.header("Nats-TTL") {
+            let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
+            require(
+                self.config.allow_msg_ttl,
+                (400, 10166),
+                "per-message TTL is disabled",
+            )?;
+            // A watcher must get the time to see that a message has come and gone, even if no marker follows it.
+            if let Some(least) = self
+                .config
+                .marker_seconds()
+                .filter(|least| (1..*least).contains(&seconds) && self.config.max_msgs_per_subject != 1)
+            {
+                seconds = least;
+                draft.block = headers::without(&draft.block, |name| name == b"Nats-TTL").into();
+                draft.add_header("Nats-TTL", &least.to_string());
             }
+            draft.ttl_ms = (seconds > 0).then(|| seconds.saturating_mul(1_000));
+            draft.timing().life = if seconds > 0 { Life::Alone } else { Life::Lasting };
         }
-        let rollup = value("Nats-Rollup")
-            .map(|kind| self.rollup(&kind, subject, rights))
-            .transpose()?;
+        let is_marker = || {
+            draft.header("Nats-Marker-Reason").is_some()
+                || draft.header("KV-Operation").as_deref() == Some("PURGE")
+        };
+        if self.config.marker_seconds().is_some() && is_marker() && draft.timing().life != Life::Lasting {
+            draft.timing().life = Life::Marker;
+        }
+        Ok(())
+    }
+
+    fn read_expectations(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
         // A sequence that is no number matches no stream.
-        let sequence = |name| value(name).map(|text| text.parse().unwrap_or(u64::MAX));
-        let expect_subject = sequence("Nats-Expected-Last-Subject-Sequence").map(|offset| {
-            let named = value("Nats-Expected-Last-Subject-Sequence-Subject");
+        let [last, of_subject] = [
+            "Nats-Expected-Last-Sequence",
+            "Nats-Expected-Last-Subject-Sequence",
+        ]
+        .map(|name| draft.header(name).map(|text| text.parse().unwrap_or(u64::MAX)));
+        let named = draft.header("Nats-Expected-Last-Subject-Sequence-Subject");
+        if let Some(named) = &named {
+            require(
+                of_subject.is_some(),
+                (400, 10193),
+                "missing sequence for expected last sequence per subject",
+            )?;
             // A refusal reveals the newest sequence of these subjects.
-            if let Some(named) = &named {
-                self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(named)))?;
-            }
-            let subject = named.unwrap_or(subject.into());
-            let subject = Pattern::new(&subject)
+            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(named)))?;
+        }
+        if let Some(offset) = of_subject {
+            let subject = named.as_deref().unwrap_or(&draft.subject);
+            let subject = Pattern::new(subject)
                 .ok()
-                .filter(|_| subject.len() <= MAX_KEY_BYTES);
-            subject
-                .map(|subject| (subject, offset))
-                .ok_or(ApiError::BAD_REQUEST)
-        });
-        let (headers, header_block) = headers::for_record(block);
+                .filter(|_| subject.len() <= MAX_SUBJECT_BYTES);
+            draft.rules.expect_subject = Some((subject.ok_or(ApiError::BAD_REQUEST)?, offset));
+        }
+        draft.expect = last;
+        draft.rules.expect_id =
+            headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
+        Ok(())
+    }
+
+    pub(super) fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
+        super::schedule::begin(&mut draft, moment.corrected_us);
+        let (headers, header_block) = headers::for_record(&draft.block);
+        let id = headers::value(&draft.block, "Nats-Msg-Id").map(record_id);
         let extras = Extras {
-            key: Some(subject.to_owned()),
+            key: Some(draft.subject.into_owned()),
+            ttl_ms: draft.ttl_ms,
             stream_message: Some(StreamMessage {
                 header_block,
-                expect_id: id("Nats-Expected-Last-Msg-Id").map(Cow::into_owned),
-                expect_subject: expect_subject.transpose()?,
-                rollup,
+                ..draft.rules
             }),
             ..Extras::default()
         };
-        Ok(Record {
+        Record {
             headers,
             binary_safe: true,
-            expect: sequence("Nats-Expected-Last-Sequence"),
+            expect: draft.expect,
             extras: Some(Box::new(extras)),
-            ..stamper.record(moment, self.name.clone(), id("Nats-Msg-Id").as_deref(), body)
-        })
+            ..stamper.record(moment, self.name.clone(), id.as_deref(), draft.body)
+        }
     }
 
     /// Returns what the header `Nats-Rollup` of a message to `subject` deletes.
     fn rollup(&self, kind: &str, subject: &str, rights: &Rights) -> Result<Rollup, ApiError> {
+        require(
+            self.config.allow_rollup_hdrs,
+            (500, 10111),
+            "rollup not permitted",
+        )?;
         let rollup = match kind.to_ascii_lowercase().as_str() {
             "sub" => Rollup::Subject,
             "all" => Rollup::All,
@@ -133,11 +274,7 @@ impl Target {
                 ));
             }
         };
-        require(
-            self.config.allow_rollup_hdrs,
-            (500, 10111),
-            "rollup not permitted",
-        )?;
+
         // Deleting the messages of other subjects is a purge.
         if rollup == Rollup::All || !Pattern::new(subject).is_ok_and(|subject| subject.is_literal()) {
             self.allow(rights, TopicRight::Manage)?;
@@ -147,11 +284,11 @@ impl Target {
         Ok(rollup)
     }
 
-    fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
+    pub(super) fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
         rights.check_topic(right, &self.name).map_err(ApiError::forbidden)
     }
 
-    fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
+    pub(super) fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
         rights
             .check_in_stream(used, &self.subjects)
             .map_err(ApiError::forbidden)

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rand::seq::IteratorRandom as _;
+use rand::{RngExt as _, seq::IteratorRandom as _};
 use wiber_broker::{observe::counters::count, platform::runtime};
 use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
-use super::{COPY_WORK_BYTES, ConnectionId, Key, MAX_NODE_BACKLOG, Options, Party, Router, Subscribers};
-use crate::nats::{op::Message, subjects};
+use super::{COPY_WORK_BYTES, ConnectionId, Key, Options, Party, Router, Subscribers};
+use crate::nats::{
+    op::{MAX_NODE_BODY_BYTES, Message},
+    subjects,
+};
 
 /// The receivers of one message.
 #[derive(Default)]
@@ -18,9 +21,18 @@ struct Receivers<'a> {
     nodes: BTreeMap<RaftId, Vec<&'a str>>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Anybody,
+    /// A client that does not want its own messages.
+    Deaf(ConnectionId),
+    /// A push consumer. It serves the members of a queue group on this node, whose backlog it knows.
+    Consumer,
+}
+
 impl Router {
     /// Delivers a client's message on this node, and sends it to the other nodes that want it. A queue group gets it
-    /// once in the cluster, on this node if it has a member here. Returns whether anybody wants the message.
+    /// once in the cluster, and each member with the same chance. Returns whether anybody wants the message.
     pub(in crate::nats) fn publish(
         &mut self,
         from: ConnectionId,
@@ -28,92 +40,95 @@ impl Router {
         message: &Message<'_>,
     ) -> bool {
         count(&self.counters.nats_messages);
-        self.route(message, (!options.echo).then_some(from))
-    }
-
-    /// Sends a message of the node itself. An empty subject reaches nobody.
-    pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
-        if !subjects::is_valid(message.subject) {
-            return;
+        if let Some(client) = self.connections.get_mut(&from) {
+            client.traffic.in_msgs += 1;
+            client.traffic.in_bytes += message.body.len() as u64;
         }
-        // Other nodes would refuse so large a message.
-        if message.body.len() > MAX_BODY_BYTES {
-            return self.send_local(message.subject, message);
-        }
-        self.route(message, None);
-    }
-
-    /// Delivers a message to this node's subscribers of `to`, which need not be the message's subject.
-    pub(in crate::nats) fn send_local(&mut self, to: &str, message: &Message<'_>) {
-        let mut clients = Vec::new();
-        for (queue, all) in self.by_queue(to) {
-            let members = all.iter().flat_map(|found| &found.clients).cloned();
-            if queue.is_empty() {
-                clients.extend(members);
+        self.route(
+            message.subject,
+            message,
+            if options.echo {
+                Sender::Anybody
             } else {
-                clients.extend(members.choose(&mut runtime::rng()));
-            }
+                Sender::Deaf(from)
+            },
+        )
+    }
+
+    /// Sends a message of the node itself to its subscribers and its stream. An empty subject reaches nobody.
+    pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
+        if subjects::is_valid(message.subject) {
+            self.store(message.subject, message);
+            self.tell_subscribers(message);
         }
-        self.deliver(&clients, message, None);
     }
 
-    /// Returns the smallest backlog among this node's subscribers of `subject`, or `None` if there is none. So a slow
-    /// observer with a wildcard pauses no consumer.
-    pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
-        let all = self.subscribers.matching(subject).flat_map(BTreeMap::values);
-        let parties = all
-            .flat_map(|found| &found.clients)
-            .filter_map(|(id, _)| self.connections.get(id));
-        let backlogs = parties.filter_map(|connection| match &connection.party {
-            Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
-            Party::Node(_) => None,
-        });
-        backlogs.min()
+    pub(in crate::nats) fn tell_subscribers(&mut self, message: &Message<'_>) {
+        self.route(message.subject, message, Sender::Anybody);
     }
 
-    /// Returns whether a client has subscribed to exactly this subject in this queue group, on this node or `anywhere`.
-    pub(in crate::nats) fn has_subscriber(&self, subject: &str, queue: &str, anywhere: bool) -> bool {
-        let found = self
-            .subscribers
-            .literal(subject)
-            .and_then(|queues| queues.get(queue));
-        found.is_some_and(|found| anywhere || !found.clients.is_empty())
-    }
-
-    /// Returns whether anybody wants the message. The connection `except` does not get it.
-    fn route(&mut self, message: &Message<'_>, except: Option<ConnectionId>) -> bool {
+    fn receivers(&self, to: &str, sender: Sender) -> Receivers<'_> {
         let mut receivers = Receivers::default();
-        let is_wanted = |key: &&Key| Some(key.0) != except;
-        for (queue, all) in self.by_queue(message.subject) {
-            let clients = all.iter().flat_map(|found| &found.clients).filter(is_wanted);
-            let nodes = all
+        for (queue, all) in self.by_queue(to) {
+            let mut clients = all
                 .iter()
-                .flat_map(|found| &found.nodes)
-                .filter_map(|key| self.node_of(key));
+                .flat_map(|found| &found.clients)
+                .filter(|key| sender != Sender::Deaf(key.0));
+            let nodes = all.iter().flat_map(|found| &found.nodes);
+            let mut nodes = nodes.filter_map(|(key, members)| Some((self.node_of(key)?, *members)));
             if queue.is_empty() {
                 receivers.clients.extend(clients.cloned());
-                nodes.for_each(|node| _ = receivers.nodes.entry(node).or_default());
-            } else if let Some(client) = clients.choose(&mut runtime::rng()) {
-                receivers.clients.push(client.clone());
-            } else if let Some(node) = (nodes.clone().filter(|node| self.has_space(*node)))
-                .choose(&mut runtime::rng())
-                .or_else(|| nodes.clone().next())
+                nodes.for_each(|(node, _)| _ = receivers.nodes.entry(node).or_default());
+                continue;
+            }
+            let here = clients.clone().count();
+            let may_leave = here == 0 || sender != Sender::Consumer;
+            let (mut members, mut chosen) = (here, None);
+            for (node, weight) in nodes
+                .clone()
+                .filter(|(node, weight)| may_leave && *weight > 0 && self.links.with_space(*node).is_some())
             {
+                members += weight;
+                if runtime::rng().random_range(0..members) < weight {
+                    chosen = Some(node);
+                }
+            }
+            if chosen.is_none() && here > 0 {
+                receivers
+                    .clients
+                    .extend(clients.nth(runtime::rng().random_range(0..here)).cloned());
+            } else if let Some(node) = chosen.or_else(|| Some(nodes.next()?.0)) {
                 receivers.nodes.entry(node).or_default().push(queue);
             }
         }
-        let Receivers { clients, nodes } = receivers;
+        receivers
+    }
+
+    /// Sends a message to the subscribers of `to`. Returns whether there are any.
+    pub(super) fn route(&mut self, to: &str, message: &Message<'_>, sender: Sender) -> bool {
+        let Receivers { clients, nodes } = self.receivers(to, sender);
         if clients.is_empty() && nodes.is_empty() {
             return false;
         }
         let shared = self.memory.share(message.body);
         for (node, queues) in nodes {
-            let Some(outbox) = self.nodes.get(&node).filter(|_| self.has_space(node)) else {
+            let (bytes, is_redirected) = (message.body.len(), to != message.subject);
+            let link = self.links.with_space(node).filter(|link| {
+                if link.is_extended {
+                    bytes <= MAX_NODE_BODY_BYTES
+                } else {
+                    bytes <= MAX_BODY_BYTES && !is_redirected
+                }
+            });
+            let Some(outbox) = link.map(|link| &link.outbox) else {
                 count(&self.counters.nats_dropped);
                 continue;
             };
             for queue in queues {
                 outbox.push(&format!("QUEUE {queue}\r\n"));
+            }
+            if is_redirected {
+                outbox.push(&format!("TO {to}\r\n"));
             }
             outbox.push_message(message, None, shared.as_ref());
         }
@@ -123,8 +138,8 @@ impl Router {
 
     /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
     /// `queues`.
-    pub(in crate::nats) fn receive(&mut self, message: &Message<'_>, queues: &[String]) {
-        let by_queue = self.by_queue(message.subject);
+    pub(in crate::nats) fn receive(&mut self, to: Option<&str>, message: &Message<'_>, queues: &[String]) {
+        let by_queue = self.by_queue(to.unwrap_or(message.subject));
         let clients_in = |queue: &str| {
             by_queue
                 .get(queue)
@@ -144,7 +159,7 @@ impl Router {
     }
 
     /// Returns the subscribers of `subject` by queue group. One group may subscribe to several patterns.
-    fn by_queue(&self, subject: &str) -> BTreeMap<&str, Vec<&Subscribers>> {
+    pub(super) fn by_queue(&self, subject: &str) -> BTreeMap<&str, Vec<&Subscribers>> {
         let mut by_queue: BTreeMap<&str, Vec<&Subscribers>> = BTreeMap::new();
         for (queue, subscribers) in self.subscribers.matching(subject).flatten() {
             by_queue.entry(queue).or_default().push(subscribers);
@@ -152,17 +167,11 @@ impl Router {
         by_queue
     }
 
-    fn node_of(&self, (id, _): &Key) -> Option<RaftId> {
+    pub(super) fn node_of(&self, (id, _): &Key) -> Option<RaftId> {
         match self.connections.get(id)?.party {
             Party::Node(node) => Some(node),
             Party::Client(..) => None,
         }
-    }
-
-    /// Returns whether a message can be sent to `node` now.
-    fn has_space(&self, node: RaftId) -> bool {
-        let outbox = self.nodes.get(&node);
-        outbox.is_some_and(|outbox| !outbox.is_closed() && outbox.backlog() <= MAX_NODE_BACKLOG)
     }
 
     /// Answers a request with the status 503, if its sender has subscribed to the reply.
@@ -182,7 +191,7 @@ impl Router {
         self.deliver(own.as_slice(), &status, None);
     }
 
-    fn deliver(&mut self, clients: &[Key], message: &Message<'_>, shared: Option<&Bytes>) {
+    pub(super) fn deliver(&mut self, clients: &[Key], message: &Message<'_>, shared: Option<&Bytes>) {
         self.work_bytes += (clients.len() + 1) * (message.body.len() + COPY_WORK_BYTES);
         for (id, sid) in clients {
             let Some(connection) = self.connections.get_mut(id) else {
@@ -200,6 +209,8 @@ impl Router {
             };
             outbox.push_message(&understood, Some(sid), shared);
             subscription.delivered += 1;
+            connection.traffic.out_msgs += 1;
+            connection.traffic.out_bytes += understood.body.len() as u64;
             let (outbox, is_last) = (outbox.clone(), subscription.delivered >= subscription.max);
             self.limit_backlog(&outbox);
             if is_last {

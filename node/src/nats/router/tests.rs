@@ -4,6 +4,7 @@ use super::*;
 use crate::nats::op::Message;
 
 const OPTIONS: Options = Options {
+    protocol: 1,
     verbose: false,
     pedantic: false,
     echo: true,
@@ -38,7 +39,7 @@ fn other_nodes_hear_of_the_first_subscriber_and_of_the_last() {
     let mut router = Router::new(Arc::default());
     let [(a, _), (b, _)] = [(); 2].map(|()| router.add_client());
     subscribe(&mut router, a, "x.*", "", "1");
-    let node = router.open_to(RaftId(2));
+    let node = router.open_to(RaftId(2), false);
     subscribe(&mut router, b, "x.*", "", "1");
     subscribe(&mut router, b, "x.*", "q", "2");
     router.remove(a);
@@ -57,7 +58,7 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_have_no_member_here() {
     let (client, outbox) = router.add_client();
     subscribe(&mut router, client, "x.*", "here", "1");
     subscribe(&mut router, client, "x.y", "here", "1b");
-    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_to(RaftId(2)));
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_to(RaftId(2), false));
     for (sid, (subject, queue)) in [("x.*", ""), ("x.>", ""), ("x.y", "here"), ("x.y", "there")]
         .iter()
         .enumerate()
@@ -68,8 +69,8 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_have_no_member_here() {
     router.publish(client, OPTIONS, &message("x.y", b"hi"));
     assert_eq!(sent(&to_node), "QUEUE there|PUB x.y 2|hi|");
     assert_eq!(sent(&outbox).matches("MSG").count(), 1);
-    router.receive(&message("x.z", b"a"), &[]);
-    router.receive(&message("x.z", b"b"), &["here".to_owned()]);
+    router.receive(None, &message("x.z", b"a"), &[]);
+    router.receive(None, &message("x.z", b"b"), &["here".to_owned()]);
     assert_eq!(
         (sent(&outbox).as_str(), sent(&to_node).as_str()),
         ("MSG x.z 1 1|b|", "")
@@ -114,7 +115,7 @@ fn subscriptions_beyond_the_limit_are_refused() {
 fn a_stalled_client_is_disconnected_and_messages_for_a_stalled_node_are_dropped() {
     let mut router = Router::new(Arc::default());
     let [(slow, slow_outbox), (fast, fast_outbox)] = [(); 2].map(|()| router.add_client());
-    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_to(RaftId(2)));
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_to(RaftId(2), false));
     for id in [slow, fast, from_node] {
         subscribe(&mut router, id, "x", "", "1");
     }
@@ -170,7 +171,7 @@ fn a_message_to_many_subscribers_ends_the_turn() {
 
 #[test]
 fn a_closed_outbox_knows_how_many_messages_it_has_not_sent() {
-    let outbox = Router::new(Arc::default()).open_to(RaftId(2));
+    let outbox = Router::new(Arc::default()).open_to(RaftId(2), false);
     let push = |count| (0..count).for_each(|_| outbox.push_message(&message("x", &[0; 1_000]), None, None));
     push(50);
     sent(&outbox);

@@ -17,7 +17,7 @@ use super::{
 impl Pending {
     /// Returns whether a worker can answer for the record. A late acknowledgement by offset must not undo a rejection, free
     /// a parked key or cancel a redrive.
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0;
         self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
@@ -28,7 +28,7 @@ impl Consumer {
     pub fn receipt_id(&self) -> u64 {
         match self.kind {
             Kind::Group => self.id,
-            Kind::Nats => self.id % NATS_ID_MODULUS,
+            Kind::Nats => (self.id + self.resets) % NATS_ID_MODULUS,
         }
     }
 
@@ -61,17 +61,42 @@ impl Consumer {
             Verdict::Reject { error } => (Ack::Terminate, error),
             Verdict::Unsent => (Ack::Unsent(attempts), &None),
         };
-        if let Some((pending, error)) = self.pending.get_mut(&offset).zip(error.as_deref()) {
-            pending.error = Some(error.into());
+        if let Some(error) = error {
+            self.note_error(offset, error);
         }
         self.acknowledge(offset, ack, context)
+    }
+
+    pub(crate) fn note_error(&mut self, offset: u64, error: &str) {
+        if let Some(pending) = self.pending.get_mut(&offset).filter(|pending| pending.is_open()) {
+            pending.error = Some(error.into());
+        }
+    }
+
+    /// Returns whether an answer also acknowledges all earlier messages.
+    pub(crate) fn covers_earlier(&self, ack: Ack) -> bool {
+        self.definition.ack_policy == AckPolicy::All
+            && (ack == Ack::Done || (ack == Ack::Terminate && self.has_receipts))
     }
 
     /// Applies an answer by offset. Returns whether the record was pending and is done now.
     pub(crate) fn acknowledge(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
         let (source, now_ms) = (context.source, context.now_ms);
-        if ack == Ack::Done && self.definition.ack_policy == AckPolicy::All {
+        if self.covers_earlier(ack) {
             self.finish_below(offset, source);
+        }
+        if matches!(ack, Ack::Done | Ack::Terminate) && self.kept.remove(&offset) {
+            return true;
+        }
+        if let Ack::Unsent(attempt) = ack
+            && self.kept.remove(&offset)
+            && self.definition.ack_policy != AckPolicy::None
+        {
+            // The last attempt has timed out before its node could return it.
+            self.exhausted = self.exhausted.saturating_sub(1);
+            self.revive(offset, None, source);
+            self.change(offset, |pending| pending.attempts = attempt.saturating_sub(1));
+            return false;
         }
         if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
             // The message is pending until it is sent. Otherwise the consumer would skip it.
@@ -108,9 +133,18 @@ impl Consumer {
             Ack::Terminate if has_dead_letters => self.fail(offset, Failure::Rejected, now_ms),
             Ack::Done | Ack::Terminate => {
                 self.finish(offset, source);
+                if self.covers_earlier(ack) && delivery > 0 {
+                    self.ack_floor = (delivery, offset);
+                }
                 return true;
             }
-            Ack::Retry(delay_ms) => {
+            Ack::Retry(mut delay_ms) => {
+                if self.has_receipts && delay_ms > 0 {
+                    // As in `nats-server`, the delay takes the place of only the first timeout in a `backoff`.
+                    delay_ms = self
+                        .timeout_ms(attempts, delay_ms)
+                        .saturating_sub(self.timeout_ms(1, 0));
+                }
                 self.fail(
                     offset,
                     Failure::Nacked,
@@ -169,12 +203,13 @@ impl Consumer {
         }
     }
 
-    /// Stops waiting for the messages below `offset`. With the policy `all`, a consumer has no rules, and so only one
-    /// schedule.
+    /// Stops waiting for the messages below `offset`. With the policy `all`, a consumer has no rules.
     fn finish_below(&mut self, offset: u64, source: Source<'_>) {
+        self.kept = self.kept.split_off(&offset);
         let earlier = self.pending.range(..offset);
         if let Some((&last, _)) = earlier.clone().next_back()
             && self.copies == 0
+            && self.dying.is_empty()
             && earlier.clone().nth(self.pending.len() / 2).is_some()
         {
             // Building the index of the rest is quicker than removing the others from it.

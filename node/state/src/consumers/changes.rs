@@ -9,9 +9,9 @@ use wiber_protocol::{
     work_op::{Expiry, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
 };
 
-use super::{Consumer, HUNGRY, Holder, Key, MAX_MEMBERS, Source, dispatch::Context, setup::changes_of};
+use super::{Consumer, HUNGRY, Holder, Key, Kind, MAX_MEMBERS, Source, dispatch::Context, setup::changes_of};
 use crate::{
-    State,
+    AdvisoryKind, State,
     mutant::{self, Mutant},
 };
 
@@ -196,6 +196,9 @@ impl State {
             return WorkOutcome::Expired(expiry);
         }
         let judged = self.stir_consumer(key, |consumer, context| {
+            if key.kind == Kind::Nats {
+                consumer.note_use(context.now_ms);
+            }
             (
                 consumer.judge(receipt.offset, verdict, context),
                 consumer.timeout_ms(1, 0),
@@ -203,7 +206,7 @@ impl State {
         });
         let (is_done, timeout_ms) = judged.unwrap_or_default();
         if is_done {
-            self.consumed(key, receipt.offset);
+            self.consumed(key, &[receipt.offset]);
         }
         WorkOutcome::Done(timeout_ms)
     }
@@ -267,10 +270,18 @@ impl State {
     /// Notes that the dead letter of the record at `offset` was just stored.
     pub(crate) fn buried(&mut self, topic: &str, group: &str, offset: u64) {
         let key = Key::listed(topic, group);
+        // A rejected message is no longer open, and has had its advisory.
+        if let Some(grant) = self
+            .consumers
+            .get(&key)
+            .and_then(|consumer| consumer.last_grant(offset))
+        {
+            self.advise(AdvisoryKind::MaxDeliveries, &key, grant, "");
+        }
         self.with_dead_topic(&key, |consumer, dead, context| {
             dead.map(|dead| consumer.bury(offset, dead, context))
         });
-        self.consumed(&key, offset);
+        self.consumed(&key, &[offset]);
     }
 
     /// Deletes the NATS consumers that were unused for too long.
@@ -289,6 +300,7 @@ impl State {
         for key in due.take(most).map(|(_, key)| key.clone()).collect::<Vec<_>>() {
             self.consumers.remove(&key);
             self.streams.consumers_revision = log_index;
+            self.review_interest(&key.topic);
         }
     }
 
@@ -318,7 +330,11 @@ impl State {
         let mut work = 0;
         for key in keys {
             if work < DISPATCH_WORK {
-                work += GROUP_WORK + self.edit_consumer(&key, Consumer::dispatch).unwrap_or(0);
+                work += GROUP_WORK
+                    + match key.kind {
+                        Kind::Group => self.edit_consumer(&key, Consumer::dispatch).unwrap_or(0),
+                        Kind::Nats => GROUP_WORK * self.give_up(&key),
+                    };
                 self.stirred.push(key.topic);
             } else {
                 self.edit_consumer(&key, |group, _| group.stir(now_ms));

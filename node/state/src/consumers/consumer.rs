@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 
 use super::{Failure, Key, Kind, Selector, crew::Crew, letters::Marks, locks::Locks, turns::Turns};
-use crate::{Topic, Topics, topic::Work};
+use crate::{Topic, Topics};
 
 /// A record whose member was lost this often goes alone.
 pub(super) const LOSSES_TO_ISOLATE: u8 = 2;
@@ -29,6 +29,8 @@ pub struct Consumer {
     pub kind: Kind,
     /// The log entry that last defined the consumer.
     pub revision: u64,
+    /// How often a NATS consumer was reset.
+    pub resets: u64,
     /// The cluster time of the creation, in microseconds since the Unix epoch.
     pub created_us: i64,
     pub definition: Arc<ConsumerDefinition>,
@@ -60,11 +62,14 @@ pub struct Consumer {
     pub(super) by_due: Schedule,
     /// The waiting records that must go alone.
     pub(super) isolated: Schedule,
-    /// The waiting records that become dead letters.
+    /// The waiting records that have had their last attempt.
     pub(super) dying: Schedule,
     /// The number of pending records with a [`Pending::copy`].
     pub(super) copies: u64,
     pub(super) parked: BTreeSet<u64>,
+    /// The messages of a NATS consumer that are neither pending nor acknowledged: those that it has given up, and see
+    /// [`Delivery::awaits_sending`].
+    pub(super) kept: BTreeSet<u64>,
     pub(super) locks: Locks,
     pub(super) marks: Marks,
     pub(super) crew: Crew,
@@ -130,7 +135,11 @@ pub struct Grant {
 pub struct Delivery {
     pub receiver: u64,
     pub grants: Vec<Grant>,
-    /// The offset and the attempts of each message whose last attempt was not acknowledged.
+    /// See [`Consumer::receipt_id`].
+    pub receipt_id: u64,
+    /// Whether the stream keeps the messages until the node acknowledges them, because no client will.
+    pub awaits_sending: bool,
+    /// Before log format 3: the offset and the attempts of each message whose last attempt was not acknowledged.
     pub exhausted: Vec<(u64, u64)>,
     /// [`Consumer::next`] after the delivery.
     pub next: u64,
@@ -177,6 +186,8 @@ impl Consumer {
             id,
             kind: Kind::Nats,
             revision: id,
+            resets: 0,
+            kept: BTreeSet::new(),
             created_us,
             definition,
             newest_below: start.newest_below,
@@ -219,14 +230,6 @@ impl Consumer {
         self.pending.len() as u64
     }
 
-    /// Counts the pending messages that were delivered more than once.
-    pub fn redelivered_count(&self) -> usize {
-        self.pending
-            .values()
-            .filter(|pending| pending.attempts > 1)
-            .count()
-    }
-
     /// Returns how often the message at `offset` was delivered, or 0 if it is not pending.
     pub fn attempts(&self, offset: u64) -> u64 {
         self.pending.get(&offset).map_or(0, |pending| pending.attempts)
@@ -237,42 +240,30 @@ impl Consumer {
         self.pending.get(&offset)?.copy
     }
 
-    /// Returns whether the record at `offset` is pending, and has no dead letter that could stand for it.
-    pub(crate) fn waits_for_original(&self, offset: u64) -> bool {
-        self.pending
-            .get(&offset)
-            .is_some_and(|pending| pending.copy.is_none())
-    }
-
     /// Returns when the next pending record can be delivered again or times out.
     pub fn due_ms(&self) -> Option<u64> {
         let firsts = [self.by_due.first(), self.isolated.first()];
         firsts.into_iter().flatten().map(|(due_ms, _)| *due_ms).min()
     }
 
-    /// Returns when the consumer is deleted unless it is used.
-    pub(super) fn expiry_ms(&self) -> Option<u64> {
-        Some(self.active_ms.saturating_add(self.definition.inactive_ms?))
-    }
-
-    /// Replaces the definition. A NATS consumer searches the records again that its old filters skipped since the last
-    /// delivery. With locks it must not, because it has passed the records of locked keys there.
+    /// Replaces the definition. Before log format 3, a consumer searches the records again that its old filters skipped
+    /// since the last delivery.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
-        if self.kind == Kind::Nats && self.locks.is_empty() {
+        if !self.has_receipts {
             self.next = self.delivered.1 + 1;
         }
         // The definition decides which records are exhausted.
-        let refiles = (definition.max_deliveries, definition.rules.has_dead_letters)
-            != (
-                self.definition.max_deliveries,
-                self.definition.rules.has_dead_letters,
-            );
+        let refiles = definition.max_deliveries != self.definition.max_deliveries;
         (self.revision, self.definition) = (revision, definition);
         if refiles {
-            (self.by_due, self.isolated, self.dying, self.copies) = Default::default();
-            for (offset, pending) in std::mem::take(&mut self.pending) {
-                self.put(offset, pending);
-            }
+            self.refile();
+        }
+    }
+
+    pub(super) fn refile(&mut self) {
+        (self.by_due, self.isolated, self.dying, self.copies) = Default::default();
+        for (offset, pending) in std::mem::take(&mut self.pending) {
+            self.put(offset, pending);
         }
     }
 
@@ -350,7 +341,7 @@ impl Consumer {
     }
 
     fn schedule_of(&mut self, pending: &Pending) -> &mut Schedule {
-        if self.definition.rules.has_dead_letters && self.is_exhausted(pending) {
+        if self.has_receipts && self.is_exhausted(pending) {
             &mut self.dying
         } else if pending.losses >= LOSSES_TO_ISOLATE {
             &mut self.isolated
@@ -373,22 +364,6 @@ impl Consumer {
         if let Some(passed) = self.locks.first_ready() {
             self.ack_floor.1 = self.ack_floor.1.min(passed - 1);
         }
-    }
-
-    /// Stops waiting for the records from the offset `first` on that are deleted. If `work` is used up before the end,
-    /// returns the offset at which to go on.
-    pub(crate) fn forget_deleted(&mut self, source: Source<'_>, first: u64, work: &mut Work) -> Option<u64> {
-        let mut next = first;
-        while let Some((&offset, pending)) = self.pending.range(next..).next() {
-            if !work.take(2 * Work::SEARCH) {
-                return Some(offset);
-            }
-            if pending.copy.is_none() && source.topic.next_stored(offset) != Some(offset) {
-                self.finish(offset, source);
-            }
-            next = offset + 1;
-        }
-        None
     }
 
     pub(super) fn is_exhausted(&self, pending: &Pending) -> bool {

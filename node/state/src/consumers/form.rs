@@ -9,7 +9,7 @@
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · is_hungry flag · count · { skip (3) }* · events
+//!         · wake_ms option · is_hungry flag · count · { skip (3) }* · events · resets · count · { kept offset }*
 //! ```
 
 use std::sync::Arc;
@@ -83,7 +83,8 @@ impl Consumer {
     pub(crate) fn encoded_bytes(&self) -> u64 {
         let items =
             self.pending.len() + self.locks.iter().len() + self.crew.iter().len() + self.events.0.len();
-        (128 + self.definition.config.len() + 64 * items + 8 * self.marks.ranges.len()) as u64
+        (128 + self.definition.config.len() + 64 * items + 8 * (self.marks.ranges.len() + self.kept.len()))
+            as u64
     }
 
     pub(crate) fn put_base(&self, out: &mut BytesMut) {
@@ -206,10 +207,15 @@ impl Consumer {
             put_varints(out, skip);
         }
         self.events.put(out);
+        put_varints(out, &[self.resets, self.kept_count()]);
+        for offset in &self.kept {
+            put_varint(out, *offset);
+        }
     }
 
     fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.has_receipts = true;
+        self.refile();
         for offset in self.pending.keys().copied().collect::<Vec<_>>() {
             let base = self.take(offset).unwrap_or_default();
             let pending = Pending {
@@ -251,6 +257,11 @@ impl Consumer {
         self.is_hungry = reader.flag("is hungry")?;
         self.skips = reader.list("skips", read_numbers)?.into();
         self.events = Events::read(reader)?;
+        self.resets = reader.varint("resets")?;
+        self.kept = reader
+            .list("kept messages", |reader| reader.varint("kept message"))?
+            .into_iter()
+            .collect();
         Ok(())
     }
 }

@@ -224,10 +224,10 @@ impl Consumer {
         // A late return of an earlier consumer can lie ahead of the search.
         self.next = plan.next;
         Delivery {
-            receiver: 0,
             grants,
             exhausted,
             next: self.next,
+            ..Delivery::default()
         }
     }
 }

@@ -111,6 +111,7 @@ impl Consumer {
     /// Gives a NATS consumer the state of log format 3. The number of a delivery is known only for a first attempt.
     pub(crate) fn start_receipts(&mut self) {
         self.has_receipts = true;
+        self.refile();
         for pending in self.pending.values_mut().filter(|pending| pending.attempts == 1) {
             pending.delivery = pending.sequence;
         }

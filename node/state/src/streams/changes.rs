@@ -1,34 +1,34 @@
-//! Applies changes to streams and consumers.
+//! Applies changes to streams.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::{
     pattern::Pattern,
     record::Record,
     rpc::PublishOutcome,
-    stream_op::{ConsumerDefinition, ConsumerOp, StreamDefinition, StreamOp, StreamRefusal},
+    stream_op::{StreamDefinition, StreamOp, StreamRefusal},
     topic_op::{TopicOp, TopicSettings},
 };
 
-use super::{MAX_STREAM_SUBJECTS, MAX_STREAMS, Stream};
+use super::{MAX_STREAM_SUBJECTS, Stream};
 use crate::{
-    Consumer, Delivery, Key, Kind, State, Topic, Wanted,
+    Delivery, State, Topic,
     sweeps::Unfinished,
-    topic::{Keys, Purge, Work},
+    topic::{Keys, Purge},
 };
 
-type Changed = Result<(), PublishOutcome>;
+pub(super) type Changed = Result<(), PublishOutcome>;
 
-fn require(condition: bool, refusal: StreamRefusal) -> Changed {
+pub(super) fn require(condition: bool, refusal: StreamRefusal) -> Changed {
     condition.then_some(()).ok_or(PublishOutcome::Stream(refusal))
 }
 
 /// Patterns by their text before the first wildcard. Two patterns overlap only if one such text begins with the other, so
 /// thousands of subjects need not be compared pair by pair.
-struct ByPrefix<'a>(BTreeMap<&'a str, Vec<&'a Pattern>>);
+pub(super) struct ByPrefix<'a>(BTreeMap<&'a str, Vec<&'a Pattern>>);
 
 impl<'a> ByPrefix<'a> {
-    fn of(patterns: &'a [Pattern]) -> Self {
+    pub(super) fn of(patterns: &'a [Pattern]) -> Self {
         let mut by_prefix = BTreeMap::<_, Vec<_>>::new();
         for pattern in patterns {
             by_prefix.entry(pattern.prefix()).or_default().push(pattern);
@@ -36,7 +36,7 @@ impl<'a> ByPrefix<'a> {
         Self(by_prefix)
     }
 
-    fn overlaps(&self, others: &[Pattern]) -> bool {
+    pub(super) fn overlaps(&self, others: &[Pattern]) -> bool {
         others.iter().any(|other| {
             let prefix = other.prefix();
             let ends = std::iter::once(0).chain(prefix.match_indices('.').map(|(at, _)| at + 1));
@@ -72,6 +72,10 @@ impl State {
         let count = |state: &Self| state.topics.get(name).map_or(0, Topic::records);
         let before = count(self);
         let changed = match op {
+            StreamOp::Tick => {
+                self.tick(record);
+                Ok(None)
+            }
             _ if self.sweeps.is_deleting(name) && !matches!(op, StreamOp::Delete) => {
                 Err(PublishOutcome::TopicBusy)
             }
@@ -109,6 +113,12 @@ impl State {
             !definition.is_work_queue || revision > 0 || without_key.is_none(),
             StreamRefusal::WorkQueueNeedsKeys,
         )?;
+        // The stream has no consumer yet, so it would delete the records.
+        let has_records = self.topics.get(name).is_some_and(|topic| topic.records() > 0);
+        require(
+            !(definition.rules.by_interest && revision == 0 && has_records),
+            StreamRefusal::TopicHasOtherLimits,
+        )?;
         let (mut streams, mut subjects) = (1, definition.subjects.len());
         let own = ByPrefix::of(&definition.subjects);
         for (_, other) in self.streams.iter().filter(|(other, _)| ***other != *name) {
@@ -117,7 +127,7 @@ impl State {
             (streams, subjects) = (streams + 1, subjects + theirs.len());
         }
         require(
-            streams <= MAX_STREAMS && subjects <= MAX_STREAM_SUBJECTS,
+            streams <= self.max_streams() && subjects <= MAX_STREAM_SUBJECTS,
             StreamRefusal::TooManyStreams,
         )
     }
@@ -160,6 +170,13 @@ impl State {
     }
 
     fn define_stream(&mut self, log_index: u64, record: &Record, definition: &StreamDefinition) {
+        let (name, rules) = (&record.topic, definition.rules);
+        let old = self.streams.get(name).map(|old| old.definition.rules);
+        if rules.by_cluster_time || (old.is_none() && self.is_format_3) {
+            let downtime_ms = self.streams.time.downtime_ms;
+            self.topics
+                .edit(name, log_index, |topic| topic.count_downtime(downtime_ms));
+        }
         let definition = Arc::new(definition.clone());
         let stream = self
             .streams
@@ -175,10 +192,14 @@ impl State {
             });
         (stream.revision, stream.definition) = (log_index, definition);
         self.streams.streams_revision = log_index;
+        self.streams.derive();
+        if old.is_some_and(|old| !old.by_interest) {
+            self.review_interest(name);
+        }
     }
 
     /// Returns the topic of a stream, unless its settings forbid deleting records.
-    fn deletable(&self, name: &str) -> Result<&Topic, PublishOutcome> {
+    pub(super) fn deletable(&self, name: &str) -> Result<&Topic, PublishOutcome> {
         let topic = self.topics.get(name).filter(|topic| !topic.bounds().deny_delete);
         topic.ok_or(PublishOutcome::DeleteDenied)
     }
@@ -196,51 +217,6 @@ impl State {
         Ok(self.purge(name, Purge::new(keys, before, keep), true))
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.
-    /// Returns false if `work` is used up first. Then the two say where to go on.
-    pub(crate) fn forget_deleted_pending(
-        &mut self,
-        stream: &Arc<str>,
-        next: &mut Arc<str>,
-        offset: &mut u64,
-        work: &mut Work,
-    ) -> bool {
-        let mut from = Bound::Included(Key::nats(stream.clone(), next.clone()));
-        loop {
-            let following = self
-                .consumers
-                .starting_at(from.as_ref())
-                .next()
-                .map(|(key, consumer)| (key.clone(), consumer.pending_count()));
-            let Some((key, pending)) = following.filter(|(key, _)| key.topic == *stream) else {
-                break;
-            };
-            from = Bound::Excluded(key.clone());
-            if pending == 0 && work.take(Work::SEARCH) {
-                continue;
-            }
-            let first = if key.name == *next { *offset } else { 0 };
-            work.spend(Work::REMOVAL);
-            let rest = self.edit_consumer(&key, |consumer, context| {
-                consumer.forget_deleted(context.source, first, work)
-            });
-            if let Some(rest) = rest.flatten().or((pending == 0).then_some(0)) {
-                (*next, *offset) = (key.name, rest);
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Returns the consumers of a stream from `first` on that meet a condition.
-    fn consumers_with(&self, first: Key, condition: impl Fn(&Consumer) -> bool) -> Vec<Key> {
-        let met = self
-            .consumers
-            .of_topic(first)
-            .filter(|(_, consumer)| condition(consumer));
-        met.map(|(key, _)| key.clone()).collect()
-    }
-
     fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {
         require(
             self.deletable(name)?.size_of(offset).is_some(),
@@ -250,113 +226,12 @@ impl State {
             self.topics.edit(name, 0, |topic| topic.remove(offset)),
             StreamRefusal::MessageHasNoKey,
         )?;
-        let waits = |consumer: &Consumer| consumer.waits_for_original(offset);
-        for key in self.consumers_with(Key::nats(name.clone(), ""), waits) {
-            self.edit_consumer(&key, |consumer, context| consumer.finish(offset, context.source));
-        }
-        Ok(())
-    }
-
-    fn change_consumer(
-        &mut self,
-        log_index: u64,
-        record: &Record,
-        name: &str,
-        op: &ConsumerOp,
-        deliveries: &mut Vec<Delivery>,
-    ) -> Changed {
-        let (key, mut done) = (Key::nats(record.topic.clone(), name), Vec::new());
-        if let ConsumerOp::Define {
-            definition,
-            start,
-            replaces,
-            stream_revision,
-        } = op
-        {
-            self.check_consumer(&key, definition, [*stream_revision, *replaces])?;
-            self.streams.consumers_revision = log_index;
-            if *replaces == 0 {
-                let mut consumer =
-                    Consumer::new(log_index, record.corrected_us, definition.clone().into(), *start);
-                consumer.active_ms = self.clock_ms;
-                if self.is_format_3 {
-                    consumer.start_receipts();
-                }
-                self.consumers.insert(key, consumer);
-                return Ok(());
+        if !self.is_format_3 {
+            for key in self.consumers.busy(name).cloned().collect::<Vec<_>>() {
+                self.edit_consumer(&key, |consumer, context| consumer.finish(offset, context.source));
             }
         }
-        let changed = self.edit_consumer(&key, |consumer, context| {
-            consumer.active_ms = context.now_ms;
-            match op {
-                ConsumerOp::Define { definition, .. } => {
-                    consumer.configure(definition.clone().into(), context);
-                }
-                ConsumerOp::Delete => {}
-                ConsumerOp::Deliver(request) => {
-                    let mut delivery = Delivery::default();
-                    if consumer.revision == request.revision {
-                        delivery =
-                            consumer.serve(Wanted::records(request.count, request.skip_to), record, context);
-                    }
-                    deliveries.push(Delivery {
-                        receiver: request.receiver,
-                        ..delivery
-                    });
-                }
-                ConsumerOp::Acknowledge(acks) => {
-                    let finished = acks
-                        .iter()
-                        .filter(|(offset, ack)| consumer.acknowledge(*offset, *ack, context));
-                    done.extend(finished.map(|(offset, _)| *offset));
-                    if !acks.is_empty() {
-                        consumer.acknowledged_us = Some(record.corrected_us);
-                    }
-                }
-            }
-        });
-        changed.ok_or(PublishOutcome::NoSuchGroup)?;
-        for offset in done {
-            self.consumed(&key, offset);
-        }
-        if *op == ConsumerOp::Delete {
-            self.consumers.remove(&key);
-            self.streams.consumers_revision = log_index;
-        }
         Ok(())
-    }
-
-    /// `revisions` are the expected ones of the stream and of the consumer.
-    fn check_consumer(&self, key: &Key, definition: &ConsumerDefinition, revisions: [u64; 2]) -> Changed {
-        let stream = self.streams.get(&key.topic).ok_or(PublishOutcome::NoSuchTopic)?;
-        let revision = self.consumers.get(key).map_or(0, |consumer| consumer.revision);
-        require([stream.revision, revision] == revisions, StreamRefusal::Outdated)?;
-        let has_room = self.consumers.len() < self.max_consumers()
-            && stream
-                .definition
-                .max_consumers
-                .is_none_or(|max| (self.consumers.count_in(&key.topic) as u64) < max);
-        require(has_room || revision > 0, StreamRefusal::TooManyConsumers)?;
-        let by_prefix = ByPrefix::of(&definition.filters);
-        let shares_subjects = |(other, consumer): (&Key, &Consumer)| {
-            let (own, theirs) = (&definition.filters, &consumer.definition.filters);
-            other != key && (own.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs))
-        };
-        let mut others = self.consumers.of_topic(Key::nats(key.topic.clone(), ""));
-        require(
-            !(stream.definition.is_work_queue && others.any(shares_subjects)),
-            StreamRefusal::FiltersOverlap,
-        )
-    }
-
-    /// Deletes a message of a work queue that its NATS consumer is done with.
-    pub(crate) fn consumed(&mut self, key: &Key, offset: u64) {
-        if key.kind == Kind::Nats
-            && self.streams.is_work_queue(&key.topic)
-            && self.deletable(&key.topic).is_ok()
-        {
-            self.topics.edit(&key.topic, 0, |topic| topic.remove(offset));
-        }
     }
 }
 

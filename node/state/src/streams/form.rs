@@ -5,6 +5,7 @@
 //! stream   = name bytes · id · revision · created_us · definition · last_id bytes · last_us option
 //!          · count · { consumer }*
 //! consumer = name bytes · base      see `consumers/form.rs`; none in log format 3
+//! rest     = cluster time · last_serial · count · { stream bytes · review_ms }*      only in log format 3
 //! ```
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use wiber_protocol::{
     stream_op::StreamDefinition,
 };
 
-use super::{Stream, Streams};
+use super::{Stream, Streams, cluster_time::ClusterTime};
 use crate::{Consumer, Key, journal::Changes};
 
 impl Streams {
@@ -78,6 +79,28 @@ impl Streams {
                 consumers.push((key, Some(Consumer::read_base(reader)?.into())));
             }
         }
+        streams.derive();
         Ok(streams)
+    }
+
+    pub(crate) fn put_rest(&self, out: &mut BytesMut) {
+        self.time.put(out);
+        put_varints(out, &[self.last_serial, self.reviews.len() as u64]);
+        for (name, due_ms) in &self.reviews {
+            put_bytes(out, name.as_bytes());
+            put_varint(out, *due_ms);
+        }
+    }
+
+    pub(crate) fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.time = ClusterTime::read(reader)?;
+        self.last_serial = reader.varint("last duty")?;
+        for _ in 0..reader.count("reviews")? {
+            self.reviews.insert(
+                reader.string("reviewed stream")?.into(),
+                reader.varint("review time")?,
+            );
+        }
+        Ok(())
     }
 }

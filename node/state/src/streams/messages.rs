@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, State, Topic,
+    Command, Key, State, Task, Topic,
     admission::Claims,
     topic::{Keys, Purge},
 };
@@ -22,7 +22,12 @@ const MARKER_BYTES: u64 = 384;
 impl State {
     /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
     /// so that a retry of a stored message counts as a duplicate.
-    pub(crate) fn stream_refusal(&self, record: &Record, message: &StreamMessage) -> Option<PublishOutcome> {
+    pub(crate) fn stream_refusal<'a>(
+        &self,
+        record: &'a Record,
+        message: &StreamMessage,
+        claims: &mut Claims<'a>,
+    ) -> Option<PublishOutcome> {
         let refused = |refusal| Some(PublishOutcome::Stream(refusal));
         let Some((stream, topic)) = self.stream(&record.topic) else {
             return Some(PublishOutcome::NoSuchTopic);
@@ -30,10 +35,9 @@ impl State {
         let rules = &stream.definition;
         // Unlike Wiber's own clients, NATS clients may repeat an id with other content.
         if record.client_id
-            && let Some(seen) = self.dedup.find(record, topic.id_scope())
-            && !seen.is_expired(rules.duplicate_window_ms, self.clock_ms)
+            && let Some(offset) = self.first_with_id(record, topic.id_scope(), rules.duplicate_window_ms)
         {
-            return Some(PublishOutcome::Duplicate { offset: seen.offset });
+            return Some(PublishOutcome::Duplicate { offset });
         }
         if rules.is_sealed {
             return refused(StreamRefusal::Sealed);
@@ -65,10 +69,19 @@ impl State {
             }
         }
         let bounds = topic.bounds();
-        if message.rollup.is_some() && bounds.deny_delete {
+        let ends_schedule = message
+            .timing
+            .as_ref()
+            .is_some_and(|timing| timing.ends_schedule.is_some());
+        // The publisher of a schedule has its acknowledgement, so no limit of the cluster may refuse the message.
+        let is_duty = message
+            .timing
+            .as_ref()
+            .is_some_and(|timing| timing.fulfils.is_some());
+        if (message.rollup.is_some() || ends_schedule) && bounds.deny_delete && !is_duty {
             return Some(PublishOutcome::DeleteDenied);
         }
-        if message.rollup.is_some() && self.sweeps.is_full() {
+        if (message.rollup.is_some() || ends_schedule) && self.sweeps.is_full() && !is_duty {
             return Some(PublishOutcome::TopicBusy);
         }
         let stored = key
@@ -79,30 +92,51 @@ impl State {
             && message
                 .rollup
                 .is_some_and(|rollup| rollup == Rollup::All || stored > 0);
-        if rules.refuses_full_subjects
-            && !replaces_messages
-            && bounds.keep_per_key.is_some_and(|keep| stored >= keep)
-        {
-            return refused(StreamRefusal::MaxMessagesOfSubject);
+        if rules.refuses_full_subjects && !replaces_messages {
+            let count = claims.subjects.entry(key.unwrap_or_default()).or_insert(stored);
+            *count += 1;
+            if bounds.keep_per_key.is_some_and(|keep| *count > keep) {
+                return refused(StreamRefusal::MaxMessagesOfSubject);
+            }
         }
-        match self.exceeded_limit(record, Some(topic), &mut Claims::default())? {
+        match self.exceeded_limit(record, Some(topic), claims)? {
+            PublishOutcome::TooManyTracked if is_duty && ends_schedule => None,
             PublishOutcome::TopicFull if replaces_messages && rollup_fits(record, message, topic) => None,
-            PublishOutcome::TopicFull if is_at_max_records(topic) => refused(StreamRefusal::MaxMessages),
+            PublishOutcome::TopicFull
+                if is_at_max_records(topic)
+                    || bounds
+                        .max_records
+                        .is_some_and(|max| claims.records_of(&record.topic) > Some(max)) =>
+            {
+                refused(StreamRefusal::MaxMessages)
+            }
             PublishOutcome::TopicFull => refused(StreamRefusal::MaxBytes),
             other => Some(other),
         }
     }
 
+    /// Returns the offset of the message that has the id of `record` and is at most `window_ms` old.
+    fn first_with_id(&self, record: &Record, scope: u64, window_ms: u64) -> Option<u64> {
+        let recent = self
+            .dedup
+            .find(record, scope)
+            .filter(|seen| !seen.is_expired(window_ms, self.clock_ms));
+        recent.map(|seen| seen.offset).or_else(|| {
+            self.long_ids
+                .find(record, scope, self.clock_ms.saturating_sub(window_ms))
+        })
+    }
+
     /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
     pub(crate) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
-        let is_work_queue = self.streams.get(&record.topic)?.definition.is_work_queue;
+        let is_work_queue = self.streams.get(&record.topic)?.definition.deletes_consumed();
         let is_refused =
             is_work_queue && record.extras().key.is_none() && !Command::of(record).is_dead_letter();
         is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 
     /// Updates the stream of a record that was just stored at `offset`, if its topic is one.
-    pub(crate) fn stored_in_stream(&mut self, record: &Record, offset: u64) {
+    pub(crate) fn stored_in_stream(&mut self, record: &Record, scope: u64, offset: u64) {
         let Some(stream) = self.streams.by_name.get_mut(&record.topic) else {
             return;
         };
@@ -110,7 +144,31 @@ impl State {
         stream.last_id.clear();
         if record.client_id {
             stream.last_id.push_str(&record.id);
+            if self.is_format_3 && stream.definition.duplicate_window_ms > self.limits.window.age_ms {
+                self.long_ids.remember(record, scope, offset, self.clock_ms);
+            }
         }
+        let by_interest = stream.definition.rules.by_interest;
+        self.roll_up(record, offset);
+        if let Some(timing) = record.extras().timing() {
+            if let Some(subject) = &timing.ends_schedule {
+                let before = timing.fulfils.map_or(offset, |schedule| schedule.number + 1);
+                self.purge(
+                    &record.topic,
+                    Purge::new(Keys::One(subject.clone()), before, 0),
+                    false,
+                );
+            }
+            if let Some(due_us) = timing.due_us.filter(|_| timing.fulfils.is_none()) {
+                self.add_duty(&record.topic, Task::Schedule { offset, due_us });
+            }
+        }
+        if by_interest {
+            self.consumed(&Key::nats(record.topic.clone(), ""), &[offset]);
+        }
+    }
+
+    fn roll_up(&mut self, record: &Record, offset: u64) {
         let extras = record.extras();
         let Some(rollup) = extras.stream_message.as_ref().and_then(|message| message.rollup) else {
             return;

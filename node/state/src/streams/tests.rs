@@ -1,5 +1,7 @@
 //! Tests the decisions that `apply` makes for streams and consumers.
 
+mod format_3;
+
 use wiber_protocol::{
     ids::LogId,
     pattern::Pattern,

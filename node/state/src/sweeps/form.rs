@@ -4,13 +4,14 @@
 //! sweeps = count · { topic bytes · log_index · uncounted option · task }*
 //! task   = kind: u8 · by kind:
 //!          all, key, filter    [text bytes] · next · before · keep · has_consumers flag
-//!          pending             consumer bytes · offset
-//!          deletion
+//!          pending             consumer bytes · offset · subjects option
+//!          unwanted            offset · again flag
+//!          deletion, schedules
 //! ```
 
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint},
     pattern::Pattern,
 };
 
@@ -22,6 +23,8 @@ const KEY: u8 = 1;
 const FILTER: u8 = 2;
 const PENDING: u8 = 3;
 const DELETION: u8 = 4;
+const UNWANTED: u8 = 5;
+const SCHEDULES: u8 = 6;
 
 impl Sweeps {
     pub(crate) fn put(&self, out: &mut BytesMut) {
@@ -71,11 +74,18 @@ impl Task {
                 }
                 out.put_u8(u8::from(*has_consumers));
             }
-            Self::Pending(consumer, offset) => {
+            Self::Pending(consumer, offset, purged) => {
                 head(PENDING, Some(consumer));
                 put_varint(out, *offset);
+                put_optional_text(out, purged.as_ref().map(Pattern::as_str));
             }
             Self::Deletion => head(DELETION, None),
+            Self::Unwanted(offset, again) => {
+                head(UNWANTED, None);
+                put_varint(out, *offset);
+                out.put_u8(u8::from(*again));
+            }
+            Self::Schedules => head(SCHEDULES, None),
         }
     }
 
@@ -89,9 +99,24 @@ impl Task {
             }
             PENDING => {
                 let consumer = reader.string("swept consumer")?;
-                return Ok(Self::Pending(consumer.into(), reader.varint("swept offset")?));
+                let (offset, purged) = (
+                    reader.varint("swept offset")?,
+                    reader.optional_text("purged subjects")?,
+                );
+                return Ok(Self::Pending(
+                    consumer.into(),
+                    offset,
+                    purged.and_then(|text| Pattern::new(&text).ok()),
+                ));
             }
             DELETION => return Ok(Self::Deletion),
+            UNWANTED => {
+                return Ok(Self::Unwanted(
+                    reader.varint("swept offset")?,
+                    reader.flag("sweeps again")?,
+                ));
+            }
+            SCHEDULES => return Ok(Self::Schedules),
             other => return Err(DecodeError::unknown("sweep kind", other)),
         };
         let purge = Purge {

@@ -3,11 +3,14 @@
 //! ```text
 //! table = sweep_offset option · count · { removed offset }* · count · { row }*
 //! row = offset · log_index · clock_ms      each as the difference to the previous row
-//!     · ttl_ms · bytes · ends_key flag · key option
+//!     · ttl_ms · bytes · 2 × life + ends_key · key option
 //! ```
 
 use bytes::{BufMut, BytesMut};
-use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_option, put_optional_text, put_varint},
+    stream_op::Life,
+};
 
 use super::{Row, Table};
 use crate::mutant::{self, Mutant};
@@ -27,11 +30,11 @@ impl Table {
         let mut previous = [0; 3];
         for row in self.starting_at(first) {
             for (previous, number) in previous.iter_mut().zip([row.offset, row.log_index, row.clock_ms]) {
-                put_varint(out, number - std::mem::replace(previous, number));
+                put_varint(out, number.wrapping_sub(std::mem::replace(previous, number)));
             }
             put_varint(out, row.ttl_ms);
             put_varint(out, row.bytes.into());
-            out.put_u8(u8::from(row.ends_key));
+            out.put_u8((row.life as u8) << 1 | u8::from(row.ends_key));
             put_optional_text(out, row.key.as_deref());
         }
     }
@@ -50,16 +53,24 @@ impl Table {
         let mut rising = [0_u64; 3];
         for _ in 0..reader.count("rows")? {
             for number in &mut rising {
-                *number = number.saturating_add(reader.varint("row position")?);
+                *number = number.wrapping_add(reader.varint("row position")?);
             }
             let [offset, log_index, clock_ms] = rising;
+            let (ttl_ms, bytes) = (
+                reader.varint("row time to live")?,
+                reader.varint_u32("row bytes")?,
+            );
+            let kind = reader.u8("row kind")?;
             self.push_row(Row {
                 offset,
                 log_index,
                 clock_ms,
-                ttl_ms: reader.varint("row time to live")?,
-                bytes: reader.varint_u32("row bytes")?,
-                ends_key: reader.flag("row tombstone")?,
+                ttl_ms,
+                bytes,
+                ends_key: kind & 1 == 1,
+                life: *Life::ALL
+                    .get(usize::from(kind >> 1))
+                    .ok_or(DecodeError::unknown("row kind", kind))?,
                 key: reader.optional_text("row key")?.map(Into::into),
             });
         }

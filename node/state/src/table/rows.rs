@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
+use wiber_protocol::stream_op::Life;
+
 fn page_rows() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 256 }
 }
@@ -12,7 +14,7 @@ pub struct Row {
     pub offset: u64,
     /// The log entry to which the record was first written.
     pub log_index: u64,
-    /// The replicated clock when the record was stored.
+    /// The clock of its topic when the record was stored.
     pub clock_ms: u64,
     /// The time to live, or 0 if the record has none.
     pub ttl_ms: u64,
@@ -20,6 +22,7 @@ pub struct Row {
     pub bytes: u32,
     pub key: Option<Arc<str>>,
     pub ends_key: bool,
+    pub life: Life,
 }
 
 impl Row {

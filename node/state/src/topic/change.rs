@@ -1,4 +1,4 @@
-//! Adds records to a topic, and deletes them by its settings, by their time to live and on request.
+//! Adds records to a topic, and deletes them by its settings and on request.
 
 use wiber_protocol::{
     record::Record,
@@ -27,6 +27,8 @@ pub(crate) struct Now {
     /// The first log index of the growing segment.
     pub segment: u64,
     pub clock_ms: u64,
+    /// The cluster's downtime before the record.
+    pub downtime_ms: u64,
     /// Whether the entry has deleted so much that a record should displace only a few.
     pub is_hurried: bool,
     /// Whether the caller deletes the older records of a tombstone's key.
@@ -36,7 +38,8 @@ pub(crate) struct Now {
 impl Topic {
     /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
     /// log entry.
-    pub(crate) fn add(&mut self, record: &Record, now: Now) -> bool {
+    pub(crate) fn add(&mut self, record: &Record, mut now: Now) -> bool {
+        now.clock_ms += self.uncounted_ms().map_or(0, |ms| now.downtime_ms - ms);
         self.high_watermark += 1;
         self.last_log_index = now.log_index;
         let is_first = self.runs.last().is_none_or(|run| run.log_index != now.log_index);
@@ -92,6 +95,7 @@ impl Topic {
             bytes,
             key: extras.key.as_deref().map(Into::into),
             ends_key: extras.ends_key,
+            life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
         });
         if let (Some(key), Some(keep), false) = (&extras.key, keep, now.sweeps_key) {
             let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
@@ -126,7 +130,7 @@ impl Topic {
         };
         span.count += 1;
         span.bytes += bytes;
-        span.clock_ms = now.clock_ms;
+        span.clock_ms = span.clock_ms.max(now.clock_ms);
         self.span_records += 1;
         self.span_bytes += u64::from(bytes);
     }
@@ -155,7 +159,7 @@ impl Topic {
     }
 
     /// Returns the records and bytes that must be deleted because of `max_records` and `max_bytes`.
-    fn excess(&self) -> Option<(u64, u64)> {
+    pub(super) fn excess(&self) -> Option<(u64, u64)> {
         let bounds = self.settings().filter(|bounds| bounds.discard == Discard::Old)?;
         let records = bounds
             .max_records
@@ -177,12 +181,12 @@ impl Topic {
         true
     }
 
-    fn is_sweeping(&self) -> bool {
+    pub(super) fn is_sweeping(&self) -> bool {
         self.table().is_some_and(|table| table.sweep_offset.is_some())
     }
 
     /// Does one step towards the topic's settings. Returns false if none is needed.
-    fn enforce_next(&mut self) -> bool {
+    pub(super) fn enforce_next(&mut self) -> bool {
         let keep = self.bounds().keep_per_key.unwrap_or(u64::MAX);
         self.table_mut().is_some_and(|table| table.sweep_next(keep)) || self.discard_oldest()
     }
@@ -225,53 +229,6 @@ impl Topic {
             self.trim(oldest.end());
         }
         true
-    }
-
-    /// Returns the time of the replicated clock at which the next record expires.
-    pub(crate) fn due_ms(&self) -> Option<u64> {
-        if self.is_sweeping() || self.excess().is_some() {
-            return Some(0);
-        }
-        let by_ttl = self
-            .table()
-            .and_then(Table::next_expiry)
-            .map(|(due_ms, _)| due_ms);
-        by_ttl.into_iter().chain(self.too_old_ms()).min()
-    }
-
-    fn too_old_ms(&self) -> Option<u64> {
-        let max_age_ms = self.bounds().max_age_ms?;
-        Some(self.oldest()?.clock_ms.saturating_add(max_age_ms))
-    }
-
-    /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
-    /// stays due until they are deleted one by one.
-    pub(crate) fn expire_next(&mut self, in_steps: bool) {
-        if self.enforce_next() {
-            return;
-        }
-        if self.too_old_ms() == self.due_ms() {
-            return self.trim(self.oldest().map_or(0, Span::end));
-        }
-        let keeps_values = self.bounds().keep_per_key.is_some();
-        let Some(table) = self.table_mut() else { return };
-        let Some(row) = table.next_expiry().and_then(|(_, offset)| table.get(offset)) else {
-            return;
-        };
-        // An older value must not become current again.
-        let (offset, key) = (
-            row.offset,
-            row.key.clone().filter(|_| keeps_values || row.ends_key),
-        );
-        if let Some(key) = key {
-            let oldest = table.versions(&key).next();
-            if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
-                table.remove(oldest);
-                return;
-            }
-            table.trim_key(&key, offset, 0);
-        }
-        table.remove(offset);
     }
 
     /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
@@ -332,6 +289,13 @@ impl Topic {
         is_oldest
     }
 
+    /// Returns the offsets that were deleted from the middle since the last call.
+    pub(crate) fn take_dropped(&mut self) -> Vec<u64> {
+        self.table_mut()
+            .map(|table| std::mem::take(&mut table.dropped))
+            .unwrap_or_default()
+    }
+
     /// Sets the offset of the first record of a new topic.
     pub(crate) fn begin_at(&mut self, offset: u64) {
         self.high_watermark = self.high_watermark.max(offset.saturating_sub(1));
@@ -343,6 +307,7 @@ impl Topic {
         self.set_settings(None);
         let rare = self.rare_mut();
         rare.generation += 1;
+        rare.uncounted_ms = None;
         rare.deleted_ms = Some(clock_ms);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
-//!       · [settings] · [generation · deleted_ms option] · [table] · bytes of the first span
+//!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [table] · bytes of the first span
 //!       · count · { new span: first · count · bytes · clock_ms · segment }*
 //!       · count · { new range: segment · base_offset · first run · run count }*
 //!       · count · { new copied run: last_offset · log_index }*
@@ -23,6 +23,7 @@ use crate::{
 const HAS_SETTINGS: u8 = 1;
 const WAS_DELETED: u8 = 2;
 const HAS_TABLE: u8 = 4;
+const BY_CLUSTER_TIME: u8 = 8;
 
 /// The moment from which changes are written: the start of an index segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +64,7 @@ impl Topic {
         out.put_u8(
             flag(HAS_SETTINGS, self.has_settings)
                 | flag(WAS_DELETED, self.generation() > 0)
+                | flag(BY_CLUSTER_TIME, self.uncounted_ms().is_some())
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -71,6 +73,9 @@ impl Topic {
         if self.generation() > 0 {
             put_varint(out, self.generation());
             put_option(out, self.deleted_ms());
+        }
+        if let Some(ms) = self.uncounted_ms() {
+            put_varint(out, ms);
         }
         if let Some(table) = self.table() {
             table.put(out, since == Since::START);
@@ -143,6 +148,11 @@ impl Topic {
         if flags & WAS_DELETED != 0 {
             self.rare_mut().generation = reader.varint("topic generation")?;
             self.rare_mut().deleted_ms = reader.option("topic deletion")?;
+        }
+        if flags & BY_CLUSTER_TIME != 0 {
+            self.rare_mut().uncounted_ms = Some(reader.varint("uncounted downtime")?);
+        } else if let Some(rare) = &mut self.rare {
+            rare.uncounted_ms = None;
         }
         if flags & HAS_TABLE != 0 {
             self.rare_mut()

@@ -46,10 +46,12 @@ pub struct Ports {
     /// The socket for time probes as UDP datagrams.
     pub time: UdpSocket,
     pub nats: Option<TcpListener>,
+    pub nats_monitor: Option<TcpListener>,
+    pub nats_websocket: Option<TcpListener>,
 }
 
 impl Ports {
-    /// Opens all ports of `node`. If one of them cannot be opened, closes the others and returns an error.
+    /// Opens the ports of `node`, except those for NATS. If one of them cannot be opened, closes the others and returns an error.
     pub fn bind(node: &NodeEntry) -> Result<Self, PortError> {
         let spec = &NodeSpec {
             host: node.listen_host().to_owned(),
@@ -66,8 +68,39 @@ impl Ports {
                 "time port, client port + 200, UDP",
                 receive_on,
             )?,
-            nats: node.nats.map(|port| bind(spec, port, "NATS port")).transpose()?,
+            nats: None,
+            nats_monitor: None,
+            nats_websocket: None,
         })
+    }
+
+    /// Opens the NATS ports of `node`, on `host` if that is given. If they are optional, returns those that another program has.
+    pub fn bind_nats(
+        &mut self,
+        node: &NodeEntry,
+        host: Option<&str>,
+        is_optional: bool,
+    ) -> Result<Vec<u16>, PortError> {
+        let spec = &NodeSpec {
+            host: host.unwrap_or(node.listen_host()).to_owned(),
+            ..node.spec()
+        };
+        let mut taken = Vec::new();
+        for (listener, port, purpose) in [
+            (&mut self.nats, node.nats, "NATS port"),
+            (&mut self.nats_monitor, node.nats_monitor, "NATS monitoring port"),
+            (
+                &mut self.nats_websocket,
+                node.nats_websocket,
+                "NATS WebSocket port",
+            ),
+        ] {
+            match port.map(|port| bind(spec, port, purpose)).transpose() {
+                Err(error) if is_optional && error.port_in_use().is_some() => taken.push(error.port),
+                bound => *listener = bound?,
+            }
+        }
+        Ok(taken)
     }
 }
 
@@ -167,6 +200,8 @@ mod tests {
             listen: listen.map(str::to_owned),
             advertise: None,
             nats: None,
+            nats_monitor: None,
+            nats_websocket: None,
         };
         let other = |host: &str| NodeSpec {
             id: "n2".into(),

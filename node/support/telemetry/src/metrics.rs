@@ -7,7 +7,7 @@ mod process;
 pub use self::{
     histogram::Histogram,
     page::{Kind, Page},
-    process::render_process,
+    process::{render_process, resident_bytes},
 };
 
 /// The `Content-Type` of a [`Page`].

@@ -1,5 +1,9 @@
 //! Tests the NATS port over several nodes.
 
+mod access;
+mod spread;
+mod streams;
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -40,6 +44,49 @@ impl Client {
     /// Returns the control line and the body of the next message.
     fn message(&mut self) -> [String; 2] {
         [self.line(), self.line()]
+    }
+
+    /// Sends a request with lines of `headers`, and returns its answer. No other message may arrive meanwhile.
+    fn request(&mut self, subject: &str, headers: &str, body: &str) -> Value {
+        let (block, inbox) = (
+            format!("NATS/1.0\r\n{}\r\n", headers.replace('\n', "\r\n")),
+            rand::random::<u64>(),
+        );
+        let (head, bytes) = (block.len(), block.len() + body.len());
+        self.conn.send(format!("SUB _INBOX.{inbox} 97\r\nUNSUB 97 1\r\nHPUB {subject} _INBOX.{inbox} {head} {bytes}\r\n{block}{body}\r\n"));
+        let [line, answer] = self.message();
+        serde_json::from_str(&answer).unwrap_or_else(|_| panic!("{line} {answer}"))
+    }
+
+    fn api(&mut self, name: &str, body: &Value) -> Value {
+        let answer = self.request(&format!("$JS.API.{name}"), "", &body.to_string());
+        assert!(answer["error"].is_null(), "{name}: {answer}");
+        answer
+    }
+
+    fn add_stream(&mut self, name: &str, mut config: Value) {
+        config["name"] = json!(name);
+        self.api(&format!("STREAM.CREATE.{name}"), &config);
+    }
+
+    fn add_consumer(&mut self, stream: &str, name: &str, mut config: Value) {
+        config["durable_name"] = json!(name);
+        self.api(
+            &format!("CONSUMER.CREATE.{stream}.{name}"),
+            &json!({ "stream_name": stream, "config": config }),
+        );
+    }
+
+    /// Waits until a stream has this number of messages and this last sequence.
+    fn await_state(&mut self, stream: &str, expected: [u64; 2]) {
+        wait_for(
+            &format!("{stream} has the messages and the end {expected:?}"),
+            TIMEOUT,
+            || {
+                let state = &self.request(&format!("$JS.API.STREAM.INFO.{stream}"), "", "")["state"];
+                ([&state["messages"], &state["last_seq"]] == expected).then_some(())
+            },
+        );
     }
 
     /// Returns whether this client's node knows a subscriber of `subject`. If it does, an empty request is sent there.

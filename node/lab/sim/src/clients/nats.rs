@@ -2,6 +2,7 @@
 
 mod bucket;
 mod publisher;
+mod shop;
 mod watcher;
 mod wire;
 mod worker;

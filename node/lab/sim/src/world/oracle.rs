@@ -9,6 +9,7 @@ mod groups;
 mod log;
 mod matching;
 mod nats;
+pub(crate) mod shop;
 mod short;
 mod shown;
 mod topics;
@@ -124,6 +125,7 @@ struct Inner {
     reference: wiber_state::State,
     requests: Requests,
     streams: nats::Streams,
+    shop: shop::Shop,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,

@@ -172,3 +172,28 @@ fn a_record_that_is_lost_with_its_worker_is_detected() {
 fn a_timeout_in_the_buffer_of_a_busy_worker_is_detected() {
     is_detected_as(Broken::BufferCostsAttempts, "has timed out");
 }
+
+#[test]
+fn a_message_deleted_in_spite_of_interest_is_detected() {
+    is_detected_as(Broken::InterestIgnoresPending, "before its bill");
+}
+
+#[test]
+fn a_checkpoint_without_duties_is_detected() {
+    is_detected_as(Broken::DutiesNotInCheckpoint, "other streams");
+}
+
+#[test]
+fn a_repeated_duty_is_detected() {
+    is_detected_as(Broken::DutyRepeated, "stored twice");
+}
+
+#[test]
+fn a_checkpoint_without_long_ids_is_detected() {
+    is_detected_as(Broken::LongIdsNotInCheckpoint, "other streams");
+}
+
+#[test]
+fn a_session_that_outlives_downtime_is_detected() {
+    is_detected_as(Broken::DowntimeNotCounted, "outlives");
+}

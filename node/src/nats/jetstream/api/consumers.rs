@@ -1,4 +1,4 @@
-//! Creates, changes, describes and lists consumers.
+//! Creates, changes and deletes consumers.
 
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde::Deserialize;
@@ -8,13 +8,12 @@ use wiber_broker::{
     rights::{SubjectUse, TopicRight},
 };
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerOp, ConsumerStart, StreamOp};
-use wiber_state::{Consumer, Key, Selector};
+use wiber_state::{Consumer, Selector};
 
-use super::{Answered, Api, page, page_size};
+use super::{Answered, Api};
 use crate::nats::jetstream::{
-    config::{self, ConsumerConfig, DeliverPolicy},
+    config::{self, ConsumerConfig, DeliverPolicy, Retention},
     error::{ApiError, require},
-    time_text,
 };
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -27,17 +26,12 @@ enum Action {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct CreateRequest {
+    pedantic: bool,
     stream_name: String,
     config: ConsumerConfig,
     action: Action,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ListRequest {
-    offset: usize,
 }
 
 impl CreateRequest {
@@ -46,18 +40,19 @@ impl CreateRequest {
     fn parse(body: &[u8], stream: &str, name: &str, filter: &str) -> Result<Self, ApiError> {
         let mut request: Self = config::parse(body)?;
         let config = &mut request.config;
+        config.refuse_unknown()?;
         if request.stream_name != stream {
             return Err(ApiError::OTHER_STREAM);
         }
         let agree = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
         let text = "consumer name in subject does not match durable name in request";
+        require(agree(name, &config.durable_name), (400, 10017), text)?;
+        let text = "Consumer Durable and Name have to be equal if both are provided";
         require(
-            agree(name, &config.durable_name) && agree(name, &config.name),
-            (400, 10017),
+            !name.is_empty() || agree(&config.name, &config.durable_name),
+            (400, 10132),
             text,
         )?;
-        let text = "Consumer Durable and Name have to be equal if both are provided";
-        require(agree(&config.name, &config.durable_name), (400, 10132), text)?;
         let text = "Consumer create request did not match filtered subject from create subject";
         require(
             filter.is_empty() || filter == config.filter_subject,
@@ -73,7 +68,7 @@ impl CreateRequest {
 
 impl Api<'_> {
     /// Looks at a consumer, which is local or replicated.
-    fn with_consumer<T>(
+    pub(super) fn with_consumer<T>(
         &self,
         stream: &str,
         name: &str,
@@ -91,26 +86,52 @@ impl Api<'_> {
             .ok_or(ApiError::NO_CONSUMER)
     }
 
-    fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
+    pub(super) fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
         let checked = self.jetstream.check_consumer(self.rights, stream, name);
         checked.map_err(ApiError::forbidden)
     }
 
     /// Fails unless the client may manage all subjects of a durable consumer.
-    fn require_durable(&self, stream: &str, config: &ConsumerConfig) -> Result<(), ApiError> {
+    pub(super) fn require_durable(&self, stream: &str, config: &ConsumerConfig) -> Result<(), ApiError> {
         self.require(TopicRight::Manage, stream)?;
         let mut subjects = config.subjects();
         self.require_subjects(SubjectUse::manage(stream, subjects.next()))?;
         subjects.try_for_each(|subject| self.require_subjects(SubjectUse::manage(stream, Some(subject))))
     }
 
+    /// Returns the configuration and the revision of a consumer, if the client may delete, pause or reset it.
+    pub(super) fn managed_consumer(
+        &self,
+        stream: &str,
+        name: &str,
+    ) -> Result<(ConsumerConfig, u64), ApiError> {
+        self.visible(stream)?;
+        let (config, revision) = self.with_consumer(stream, name, |consumer| {
+            (ConsumerConfig::stored(&consumer.definition), consumer.revision)
+        })?;
+        // Clients delete their own temporary consumers when they unsubscribe.
+        if config.durable_name.is_empty() {
+            self.require_consumer(stream, name)?;
+        } else {
+            self.require_durable(stream, &config)?;
+        }
+        Ok((config, revision))
+    }
+
     pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> Answered {
         self.require(TopicRight::Subscribe, stream)?;
+        let CreateRequest {
+            config,
+            action,
+            pedantic,
+            ..
+        } = CreateRequest::parse(self.body, stream, name, filter)?;
         let (stream_config, stream_revision) = self.stream_config(stream)?;
-        let CreateRequest { config, action, .. } = CreateRequest::parse(self.body, stream, name, filter)?;
-        let config = config.complete(&stream_config)?;
-        if config.is_push() && !self.rights.may_direct_to(&config.deliver_subject) {
-            self.require(TopicRight::Publish, &config.deliver_subject)?;
+        let mut config = config.complete(&stream_config, pedantic)?;
+        if config.is_push() {
+            self.jetstream
+                .check_destination(self.rights, &config.deliver_subject)
+                .map_err(ApiError::forbidden)?;
         }
         let name = &match config.name.as_str() {
             "" => Alphanumeric.sample_string(&mut runtime::rng(), 8),
@@ -121,7 +142,11 @@ impl Api<'_> {
                 (ConsumerConfig::stored(&old.definition), old.revision)
             })
             .ok();
-        let definition = config.definition();
+        // Only a request to pause changes the pause.
+        if let Some((old, _)) = &old {
+            config.pause_until.clone_from(&old.pause_until);
+        }
+        let definition = config.definition(self.jetstream.now_us());
         let checked = (self.rights).check_filters(stream, &definition.filters, &self.replica.state().streams);
         checked.map_err(ApiError::forbidden)?;
         if old.is_some() {
@@ -131,9 +156,16 @@ impl Api<'_> {
             Some((old, _)) if *old == config => return self.consumer_info(stream, name).await,
             Some((old, _)) => {
                 require(action != Action::Create, (400, 10148), "consumer already exists")?;
-                config.check_update(old)?;
+                let is_bound = self
+                    .jetstream
+                    .hub
+                    .router
+                    .lock()
+                    .is_bound(&old.deliver_subject, &old.deliver_group);
+                config.check_update(old, is_bound)?;
                 // A short `inactive_threshold` would delete the consumer, another filter would skip messages, and other rules could reorder or drop them.
-                let may_lose = config.inactive_time() != old.inactive_time()
+                let may_lose = config.durable_name != old.durable_name
+                    || config.inactive_time() != old.inactive_time()
                     || config.subjects().ne(old.subjects())
                     || config.rules().ok() != old.rules().ok();
                 if may_lose && !old.durable_name.is_empty() {
@@ -142,20 +174,61 @@ impl Api<'_> {
             }
             None => require(action != Action::Update, (400, 10149), "consumer does not exist")?,
         }
+        config.check_work_queue(&stream_config)?;
+        let is_shared = stream_config.retention == Retention::WorkQueue
+            && old.is_none()
+            && self.replica.state().consumers.count_in(stream) > 0;
+        require(
+            !is_shared || config.subjects().next().is_some(),
+            (400, 10099),
+            "multiple non-filtered consumers not allowed on workqueue stream",
+        )?;
+        if let Some((_, revision)) = old {
+            self.redefine(stream, name, definition, revision).await?;
+            return self.consumer_info(stream, name).await;
+        }
         let start = self.start(stream, &config, &definition).await?;
-        if config.is_local() {
+        // A stream keeps messages only for the consumers that all nodes know.
+        if config.is_local() && stream_config.retention != Retention::Interest {
             self.jetstream
                 .define_local(&self.replica, (stream, name), definition, start)?;
         } else {
             let op = ConsumerOp::Define {
                 definition,
                 start,
-                replaces: old.map_or(0, |(_, revision)| revision),
+                replaces: 0,
                 stream_revision,
             };
             self.change(stream, StreamOp::Consumer(name.clone(), op)).await?;
         }
         self.consumer_info(stream, name).await
+    }
+
+    /// Replaces the revision `replaces` of a consumer.
+    pub(super) async fn redefine(
+        &self,
+        stream: &str,
+        name: &str,
+        definition: ConsumerDefinition,
+        replaces: u64,
+    ) -> Result<(), ApiError> {
+        if let Some(local) = self.jetstream.consumers.local(stream, name) {
+            local.change_local(|consumer| consumer.redefine(consumer.revision + 1, definition.into()));
+            return Ok(());
+        }
+        let start = ConsumerStart {
+            offset: self.jetstream.consumers.searched(stream, name),
+            newest_below: 0,
+        };
+        let op = ConsumerOp::Define {
+            definition,
+            start,
+            replaces,
+            stream_revision: self.stream_config(stream)?.1,
+        };
+        self.change(stream, StreamOp::Consumer(name.to_owned(), op))
+            .await
+            .map(drop)
     }
 
     async fn start(
@@ -184,6 +257,12 @@ impl Api<'_> {
                     .replica
                     .first_since(stream, config.start_us().unwrap_or(0))
                     .await?;
+                offset = self
+                    .replica
+                    .next_wanted(selector, offset)
+                    .await
+                    .unwrap_or(end)
+                    .min(end);
             }
             DeliverPolicy::LastPerSubject => {
                 newest_below = end;
@@ -196,62 +275,8 @@ impl Api<'_> {
         Ok(ConsumerStart { offset, newest_below })
     }
 
-    pub(super) async fn consumer_info(&self, stream: &str, name: &str) -> Answered {
-        let position = |(deliveries, offset): (u64, u64), time_us: Option<i64>| {
-            let mut position = json!({ "consumer_seq": deliveries, "stream_seq": offset });
-            if time_us.is_some() {
-                position["last_active"] = json!(time_text(time_us));
-            }
-            position
-        };
-        let (mut info, definition, newest_below, next) = self.with_consumer(stream, name, |consumer| {
-            let info = json!({
-                "stream_name": stream,
-                "name": name,
-                "created": time_text(Some(consumer.created_us)),
-                "delivered": position(consumer.delivered, consumer.delivered_us),
-                "ack_floor": position(consumer.ack_floor, consumer.acknowledged_us),
-                "num_ack_pending": consumer.pending_count(),
-                "num_redelivered": consumer.redelivered_count(),
-            });
-            (
-                info,
-                consumer.definition.clone(),
-                consumer.newest_below,
-                consumer.next,
-            )
-        })?;
-        let selector = Selector {
-            newest_below,
-            ..Selector::of(stream, &definition.filters)
-        };
-        let config = ConsumerConfig::stored(&definition);
-        let passed = self.replica.state().passed_count(&Key::nats(stream, name));
-        info["num_pending"] = json!(passed + self.replica.count_wanted(selector, next).await.0);
-        info["num_waiting"] = json!(self.jetstream.consumers.waiting_pulls(stream, name));
-        if self.jetstream.hub.router.lock().has_subscriber(
-            &config.deliver_subject,
-            &config.deliver_group,
-            true,
-        ) {
-            info["push_bound"] = json!(true);
-        }
-        info["config"] = config.shown();
-        info["ts"] = json!(self.now());
-        Ok(info)
-    }
-
     pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Answered {
-        self.visible(stream)?;
-        let config = self.with_consumer(stream, name, |consumer| {
-            ConsumerConfig::stored(&consumer.definition)
-        })?;
-        // Clients delete their own temporary consumers when they unsubscribe.
-        if config.durable_name.is_empty() {
-            self.require_consumer(stream, name)?;
-        } else {
-            self.require_durable(stream, &config)?;
-        }
+        self.managed_consumer(stream, name)?;
         if let Some(local) = self.jetstream.consumers.local(stream, name) {
             local.end();
         } else {
@@ -261,34 +286,5 @@ impl Api<'_> {
             self.jetstream.consumer(stream, name);
         }
         Ok(json!({ "success": true }))
-    }
-
-    pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> Answered {
-        self.visible(stream)?;
-        let ListRequest { offset } = config::parse(self.body)?;
-        let mut names = self.jetstream.consumers.local_names(stream);
-        {
-            let state = self.replica.state();
-            state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
-            names.extend(
-                state
-                    .consumers
-                    .of_topic(Key::nats(stream, ""))
-                    .map(|(key, _)| key.name.clone()),
-            );
-        }
-        names.sort_unstable();
-        let mut items = Vec::new();
-        for name in names.iter().skip(offset).take(page_size(is_full)) {
-            match if is_full {
-                self.consumer_info(stream, name).await
-            } else {
-                Ok(json!(**name))
-            } {
-                Err(error) if error == ApiError::NO_CONSUMER => {}
-                item => items.push(item?),
-            }
-        }
-        Ok(page(names.len(), offset, is_full, "consumers", &items))
     }
 }

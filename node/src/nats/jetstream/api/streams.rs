@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use wiber_broker::rights::{SubjectUse, TopicRight};
 use wiber_protocol::stream_op::StreamOp;
-use wiber_state::{MAX_STREAMS, Selector, Table, Topic};
+use wiber_state::{Selector, Table, Topic};
 
 use super::{Answered, Api, page, page_size};
 use crate::nats::jetstream::{
@@ -19,7 +19,7 @@ use crate::nats::jetstream::{
 const DETAILS: usize = 100_000;
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct InfoRequest {
     subjects_filter: String,
     deleted_details: bool,
@@ -27,7 +27,7 @@ struct InfoRequest {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct ListRequest {
     subject: String,
     offset: usize,
@@ -45,44 +45,32 @@ impl Api<'_> {
         ))
     }
 
-    pub(super) fn account_info(&self) -> Value {
-        let state = self.replica.state();
-        let names = state.streams.iter().filter(|(name, _)| self.rights.lists(name));
-        let streams: Vec<_> = names
-            .filter_map(|(name, _)| Some((name, state.topics.get(name)?)))
-            .collect();
-        json!({
-            "memory": 0,
-            "storage": streams.iter().map(|(_, topic)| topic.bytes()).sum::<u64>(),
-            "reserved_memory": 0,
-            "reserved_storage": 0,
-            "streams": streams.len(),
-            "consumers": streams.iter().map(|(name, _)| state.consumers.count_in(name)).sum::<usize>(),
-            "limits": {
-                "max_memory": -1,
-                "max_storage": -1,
-                "max_streams": MAX_STREAMS,
-                "max_consumers": state.max_consumers(),
-                "max_ack_pending": -1,
-                "memory_max_stream_bytes": -1,
-                "storage_max_stream_bytes": -1,
-                "max_bytes_required": false,
-            },
-            // Wiber does not count requests, but clients need the fields.
-            "api": { "total": 0, "errors": 0 },
-        })
-    }
-
     /// Returns the configuration in the request, if the client may give it to the stream.
     fn requested_config(&self, name: &str) -> Result<StreamConfig, ApiError> {
         self.require(TopicRight::Manage, name)?;
-        let config = config::parse::<StreamConfig>(self.body)?.complete(name)?;
+        let mut config = config::parse::<StreamConfig>(self.body)?.complete(name)?;
+        // nats.py asks for this in every bucket, which must keep working while a member runs an earlier release.
+        config.allow_msg_ttl &= self.replica.can_use_format(3) || config.marker_seconds().is_some();
+        if let Some(results) = config.republisher().map(|transform| transform.results()) {
+            self.require(TopicRight::Subscribe, name)?;
+            self.require(TopicRight::Publish, results.as_str())?;
+            let routes = self.jetstream.routes();
+            let mut reached = routes
+                .all()
+                .filter(|other| other.subjects.iter().any(|subject| subject.overlaps(&results)));
+            reached.try_for_each(|other| self.require(TopicRight::Publish, &other.name))?;
+        }
         // Otherwise a stream could collect messages that its creator must not read.
         config
             .subjects
             .iter()
             .try_for_each(|subject| self.require(TopicRight::Subscribe, subject))?;
-        let has_nodes = config.num_replicas <= self.replica.other_members().len() as u64 + 1;
+        let has_nodes = config.num_replicas.unsigned_abs() <= self.replica.other_members().len() as u64 + 1;
+        require(
+            has_nodes || !self.replica.other_members().is_empty(),
+            (500, 10074),
+            "replicas > 1 not supported in non-clustered mode",
+        )?;
         require(
             has_nodes,
             (400, 10005),
@@ -98,14 +86,25 @@ impl Api<'_> {
             (500, 10052),
             "stream configuration for create can not be sealed",
         )?;
-        if let Ok((old, _)) = self.stream_config(name) {
+        if let Ok((mut old, _)) = self.stream_config(name) {
+            // Earlier releases have left this setting out.
+            if self
+                .replica
+                .state()
+                .topics
+                .get(name)
+                .is_some_and(|topic| !topic.ages_by_cluster_time())
+            {
+                old.allow_msg_ttl = config.allow_msg_ttl;
+            }
             require(
                 old == config,
                 (400, 10058),
                 "stream name already in use with a different configuration",
             )?;
         } else {
-            self.change(name, config.define(0)).await?;
+            self.change(name, config.define(0, self.replica.can_use_format(3)))
+                .await?;
         }
         let mut info = self.stream_info(name).await?;
         // `nats-server` also sets `did_create` for a stream that existed.
@@ -120,7 +119,7 @@ impl Api<'_> {
         // Otherwise a limited reader could narrow the stream to its own subjects, and then read all stored messages.
         self.require_subjects(SubjectUse::read(name, None))?;
         config.check_update(&old)?;
-        self.change(name, config.define(revision)).await?;
+        self.change(name, config.define(revision, false)).await?;
         self.stream_info(name).await
     }
 
@@ -133,7 +132,7 @@ impl Api<'_> {
         Ok(json!({ "success": true }))
     }
 
-    async fn stream_info(&self, name: &str) -> Answered {
+    pub(super) async fn stream_info(&self, name: &str) -> Answered {
         let (config, _) = self.stream_config(name)?;
         let local_consumers = self.jetstream.consumers.local_names(name).len();
         let (mut info, first) = {
@@ -144,7 +143,7 @@ impl Api<'_> {
             facts["consumer_count"] = json!(state.consumers.count_in(name) + local_consumers);
             let created = time_text(Some(stream.created_us));
             (
-                json!({ "config": config, "created": created, "state": facts, "ts": self.now() }),
+                json!({ "config": config.shown(), "created": created, "state": facts, "ts": self.now() }),
                 topic.next_stored(0),
             )
         };
@@ -152,6 +151,7 @@ impl Api<'_> {
             .replica
             .read_offsets(name, first.into_iter().collect())
             .await?;
+        info["cluster"] = self.cluster();
         info["state"]["first_ts"] = json!(time_text(first.values().next().map(|record| record.corrected_us)));
         Ok(info)
     }
@@ -186,7 +186,7 @@ impl Api<'_> {
         info["total"] = json!(total);
         info["offset"] = json!(request.offset);
         info["limit"] = json!(filter.map_or(0, |_| DETAILS));
-        info["cluster"] = json!({ "leader": self.replica.leader_name().unwrap_or_default() });
+
         Ok(info)
     }
 

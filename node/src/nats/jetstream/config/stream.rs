@@ -1,26 +1,23 @@
 //! The configuration of a stream. Its limits become the settings of the stream's topic.
 
+mod checks;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wiber_protocol::{
     pattern::Pattern,
-    stream_op::{StreamDefinition, StreamOp},
+    stream_op::{StreamDefinition, StreamOp, StreamRules},
     topic_op::{Discard, MAX_DESCRIPTION_BYTES, TopicSettings},
 };
 use wiber_state::WindowLimits;
 
-use super::{
-    MAX_CONFIG_BYTES, SECOND, SHORTEST_TIME, have_overlap, is_default, is_name, limit, millis, pattern,
-    refuse_unknown,
-};
-use crate::nats::jetstream::error::{ApiError, require};
+use super::{SECOND, is_default, limit, millis, pattern};
+use crate::nats::jetstream::transform::Transform;
 
-const INVALID: (u16, u16) = (500, 10052);
-const MAX_SUBJECTS: usize = 256;
-/// JavaScript counts exactly only up to 2^53.
-const MAX_FIRST_SEQUENCE: u64 = 1 << 52;
+/// With this key and the value `cluster` in its metadata, a stream of an earlier release changes to ages by cluster time.
+const CLOCK: &str = "wiber.clock";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -49,9 +46,19 @@ enum Compression {
     S2,
 }
 
+/// A subject transform, or the destination of republished messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Mapping {
+    src: String,
+    dest: String,
+    #[serde(skip_serializing_if = "is_default")]
+    headers_only: bool,
+}
+
 /// The defaults and the highest values for the stream's consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct ConsumerLimits {
     #[serde(skip_serializing_if = "is_default")]
     pub inactive_threshold: i64,
@@ -75,13 +82,13 @@ pub(in crate::nats) struct StreamConfig {
     max_msgs: i64,
     max_bytes: i64,
     max_age: i64,
-    max_msgs_per_subject: i64,
+    pub max_msgs_per_subject: i64,
     pub max_msg_size: i64,
     discard: Discard,
     #[serde(skip_serializing_if = "is_default")]
     discard_new_per_subject: bool,
     storage: Storage,
-    pub num_replicas: u64,
+    pub num_replicas: i64,
     #[serde(skip_serializing_if = "is_default")]
     pub no_ack: bool,
     duplicate_window: i64,
@@ -97,6 +104,21 @@ pub(in crate::nats) struct StreamConfig {
     pub(super) consumer_limits: ConsumerLimits,
     #[serde(skip_serializing_if = "is_default")]
     metadata: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_msg_ttl: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    subject_delete_marker_ttl: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_atomic: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_msg_schedules: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    subject_transform: Option<Mapping>,
+    #[serde(skip_serializing_if = "is_default")]
+    republish: Option<Mapping>,
+    /// Whether the request fails instead of being corrected.
+    #[serde(skip_serializing)]
+    pedantic: bool,
     #[serde(flatten)]
     unknown: Map<String, Value>,
 }
@@ -128,139 +150,48 @@ impl StreamConfig {
         }
     }
 
-    /// Checks a client's configuration for the stream `name`, and fills in the defaults.
-    pub(in crate::nats) fn complete(mut self, name: &str) -> Result<Self, ApiError> {
-        if self.name != name {
-            return Err(ApiError::OTHER_STREAM);
-        }
-        let text = "a stream name has 1 to 249 bytes, without white space, '.', '*', '>' or path separators";
-        require(is_name(name), INVALID, text)?;
-        // nats.py sends `allow_msg_ttl` for every bucket. A message with a time to live is refused instead.
-        self.unknown
-            .retain(|key, value| key != "allow_msg_ttl" && (key != "persist_mode" || *value != "default"));
-        refuse_unknown(&self.unknown, INVALID)?;
-        require(
-            self.retention != Retention::Interest,
-            INVALID,
-            "Wiber does not support the retention policy interest",
-        )?;
-        require(
-            !self.mirror_direct,
-            INVALID,
-            "stream has no mirror but does have mirror direct",
-        )?;
-        self.metadata.retain(|key, _| !key.starts_with("_nats."));
-        if self.subjects.is_empty() {
-            self.subjects.push(self.name.clone());
-        }
-        self.num_replicas = self.num_replicas.max(1);
-        let limits = [
-            &mut self.max_consumers,
-            &mut self.max_msgs,
-            &mut self.max_bytes,
-            &mut self.max_msgs_per_subject,
-            &mut self.max_msg_size,
-        ];
-        limits
-            .into_iter()
-            .filter(|limit| **limit <= 0)
-            .for_each(|limit| *limit = -1);
-        if self.sealed {
-            (self.max_age, self.discard) = (0, Discard::New);
-            (self.deny_delete, self.deny_purge, self.allow_rollup_hdrs) = (true, true, false);
-        }
-        if self.duplicate_window == 0 {
-            self.duplicate_window = Some(self.max_age)
-                .filter(|age| (1..120 * SECOND).contains(age))
-                .unwrap_or(120 * SECOND);
-        }
-        self.check_limits()?;
-        self.check_subjects()?;
-        Ok(self)
+    /// Returns the configuration as `nats-server` shows it.
+    pub(in crate::nats) fn shown(&self) -> Value {
+        let mut shown = json!(self);
+        shown["allow_msg_ttl"] = json!(self.allow_msg_ttl);
+        shown
     }
 
-    fn check_limits(&self) -> Result<(), ApiError> {
-        let check = |condition, text| require(condition, INVALID, text);
-        let (age, window) = (self.max_age, self.duplicate_window);
-        check(age == 0 || age >= SHORTEST_TIME, "max age needs to be >= 100ms")?;
-        check(window >= SHORTEST_TIME, "duplicates window needs to be >= 100ms")?;
-        check(
-            age == 0 || window <= age,
-            "duplicates window can not be larger then max age",
-        )?;
-        let is_remembered = millis(window) <= Some(WindowLimits::DEFAULT.age_ms);
-        check(
-            is_remembered,
-            "Wiber does not support a duplicate_window over 10 minutes",
-        )?;
-        check(
-            self.first_seq <= MAX_FIRST_SEQUENCE,
-            "Wiber does not support a first_seq over 2^52",
-        )?;
-        check(
-            !(self.deny_purge && self.allow_rollup_hdrs),
-            "roll-ups require the purge permission",
-        )?;
-        if self.discard_new_per_subject {
-            check(
-                self.discard == Discard::New,
-                "discard new per subject requires discard new policy to be set",
-            )?;
-            check(
-                self.max_msgs_per_subject > 0,
-                "discard new per subject requires max msgs per subject > 0",
-            )?;
-        }
-        check(
-            json!(self).to_string().len() <= MAX_CONFIG_BYTES,
-            "a stream's configuration has at most 16 KiB",
-        )
+    pub(in crate::nats) fn marker_seconds(&self) -> Option<u64> {
+        limit(self.subject_delete_marker_ttl / SECOND)
     }
 
-    fn check_subjects(&self) -> Result<(), ApiError> {
-        require(
-            self.subjects.len() <= MAX_SUBJECTS,
-            INVALID,
-            "a stream has at most 256 subjects",
-        )?;
-        let subjects = self.patterns();
-        require(subjects.len() == self.subjects.len(), INVALID, "invalid subject")?;
-        require(
-            !have_overlap(&subjects),
-            INVALID,
-            "the subjects of the stream overlap",
-        )?;
-        let captures_api =
-            pattern("$JS.>").is_some_and(|api| subjects.iter().any(|subject| subject.overlaps(&api)));
-        require(
-            !captures_api,
-            INVALID,
-            "the subjects of a stream must not overlap with $JS.>",
-        )
+    pub(in crate::nats::jetstream) fn transform(&self) -> Option<Transform> {
+        self.subject_transform
+            .as_ref()
+            .and_then(|of| Transform::new(&of.src, &of.dest).ok())
     }
 
-    /// Fails if the stream must not change from `old` to this configuration.
-    pub(in crate::nats) fn check_update(&self, old: &Self) -> Result<(), ApiError> {
-        let forbidden = [
-            (self.storage != old.storage, "change storage type"),
-            (
-                self.retention != old.retention,
-                "change retention policy to/from workqueue",
-            ),
-            (old.sealed && !self.sealed, "unseal a sealed stream"),
-            (
-                old.deny_delete && !self.deny_delete,
-                "cancel deny message deletes",
-            ),
-            (old.deny_purge && !self.deny_purge, "cancel deny purge"),
-        ];
-        match forbidden.into_iter().find(|(is_changed, _)| *is_changed) {
-            Some((_, what)) => Err(ApiError::new(
-                500,
-                10052,
-                format!("stream configuration update can not {what}"),
-            )),
-            None => Ok(()),
+    pub(in crate::nats::jetstream) fn republisher(&self) -> Option<Transform> {
+        self.republish
+            .as_ref()
+            .and_then(|of| Transform::new(&of.src, &of.dest).ok())
+    }
+
+    pub(in crate::nats) fn republishes_headers_only(&self) -> bool {
+        self.republish
+            .as_ref()
+            .is_some_and(|republish| republish.headers_only)
+    }
+
+    fn rules(&self, may_begin_ages: bool) -> StreamRules {
+        let has_long_window = millis(self.duplicate_window) > Some(WindowLimits::DEFAULT.age_ms);
+        let has_advisories = self.subjects.iter().any(|subject| subject.starts_with("$JS."));
+        StreamRules {
+            by_interest: self.retention == Retention::Interest,
+            by_cluster_time: self.metadata.contains_key(CLOCK) || (may_begin_ages && self.max_age > 0),
+            has_markers: self.marker_seconds().is_some(),
+            republishes: self.republish.is_some(),
+            is_extended: self.allow_atomic
+                || self.allow_msg_schedules
+                || self.subject_transform.is_some()
+                || has_long_window
+                || has_advisories,
         }
     }
 
@@ -271,8 +202,9 @@ impl StreamConfig {
             .collect()
     }
 
-    /// Returns the change that gives the stream this configuration in place of the revision `replaces`.
-    pub(in crate::nats) fn define(&self, replaces: u64) -> StreamOp {
+    /// Returns the change that gives the stream this configuration in place of the revision `replaces`. A new stream with
+    /// `max_age` switches the log to format 3 if that `is_open`.
+    pub(in crate::nats) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {
             definition: StreamDefinition {
@@ -282,6 +214,7 @@ impl StreamConfig {
                 refuses_full_subjects: self.discard_new_per_subject,
                 is_sealed: self.sealed,
                 is_work_queue: self.retention == Retention::WorkQueue,
+                rules: self.rules(is_open && replaces == 0),
                 config: json!(self).to_string(),
             },
             settings: TopicSettings {

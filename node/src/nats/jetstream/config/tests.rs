@@ -11,7 +11,7 @@ fn stream(mut fields: Value) -> Result<StreamConfig, ApiError> {
 }
 
 fn consumer(fields: &Value) -> Result<ConsumerConfig, ApiError> {
-    parse::<ConsumerConfig>(fields.to_string().as_bytes())?.complete(&stream(json!({}))?)
+    parse::<ConsumerConfig>(fields.to_string().as_bytes())?.complete(&stream(json!({}))?, false)
 }
 
 #[test]
@@ -24,10 +24,8 @@ fn empty_values_mean_the_default_even_in_unknown_fields() {
 fn an_unsupported_feature_is_refused_by_name() {
     let streams = [
         (json!({"mirror": {"name": "T"}}), "mirror"),
-        (json!({"republish": {"dest": "x"}}), "republish"),
-        (json!({"retention": "interest"}), "interest"),
-        (json!({"duplicate_window": 601 * SECOND}), "duplicate_window"),
-        (json!({"subjects": ["*.*"]}), "$JS.>"),
+        (json!({"allow_msg_counter": true}), "allow_msg_counter"),
+        (json!({"subjects": ["*.*"], "no_ack": true}), "$JS.>"),
     ];
     for (fields, name) in streams {
         let error = stream(fields).unwrap_err();
@@ -38,7 +36,7 @@ fn an_unsupported_feature_is_refused_by_name() {
     }
     for (fields, name) in [
         (json!({"rate_limit_bps": 1}), "rate_limit_bps"),
-        (json!({"replay_policy": "original"}), "original"),
+        (json!({"priority_groups": ["a"]}), "priority_groups"),
     ] {
         let error = consumer(&fields).unwrap_err();
         assert!(
@@ -53,7 +51,7 @@ fn a_stored_configuration_equals_the_same_request_until_the_topic_changes() {
     let config = stream(json!({"max_age": 1_000_000_001, "max_msgs": 5, "metadata": {"empty": ""}})).unwrap();
     let StreamOp::Define {
         definition, settings, ..
-    } = config.define(0)
+    } = config.define(0, true)
     else {
         panic!("no definition");
     };
@@ -63,7 +61,7 @@ fn a_stored_configuration_equals_the_same_request_until_the_topic_changes() {
 
     let config =
         consumer(&json!({"durable_name": "c", "ack_policy": "explicit", "backoff": [5, 7]})).unwrap();
-    assert_eq!(ConsumerConfig::stored(&config.definition()), config);
+    assert_eq!(ConsumerConfig::stored(&config.definition(0)), config);
 }
 
 #[test]

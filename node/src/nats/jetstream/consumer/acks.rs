@@ -1,11 +1,9 @@
 //! The subjects and the bodies of acknowledgements. Does no I/O.
 
-use wiber_protocol::{
-    line::check_topic,
-    stream_op::Ack,
-    work_op::{NATS_ID_MODULUS, Receipt},
-};
+use wiber_protocol::{line::check_topic, stream_op::Ack, work_op::Receipt};
 use wiber_state::Grant;
+
+use crate::nats::jetstream::times::parse_duration;
 
 /// The message that the reply subject of a delivery names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +38,10 @@ impl<'a> AckSubject<'a> {
 }
 
 /// Returns the reply subject of a delivery. Clients read the message's metadata from it. `remaining` is the number of
-/// new messages after this one. The nanoseconds of the time tell the consumer `id` from a deleted one of the same name.
+/// new messages after this one. The nanoseconds of the time are the [`wiber_state::Consumer::receipt_id`].
 pub(super) fn subject(
     (stream, consumer): (&str, &str),
-    id: u64,
+    receipt_id: u64,
     grant: Grant,
     time_us: i64,
     remaining: u64,
@@ -53,17 +51,27 @@ pub(super) fn subject(
         attempt,
         sequence,
     } = grant;
-    let ns = id % NATS_ID_MODULUS;
-    format!("$JS.ACK.{stream}.{consumer}.{attempt}.{offset}.{sequence}.{time_us}{ns:03}.{remaining}")
+
+    format!("$JS.ACK.{stream}.{consumer}.{attempt}.{offset}.{sequence}.{time_us}{receipt_id:03}.{remaining}")
 }
 
 /// Parses the body of an acknowledgement.
 pub(in crate::nats) fn parse(body: &[u8]) -> Option<Ack> {
     if let Some(options) = body.strip_prefix(b"-NAK") {
         // As in `nats-server`, a delay that cannot be read is no delay.
-        let options: serde_json::Value = serde_json::from_slice(options).unwrap_or_default();
+        let json: serde_json::Value = serde_json::from_slice(options).unwrap_or_default();
+        let as_text = || {
+            parse_duration(str::from_utf8(options).ok()?.trim())?
+                .as_nanos()
+                .try_into()
+                .ok()
+        };
         return Some(Ack::Retry(
-            options["delay"].as_u64().unwrap_or(0).div_ceil(1_000_000),
+            json["delay"]
+                .as_u64()
+                .or_else(as_text)
+                .unwrap_or(0)
+                .div_ceil(1_000_000),
         ));
     }
     match body {

@@ -5,32 +5,30 @@
 //! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
 //! it is sent, and no two nodes send the same attempt. [`Grants`] makes the requests.
 
+mod sending;
+
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use serde_json::json;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout},
 };
-use wiber_broker::{Granted, Grants, observe::counters::count};
-use wiber_protocol::{
-    record::Record,
-    stream_op::{ConsumerDefinition, DeliveryRequest},
-};
-use wiber_state::{
-    Delivery, Grant, Plan, Selector, Wanted,
-    mutant::{self, Mutant},
-};
+use wiber_broker::Grants;
+use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
+use wiber_state::{Advisory, AdvisoryKind, Grant, Plan, Wanted};
 
 use super::{
     Served,
-    outgoing::Outgoing,
+    pace::Pace,
     pulls::{Demand, Pull},
 };
-use crate::nats::jetstream::{error::ApiError, time_text};
+use crate::nats::jetstream::error::ApiError;
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
+
+/// A consumer that cannot deliver looks this far ahead for a message.
+const HELD_SEARCH: usize = 1_024;
 /// The pause while the clients read their backlog.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
@@ -39,8 +37,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const CHECKS_PER_PAUSE: usize = 1_000;
 /// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
 const TURNS_PER_HEARTBEAT: u32 = 25;
-/// A count of the remaining messages that took several steps is used for this long.
-const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The next round of a consumer, according to this node's state.
 struct Round {
@@ -52,6 +48,10 @@ struct Round {
     due_in: Option<Duration>,
     /// The number of nodes whose turn comes first, and the number of all nodes that want messages.
     turns: (usize, usize),
+    /// With the replay policy `original`, the time of the consumer's creation.
+    replays_until_us: Option<i64>,
+    /// Whether messages remain that a pause or `max_ack_pending` holds back.
+    is_held: bool,
     /// The number of pulls that were added before the plan.
     added: u64,
 }
@@ -60,11 +60,11 @@ struct Round {
 struct Courier<'a> {
     served: &'a Served,
     grants: Grants<'a>,
-    /// A revision of the consumer, and the offset below which it has no new message.
-    searched: (u64, u64),
+
     /// The remaining messages according to an expensive count, and until when that is used.
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
+    pace: Pace,
 }
 
 impl Served {
@@ -74,9 +74,10 @@ impl Served {
         let mut courier = Courier {
             served: self,
             grants: Grants::new(&self.jetstream.broker, &self.replica, &self.name, &advise),
-            searched: (0, 0),
+
             counted: None,
             has_waited_turn: false,
+            pace: Pace::default(),
         };
         let mut last_error = None;
         loop {
@@ -97,20 +98,19 @@ impl Served {
         }
     }
 
-    /// Publishes the advisory for a message whose last attempt was not acknowledged.
-    fn advise(&self, offset: u64, attempts: u64) {
-        let (jetstream, (stream, name)) = (&self.jetstream, &self.key);
-        let advisory = json!({
-            "type": "io.nats.jetstream.advisory.v1.max_deliver",
-            "id": format!("{}-{offset}", self.id),
-            "timestamp": time_text(Some(jetstream.broker.stamper().moment().corrected_us)),
-            "stream": **stream,
-            "consumer": **name,
-            "stream_seq": offset,
-            "deliveries": attempts,
+    /// Reports a message whose last attempt was not acknowledged. From log format 3 on, the leader does this.
+    fn advise(&self, offset: u64, attempt: u64) {
+        self.jetstream.advise(&Advisory {
+            kind: AdvisoryKind::MaxDeliveries,
+            serial: self.id,
+            consumer: self.name.clone(),
+            grant: Grant {
+                offset,
+                attempt,
+                sequence: 0,
+            },
+            reason: String::new(),
         });
-        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
-        jetstream.answer(&subject, 0, advisory.to_string().as_bytes());
     }
 
     /// Reads messages. A redriven one may be left only as its dead letter.
@@ -133,10 +133,16 @@ impl Served {
         let router = self.jetstream.hub.router.lock();
         let mut demand = inner.pulls.demand(&router, ROUND_MESSAGES);
         if inner.pulls.len() == 0
-            && router.has_subscriber(&config.deliver_subject, &config.deliver_group, false)
+            && config.is_push()
+            && router
+                .backlog_of_push(&config.deliver_subject, &config.deliver_group, !self.is_local)
+                .is_some()
         {
             let flow_prefix = format!("$JS.FC.{}.{}.", self.key.0, self.key.1);
-            self.add(&mut inner, Pull::of_push(&config, flow_prefix, Instant::now()));
+            self.add(
+                &mut inner,
+                Pull::of_push(&config, !self.is_local, flow_prefix, Instant::now()),
+            );
             demand = inner.pulls.demand(&router, ROUND_MESSAGES);
         }
         Ok((demand, config.is_push() && inner.pulls.len() == 0))
@@ -175,11 +181,13 @@ impl Courier<'_> {
             yield_now().await;
             return Ok(());
         }
-        served
-            .inner
-            .lock()
-            .pulls
-            .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
+        if !round.is_held {
+            served
+                .inner
+                .lock()
+                .pulls
+                .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
+        }
         // Other streams can free the cluster's room for pending messages, and that wakes nobody here.
         let longest = round.due_in.unwrap_or(Duration::MAX).min(Duration::from_secs(5));
         self.wait(async { drop(timeout(longest, changed.changed()).await) })
@@ -197,21 +205,36 @@ impl Courier<'_> {
         Ok(())
     }
 
-    fn plan(&mut self, demand: u64) -> Option<Round> {
+    fn plan(&self, demand: u64) -> Option<Round> {
         let served = self.served;
-        let inner = served.inner.lock();
-        served.look(&inner, |consumer, state| {
+        let mut inner = served.inner.lock();
+        let pause = served.config(&mut inner)?.pause_left(served.jetstream.now_us());
+        let mut searched = inner.searched;
+        let round = served.look(&inner, |consumer, state| {
             let (now_ms, node) = (
                 served.replica.deliveries().clock_ms(state.clock_ms),
                 served.jetstream.broker.stamper().node(),
             );
-            let skip_to = if self.searched.0 == consumer.revision {
-                self.searched.1
-            } else {
-                0
-            };
-            let plan = state.plan(&served.name, consumer, now_ms, Wanted::records(demand, skip_to));
-            self.searched = (consumer.revision, plan.skip_to);
+            // A pause may have begun since the configuration was read.
+            let (mut plan, is_outdated) = (Plan::default(), consumer.revision != inner.config.1);
+            if pause.is_none() && !is_outdated {
+                plan = state.plan(
+                    &served.name,
+                    consumer,
+                    now_ms,
+                    Wanted::records(demand, inner.searched(consumer)),
+                );
+                searched = (consumer.resets, plan.skip_to);
+            }
+            plan.is_unfinished |= is_outdated;
+            let is_held = plan.offsets.is_empty()
+                && !plan.is_at_end
+                && state.topics.get(&served.key.0).is_some_and(|topic| {
+                    let next = consumer
+                        .selector(&served.key.0)
+                        .scan(topic, consumer.next.max(plan.next));
+                    next.take(HELD_SEARCH).any(|(_, size)| size.is_some())
+                });
             let grants = (consumer.delivered.0 + 1..)
                 .zip(&plan.offsets)
                 .map(|(sequence, &offset)| Grant {
@@ -222,14 +245,18 @@ impl Courier<'_> {
             Round {
                 revision: consumer.revision,
                 grants: grants.collect(),
-                due_in: consumer
+                due_in: pause.or(consumer
                     .due_ms()
-                    .map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms))),
+                    .map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms)))),
                 turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
                 added: inner.pulls.added,
+                replays_until_us: inner.config.0.replays().then_some(consumer.created_us),
+                is_held,
                 plan,
             }
-        })
+        });
+        inner.searched = searched;
+        round
     }
 
     async fn carry_out(&mut self, mut round: Round, demand: u64) -> Result<(), ApiError> {
@@ -258,6 +285,16 @@ impl Courier<'_> {
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
         let records = served.read(offsets).await?;
         round.grants.retain(|grant| records.contains_key(&grant.offset));
+        if let Some(created_us) = round.replays_until_us {
+            let times = round
+                .grants
+                .iter()
+                .map(|grant| records[&grant.offset].corrected_us);
+            match self.pace.take(times, created_us, Instant::now()) {
+                Ok(count) => round.grants.truncate(count),
+                Err(pause) => return self.wait(sleep(pause)).await,
+            }
+        }
         let next = round
             .grants
             .iter()
@@ -283,130 +320,5 @@ impl Courier<'_> {
         };
         let granted = self.grants.request(request, added).await?;
         self.send(granted, records).await
-    }
-
-    /// Returns how many of the planned messages the waiting pulls take, and [`super::Pulls::added`]. A local consumer
-    /// sends the messages at once.
-    fn fit(&self, round: &Round, records: &BTreeMap<u64, Record>, remaining: u64) -> (usize, u64) {
-        let served = self.served;
-        let mut inner = served.inner.lock();
-        let headers_only = inner.config.0.headers_only;
-        let outgoing = |at: usize, grant: Grant| {
-            let later = (round.grants.len() - at - 1) as u64;
-            Outgoing::new(
-                served,
-                &records[&grant.offset],
-                grant,
-                remaining + later,
-                headers_only,
-            )
-        };
-        let super::Inner { pulls, local, .. } = &mut *inner;
-        let mut router = served.jetstream.hub.router.lock();
-        let Some(consumer) = local
-            .as_mut()
-            .filter(|consumer| consumer.revision == round.revision)
-        else {
-            let size = |at| outgoing(at, round.grants[at]).size();
-            return (pulls.fit(&mut router, round.grants.len(), size), pulls.added);
-        };
-        let (now, now_us) = (
-            Instant::now(),
-            served.jetstream.broker.stamper().moment().corrected_us,
-        );
-        for (at, planned) in round.grants.iter().enumerate() {
-            let sequence = consumer.delivered.0 + 1;
-            if !pulls.send(
-                &mut router,
-                &outgoing(at, Grant { sequence, ..*planned }).message(),
-                now,
-            ) {
-                return (at, pulls.added);
-            }
-            consumer.grant(planned.offset, 0);
-            consumer.delivered_us = Some(now_us);
-            count(&served.jetstream.broker.counters().nats_deliveries);
-        }
-        (round.grants.len(), pulls.added)
-    }
-
-    /// Sends the messages of a committed request, and gives back those that no pull takes. `records` are those that were
-    /// already read.
-    async fn send(
-        &mut self,
-        granted: Option<Granted>,
-        mut records: BTreeMap<u64, Record>,
-    ) -> Result<(), ApiError> {
-        let Some(Granted { delivery, added }) = granted.filter(|granted| !granted.delivery.grants.is_empty())
-        else {
-            return Ok(());
-        };
-        let served = self.served;
-        let mut new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
-        let remaining = match self.prepare(&delivery, new, &mut records).await {
-            Ok(remaining) => remaining,
-            Err(error) => {
-                self.grants.give_back(delivery.grants);
-                return Err(error);
-            }
-        };
-        let added = if mutant::is_broken(Mutant::GrantToLaterPull) {
-            u64::MAX
-        } else {
-            added
-        };
-        let (mut inner, now) = (served.inner.lock(), Instant::now());
-        let (headers_only, mut router) = (inner.config.0.headers_only, served.jetstream.hub.router.lock());
-        inner.pulls.with_first(added, |pulls| {
-            for grant in delivery.grants {
-                new -= usize::from(grant.attempt == 1);
-                let outgoing = records
-                    .get(&grant.offset)
-                    .map(|record| Outgoing::new(served, record, grant, remaining + new as u64, headers_only));
-                if outgoing.is_some_and(|outgoing| pulls.send(&mut router, &outgoing.message(), now)) {
-                    count(&served.jetstream.broker.counters().nats_deliveries);
-                } else {
-                    self.grants.give_back([grant]);
-                }
-            }
-        });
-        Ok(())
-    }
-
-    /// Adds the missing records of a delivery with `new` first attempts, and counts the messages after it.
-    async fn prepare(
-        &mut self,
-        delivery: &Delivery,
-        new: usize,
-        records: &mut BTreeMap<u64, Record>,
-    ) -> Result<u64, ApiError> {
-        let offsets = delivery.grants.iter().map(|grant| grant.offset);
-        let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
-        records.extend(self.served.read(unread).await?);
-        self.remaining(delivery.next, new).await
-    }
-
-    /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
-    async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, ApiError> {
-        let (served, replica) = (self.served, &self.served.replica);
-        let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below));
-        let (definition, newest_below): (std::sync::Arc<ConsumerDefinition>, _) =
-            selection.ok_or(ApiError::NO_CONSUMER)?;
-        let selector = Selector {
-            newest_below,
-            ..Selector::of(&served.key.0, &definition.filters)
-        };
-        // Clients take 0 for the end of the stream. So the old count is used only while a message is known to remain.
-        if let Some((left, until)) = &mut self.counted
-            && *left > taken as u64
-            && Instant::now() < *until
-            && replica.has_wanted_nearby(selector, from)
-        {
-            *left -= taken as u64;
-            return Ok(*left);
-        }
-        let (remaining, was_expensive) = replica.count_wanted(selector, from).await;
-        self.counted = was_expensive.then(|| (remaining, Instant::now() + COUNT_LIFETIME));
-        Ok(remaining)
     }
 }

@@ -18,6 +18,7 @@ pub(super) struct Outgoing<'a> {
 impl<'a> Outgoing<'a> {
     pub(super) fn new(
         served: &Served,
+        receipt_id: u64,
         record: &'a Record,
         grant: Grant,
         remaining: u64,
@@ -36,7 +37,7 @@ impl<'a> Outgoing<'a> {
             subject: headers::subject_of(record),
             reply: acks::subject(
                 (&served.key.0, &served.key.1),
-                if served.is_local { 0 } else { served.id },
+                receipt_id,
                 grant,
                 record.corrected_us,
                 remaining,

@@ -71,8 +71,8 @@ pub(super) struct Pull {
     expires: Option<Instant>,
     /// The interval of heartbeats, and the time of the next one.
     heartbeat: Option<(Duration, Instant)>,
-    /// The queue group of a push consumer, which may be empty. `None` for a pull.
-    group: Option<String>,
+    /// The queue group of a push consumer, which may be empty, and whether other nodes know the consumer. `None` for a pull.
+    group: Option<(String, bool)>,
     flow: Option<Flow>,
     /// The value of [`Pulls::added`] before the request.
     serial: u64,
@@ -106,14 +106,19 @@ impl Pull {
     }
 
     /// Returns the endless request of a push consumer. `flow_prefix` begins the subjects of its flow control.
-    pub(super) fn of_push(config: &ConsumerConfig, flow_prefix: String, now: Instant) -> Self {
+    pub(super) fn of_push(
+        config: &ConsumerConfig,
+        is_shared: bool,
+        flow_prefix: String,
+        now: Instant,
+    ) -> Self {
         let endless = PullRequest {
             batch: i64::MAX,
             ..PullRequest::default()
         };
         Self {
             heartbeat: config.heartbeat().map(|interval| (interval, now + interval)),
-            group: Some(config.deliver_group.clone()),
+            group: Some((config.deliver_group.clone(), is_shared)),
             flow: config.flow_control.then_some(Flow {
                 prefix: flow_prefix,
                 number: 1,
@@ -134,11 +139,18 @@ impl Pull {
 
     /// Returns the backlog of the receiver, or `None` if nobody listens any more.
     fn backlog(&self, router: &Router) -> Option<usize> {
-        let is_bound = self
-            .group
-            .as_ref()
-            .is_none_or(|group| router.has_subscriber(&self.reply, group, false));
-        router.backlog_of(&self.reply).filter(|_| is_bound)
+        match &self.group {
+            Some((group, is_shared)) => router.backlog_of_push(&self.reply, group, *is_shared),
+            None => router.backlog_of(&self.reply),
+        }
+    }
+
+    fn send(&self, router: &mut Router, message: &Message<'_>) {
+        if self.group.is_some() {
+            router.send_everywhere(&self.reply, message);
+        } else {
+            router.send_local(&self.reply, message);
+        }
     }
 
     /// Returns the subject of the confirmation for which deliveries have paused.
@@ -155,7 +167,7 @@ impl Pull {
             header_bytes: block.len(),
             body: &block,
         };
-        router.send_local(&self.reply, &message);
+        self.send(router, &message);
     }
 
     /// Ends the request with a status that says what it did not get.
@@ -299,7 +311,8 @@ impl Pulls {
                 pull.end(router, "409 Message Size Exceeds MaxBytes");
                 continue;
             }
-            router.send_local(&pull.reply, message);
+            pull.send(router, message);
+            router.store(&pull.reply, message);
             pull.ends_when_empty = pull.no_wait;
             if let Some((interval, next)) = &mut pull.heartbeat {
                 *next = now + *interval;
@@ -327,6 +340,13 @@ impl Pulls {
             }
             !ends
         });
+    }
+
+    pub(super) fn shut_down(&mut self, router: &mut Router) {
+        self.unbind();
+        self.waiting
+            .drain(..)
+            .for_each(|pull| pull.end(router, "409 Server Shutdown"));
     }
 
     pub(super) fn end_all(&mut self, router: &mut Router, status: &str) {

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::nats::jetstream::config::{self, ConsumerConfig};
+use crate::nats::jetstream::{
+    config::{self, ConsumerConfig},
+    times::duration_text,
+};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -14,6 +17,10 @@ pub(in crate::nats) struct PullRequest {
     pub idle_heartbeat: u64,
     pub max_bytes: usize,
     pub no_wait: bool,
+    /// These three belong to priority groups.
+    pub min_pending: i64,
+    pub min_ack_pending: i64,
+    pub id: String,
 }
 
 impl PullRequest {
@@ -32,6 +39,12 @@ impl PullRequest {
         if request.expires > 0 && request.idle_heartbeat > request.expires / 2 {
             return Err("400 Bad Request - heartbeat value too large".to_owned());
         }
+        if request.min_pending != 0 || request.min_ack_pending != 0 {
+            return Err("400 Bad Request - Not a Overflow Priority consumer".to_owned());
+        }
+        if !request.id.is_empty() {
+            return Err("400 Bad Request - Not a Pinned Client Priority consumer".to_owned());
+        }
         Ok(request)
     }
 
@@ -44,8 +57,8 @@ impl PullRequest {
             format!("409 Exceeded MaxRequestBatch of {}", config.max_batch)
         } else if exceeds(self.expires, config.max_expires) {
             format!(
-                "409 Exceeded MaxRequestExpires of {:?}",
-                Duration::from_nanos(config.max_expires.unsigned_abs())
+                "409 Exceeded MaxRequestExpires of {}",
+                duration_text(Duration::from_nanos(config.max_expires.unsigned_abs()))
             )
         } else if exceeds(self.max_bytes as u64, config.max_bytes) {
             format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes)

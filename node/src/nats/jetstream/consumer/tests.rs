@@ -170,7 +170,7 @@ fn flow_control_pauses_until_the_client_confirms() {
     let mut case = Case::new();
     let config = config::parse(br#"{"deliver_subject":"a","flow_control":true}"#).unwrap();
     case.pulls
-        .add(Pull::of_push(&config, "flow.".to_owned(), case.start));
+        .add(Pull::of_push(&config, true, "flow.".to_owned(), case.start));
     assert!(case.send(1 << 20) && case.send(1 << 20));
     assert_eq!(case.received()[1], "100 FlowControl Request");
     case.pulls.confirm(&mut case.router, 2);

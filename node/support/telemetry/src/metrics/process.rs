@@ -37,6 +37,21 @@ pub fn render_process(page: &mut Page) {
     }
 }
 
+/// Returns the resident memory of this process.
+pub fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    Some(
+        status
+            .split_once("VmRSS:")?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()?
+            << 10,
+    )
+}
+
 fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
     // Fields are numbered from 1. Field 2 is the program's name in parentheses, and may contain any character.
     let seconds = |field: usize| {

@@ -420,6 +420,7 @@ impl Inner {
     /// Compares the groups and NATS consumers of a node that has applied the same entries as the reference.
     pub(super) fn compare_consumers(&self, world: &World, who: &str, state: &State) {
         world.count(Count::GroupState);
+        crate::world::oracle::shop::compare(world, who, state, &self.reference);
         let [found, expected] = [state, &self.reference]
             .map(|state| state.consumers.starting_at(Bound::Unbounded).collect::<Vec<_>>());
         if found != expected {

@@ -94,6 +94,7 @@ impl Inner {
         }
         if self.reference.log_format() == 3 {
             self.audit(world, stored.index);
+            self.shop.audit(world, &self.reference);
         }
         Ok(())
     }
@@ -109,6 +110,9 @@ impl Inner {
         }
         for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let own = outcomes.split_off(..records.len()).unwrap_or_default();
+            if self.shop.apply(world, records, own, &mut self.log.lamport) {
+                continue;
+            }
             if records[0].extras().work_op.is_some()
                 || (records[0].group_op.is_some() && self.reference.log_format() == 3)
             {

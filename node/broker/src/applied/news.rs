@@ -1,0 +1,51 @@
+//! Passes the [`News`] of applied entries to the NATS port.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use wiber_protocol::ids::LogId;
+use wiber_state::News;
+
+/// While this much news waits, further news is dropped, like any core message that nobody takes in time.
+const MAX_BYTES: usize = 32 << 20;
+
+#[derive(Default)]
+pub struct NewsQueue {
+    /// The waiting entries, and their total size.
+    entries: Mutex<(VecDeque<Entry>, usize)>,
+    filled: Notify,
+}
+
+struct Entry {
+    log_id: LogId,
+    news: Vec<News>,
+    bytes: usize,
+}
+
+impl NewsQueue {
+    /// The news keeps its entry of `entry_bytes` in memory.
+    pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<News>) {
+        let (entries, total) = &mut *self.entries.lock();
+        if !news.is_empty() && *total < MAX_BYTES {
+            let bytes = entry_bytes + size_of_val(&*news);
+            *total += bytes;
+            entries.push_back(Entry { log_id, news, bytes });
+            self.filled.notify_one();
+        }
+    }
+
+    /// Waits for the news of the next entry, and returns it with the entry's id.
+    pub async fn next(&self) -> (LogId, Vec<News>) {
+        loop {
+            {
+                let (entries, total) = &mut *self.entries.lock();
+                if let Some(Entry { log_id, news, bytes }) = entries.pop_front() {
+                    *total -= bytes;
+                    return (log_id, news);
+                }
+            }
+            self.filled.notified().await;
+        }
+    }
+}

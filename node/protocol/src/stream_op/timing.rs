@@ -1,0 +1,88 @@
+//! The fields of a NATS message that concern its expiry or a schedule. They need log format 3.
+
+use bytes::{BufMut, BytesMut};
+
+use super::form::read_variant;
+use crate::codec::{DecodeError, Reader, put_option, put_optional_text, put_varints};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    pub life: Life,
+    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. With `fulfils`, it is the next time
+    /// of that schedule. Otherwise the message is a schedule itself.
+    pub due_us: Option<i64>,
+    /// The subject of a schedule that is deleted when this message is stored.
+    pub ends_schedule: Option<String>,
+    pub fulfils: Option<Fulfilment>,
+}
+
+/// How a record expires.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Life {
+    /// By the rules of its topic.
+    #[default]
+    Plain,
+    /// Its time to live deletes no older record of its key.
+    Alone,
+    /// Like `Alone`, and no marker follows it.
+    Marker,
+    /// Never, not even by `max_age`.
+    Lasting,
+}
+
+/// The kinds of messages that the leader must publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DutyKind {
+    Schedule,
+    Marker,
+    Advisory,
+}
+
+/// Names the duty that a message fulfils. The message is refused unless its stream still has that duty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fulfilment {
+    pub kind: DutyKind,
+    /// The offset of a schedule, or else `serial`.
+    pub number: u64,
+    /// No other duty ever has this number.
+    pub serial: u64,
+}
+
+impl Life {
+    pub const ALL: [Self; 4] = [Self::Plain, Self::Alone, Self::Marker, Self::Lasting];
+}
+
+impl DutyKind {
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        read_variant(reader, "duty", &[Self::Schedule, Self::Marker, Self::Advisory])
+    }
+}
+
+impl Timing {
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        out.put_u8(self.life as u8);
+        put_option(out, self.due_us.map(i64::cast_unsigned));
+        put_optional_text(out, self.ends_schedule.as_deref());
+        out.put_u8(self.fulfils.is_some().into());
+        if let Some(Fulfilment { kind, number, serial }) = self.fulfils {
+            put_varints(out, &[kind as u64, number, serial]);
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            life: read_variant(reader, "life", &Life::ALL)?,
+            due_us: reader.option("due time")?.map(u64::cast_signed),
+            ends_schedule: reader.optional_text("ended schedule")?,
+            fulfils: if reader.flag("fulfils a duty")? {
+                Some(Fulfilment {
+                    kind: DutyKind::read(reader)?,
+                    number: reader.varint("duty")?,
+                    serial: reader.varint("duty")?,
+                })
+            } else {
+                None
+            },
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! Tells NATS clients that this is the wrong port.
+//!
+//! Most of them wait for the server to speak first. The node must not, because an idle client of its own would take the
+//! line for its first answer. So a client that gives up without a word leaves the hint in the log.
+
+use std::{sync::LazyLock, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
+use wiber_broker::Broker;
+use wiber_net::accept::LogInterval;
+
+/// NATS clients wait for about this long. A health check closes at once.
+const PATIENCE: std::ops::Range<Duration> = Duration::from_millis(400)..Duration::from_secs(30);
+
+fn hint(broker: &Broker) -> String {
+    let way_out = broker.nats_address().map_or_else(
+        || "give the node a `nats` port in cluster.yaml".to_owned(),
+        |address| format!("connect to nats://{address}"),
+    );
+    format!("this port speaks the line protocol of Wiber; for NATS, {way_out}")
+}
+
+/// Returns whether a connection that begins with these bytes is that of a NATS client.
+pub(super) fn is_nats_client(start: &[u8]) -> bool {
+    start.split_at_checked(7).is_some_and(|(verb, rest)| {
+        verb.eq_ignore_ascii_case(b"CONNECT") && rest.trim_ascii_start().starts_with(b"{")
+    })
+}
+
+pub(super) fn nats_refusal(broker: &Broker) -> Vec<u8> {
+    format!("-ERR '{}'\r\n", hint(broker)).into_bytes()
+}
+
+/// Waits a while for the client to speak, and logs the hint if it leaves instead.
+pub(super) async fn await_first_byte(socket: &TcpStream, broker: &Broker) {
+    static LOGGED: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
+    let (began, address) = (Instant::now(), socket.peer_addr());
+    if let (Ok(Ok(0)), Ok(address)) = (timeout(PATIENCE.end, socket.peek(&mut [0])).await, address)
+        && PATIENCE.contains(&began.elapsed())
+        && LOGGED.lock().has_passed(Instant::now())
+    {
+        tracing::info!(target: "net", "{address} waited for a greeting and left, as a NATS client would: {}", hint(broker));
+    }
+}

@@ -1,0 +1,93 @@
+//! The addresses at which the other members serve NATS clients. Each node tells the others about itself, so the list
+//! follows the membership, and leaves out a node that is about to stop.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use wiber_protocol::config::NodeEntry;
+
+use super::Port;
+
+/// What a node tells the others about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Presence {
+    pub address: Option<String>,
+    pub websocket: Option<String>,
+    /// Whether the node keeps up with a leader, so that it can deliver for the clients of other nodes.
+    pub is_fit: bool,
+}
+
+/// The other members by name.
+pub(super) type Directory = BTreeMap<String, Presence>;
+
+impl Presence {
+    pub(super) fn of(node: &NodeEntry) -> Self {
+        Self {
+            address: node.nats.map(|port| node.address(port)),
+            websocket: node.nats_websocket.map(|port| node.address(port)),
+            is_fit: false,
+        }
+    }
+}
+
+impl Port {
+    /// Keeps this node's presence and its directory up to date, until the engine stops.
+    pub(super) async fn keep_directory(&self) {
+        let (replica, hub, lame_duck) = (self.broker.loaded().await, &self.hub, &self.info.lame_duck);
+        let (mut presences, mut fitness) = (
+            hub.presences.subscribe(),
+            self.jetstream.standing.is_fit.subscribe(),
+        );
+        let mut members = replica.other_members();
+        loop {
+            let is_leaving = lame_duck.is_cancelled();
+            let own = Presence {
+                is_fit: *fitness.borrow_and_update(),
+                ..if is_leaving {
+                    Presence::default()
+                } else {
+                    self.info.own.clone()
+                }
+            };
+            let told = presences.borrow_and_update().clone();
+            // A node that has not spoken yet, or runs an earlier release, is taken from `cluster.yaml`.
+            let known = members.iter().filter_map(|(id, member)| {
+                let presence = told.get(id).or(self.info.configured.get(&member.name))?;
+                Some((
+                    member.name.clone(),
+                    Presence {
+                        is_fit: false,
+                        ..presence.clone()
+                    },
+                ))
+            });
+            let known: Directory = known.collect();
+            // Before the cluster has formed, `cluster.yaml` is all that is known.
+            if !replica.voters().is_empty() {
+                hub.directory
+                    .send_if_modified(|old| std::mem::replace(old, known) != *old);
+            }
+            {
+                let mut router = hub.router.lock();
+                router.set_presence(&json!(own).to_string());
+                let seniors = told
+                    .range(..replica.own())
+                    .filter(|(_, presence)| presence.is_fit);
+                router.seniors = seniors.map(|(id, _)| *id).collect();
+            }
+            hub.subscribed.notify_waiters();
+            tokio::select! {
+                biased;
+                () = lame_duck.cancelled(), if !is_leaving => {}
+                _ = presences.changed() => {}
+                _ = fitness.changed() => {}
+                changed = replica.await_other_members(&members) => match changed {
+                    Some(changed) => members = changed,
+                    None => return,
+                },
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The replay policy `original`: old messages keep their distances in time. Reads no clock.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A consumer that is later than this, for example because nobody pulled, does not hurry to catch up.
+const MAX_DELAY: Duration = Duration::from_millis(50);
+
+/// The time of the newest released message, and when it was due.
+#[derive(Default)]
+pub(super) struct Pace(Option<(i64, Instant)>);
+
+impl Pace {
+    /// Returns how many of the next messages, which have these times, are due. Fails with the time to wait for the first.
+    /// Messages after `until_us` are not held.
+    pub(super) fn take(
+        &mut self,
+        times_us: impl Iterator<Item = i64>,
+        until_us: i64,
+        now: Instant,
+    ) -> Result<usize, Duration> {
+        let mut count = 0;
+        for us in times_us {
+            let (last_us, last) = *self.0.get_or_insert((us, now));
+            if (last_us..=until_us).contains(&us) {
+                let due = last + Duration::from_micros(us.abs_diff(last_us));
+                if due > now {
+                    return if count > 0 { Ok(count) } else { Err(due - now) };
+                }
+                self.0 = Some((us, if now - due > MAX_DELAY { now } else { due }));
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_messages_keep_their_distances_and_new_ones_do_not_wait() {
+        let (mut pace, start, seconds) = (Pace::default(), Instant::now(), Duration::from_secs);
+        let mut take = |times: &[i64], at| {
+            pace.take(
+                times.iter().map(|s| s * 1_000_000),
+                50_000_000,
+                start + seconds(at),
+            )
+        };
+        assert_eq!(take(&[10, 10, 13], 0), Ok(2));
+        assert_eq!(take(&[13, 14], 1), Err(seconds(2)));
+        assert_eq!(take(&[13, 14], 20), Ok(1));
+        assert_eq!(take(&[10, 14, 60, 90], 21), Ok(4));
+    }
+}

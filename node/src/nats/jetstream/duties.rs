@@ -1,0 +1,168 @@
+//! The leader's task that publishes what the state asks for: scheduled messages, markers of expiry, and stored advisories.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+use wiber_broker::{Leader, Replica, Route, Write, platform::pauses::share_thread};
+use wiber_protocol::{pattern::Pattern, stream_op::Fulfilment};
+use wiber_state::{Duty, DutyName, Selector, Task};
+
+use super::{
+    JetStream, LEADER_TIMEOUT,
+    error::ApiError,
+    headers,
+    publish::{Draft, Target},
+    schedule,
+    times::duration_text,
+};
+
+/// One commit fulfils at most this many duties, and takes no further one once their messages have this size.
+const DUTIES_AT_ONCE: usize = 512;
+const BYTES_AT_ONCE: usize = 256 << 10;
+/// While the state has duties, the task looks at them at least this often. It also pauses this long after a failure.
+const PERIOD: Duration = Duration::from_millis(250);
+
+impl JetStream {
+    /// Runs forever.
+    pub(super) async fn fulfil_duties(self: Arc<Self>, replica: Arc<Replica>) {
+        let mut last_error = None;
+        loop {
+            let Some(first_us) = replica
+                .state()
+                .duties
+                .in_order()
+                .next()
+                .map(|(_, duty)| duty.due_us())
+            else {
+                self.has_duties.notified().await;
+                continue;
+            };
+            // The earliest time that it can be now, so that no schedule fires early.
+            let moment = self.broker.stamper().moment();
+            let now_us = if moment.synchronised {
+                moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us)
+            } else {
+                i64::MIN
+            };
+            if !matches!(replica.leader(), Leader::Own { .. }) {
+                sleep(PERIOD).await;
+            } else if first_us > now_us {
+                drop(
+                    timeout(
+                        PERIOD.min(Duration::from_micros(first_us.abs_diff(now_us))),
+                        self.has_duties.notified(),
+                    )
+                    .await,
+                );
+            } else if let Err(error) = Box::pin(self.fulfil_due(&replica, now_us)).await {
+                if last_error.as_ref() != Some(&error) {
+                    tracing::warn!(target: "nats", "cannot store schedules, markers or advisories, trying again: {}", error.description);
+                }
+                last_error = Some(error);
+                sleep(PERIOD).await;
+            }
+        }
+    }
+
+    async fn fulfil_due(&self, replica: &Replica, now_us: i64) -> Result<(), ApiError> {
+        let due: Vec<(DutyName, Duty)> = {
+            let state = replica.state();
+            let due = state
+                .duties
+                .in_order()
+                .take_while(|(_, duty)| duty.due_us() <= now_us);
+            due.take(DUTIES_AT_ONCE)
+                .map(|(name, duty)| (name.clone(), duty.clone()))
+                .collect()
+        };
+        let (routes, stamper) = (self.routes(), self.broker.stamper());
+        let (mut write, mut bytes, mut result) = (Write::default(), 0, Ok(()));
+        for ((stream, kind, number), Duty { serial, task }) in due {
+            let Some(target) = routes.named(&stream).filter(|_| bytes < BYTES_AT_ONCE) else {
+                continue;
+            };
+            match self.draft(replica, target, task, now_us).await {
+                Ok(Some(mut draft)) => {
+                    draft.timing().fulfils = Some(Fulfilment { kind, number, serial });
+                    bytes += draft.block.len() + draft.body.len();
+                    write
+                        .records
+                        .push(target.record(draft, stamper, &stamper.moment()));
+                }
+                Ok(None) => {}
+                // An unreadable schedule must not hold up the others.
+                Err(error) => result = Err(error),
+            }
+            share_thread().await;
+        }
+        if write.records.is_empty() {
+            sleep(PERIOD).await;
+            return result;
+        }
+        let pending = self
+            .broker
+            .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
+            .await;
+        ApiError::unless_committed(pending.result().await.0).and(result)
+    }
+
+    /// Returns the message for a duty, or `None` if its schedule was just deleted.
+    async fn draft(
+        &self,
+        replica: &Replica,
+        target: &Target,
+        task: Task,
+        now_us: i64,
+    ) -> Result<Option<Draft<'static>>, ApiError> {
+        let mut draft;
+        match task {
+            Task::Advisory(advisory) => {
+                draft = Draft::new(
+                    advisory.subject(),
+                    Vec::new(),
+                    self.advisory_json(&advisory).into(),
+                );
+                target.transform(&mut draft);
+            }
+            Task::Marker(subject) => {
+                let ttl = duration_text(Duration::from_secs(target.config.marker_seconds().unwrap_or(1)));
+                let block = headers::with(
+                    Vec::new(),
+                    &[
+                        ("Nats-Marker-Reason", &"MaxAge"),
+                        ("Nats-TTL", &ttl),
+                        ("Nats-Rollup", &"sub"),
+                    ],
+                );
+                draft = Draft::new(subject.to_string(), block, Bytes::new());
+                // A new value makes the marker obsolete.
+                draft.rules.expect_subject = Pattern::new(&subject).ok().map(|subject| (subject, 0));
+            }
+            Task::Schedule { offset, due_us } => {
+                let Some(mut content) = replica.read_offset(&target.name, offset).await? else {
+                    return Ok(None);
+                };
+                let stored = Draft::new(
+                    headers::subject_of(&content).into_owned(),
+                    headers::of_record(&content, &[]),
+                    Bytes::new(),
+                );
+                if let Some(source) = stored
+                    .header("Nats-Schedule-Source")
+                    .and_then(|source| Pattern::new(&source).ok())
+                    && let Some(offset) = replica.last_wanted(Selector::of(&target.name, &[source])).await
+                {
+                    content = replica
+                        .read_offset(&target.name, offset)
+                        .await?
+                        .unwrap_or(content);
+                }
+                draft = schedule::fire(&stored, &content, due_us, now_us)?;
+                target.transform(&mut draft);
+            }
+        }
+        target.read_ttl(&mut draft)?;
+        Ok(Some(draft))
+    }
+}

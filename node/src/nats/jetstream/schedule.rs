@@ -1,0 +1,193 @@
+//! Schedules: a stored message with `Nats-Schedule` makes the leader publish a copy to another subject of its stream.
+
+mod cron;
+
+use wiber_broker::rights::{Rights, SubjectUse, TopicRight};
+use wiber_protocol::{record::Record, stream_op::Rollup};
+
+use self::cron::Cron;
+use super::{
+    config::pattern,
+    error::{ApiError, require},
+    headers,
+    publish::{Draft, Target, parse_ttl},
+    time_text,
+    times::{Time, parse_duration},
+};
+
+const SECOND_US: i64 = 1_000_000;
+
+enum Schedule {
+    /// Once, at this cluster time in microseconds.
+    At(i64),
+    /// At this interval in microseconds.
+    Every(i64),
+    Cron(Cron),
+}
+
+impl Schedule {
+    fn of(draft: &Draft<'_>) -> Result<Self, ApiError> {
+        let (text, named) = (
+            draft.header("Nats-Schedule").unwrap_or_default(),
+            draft.header("Nats-Schedule-Time-Zone"),
+        );
+        let zone = cron::zone(named.as_deref().unwrap_or("UTC")).ok_or(ApiError::new(
+            400,
+            10223,
+            "message schedules time zone is invalid",
+        ))?;
+        let schedule = match text.split_once(' ').filter(|_| named.is_none()) {
+            Some(("@at", time)) => Time::try_from(time.to_owned()).ok().map(|time| Self::At(time.us)),
+            Some(("@every", interval)) => parse_duration(interval)
+                .and_then(|time| time.as_micros().try_into().ok())
+                .filter(|us| *us >= SECOND_US)
+                .map(Self::Every),
+            _ => Cron::parse(&text, zone)
+                .filter(|cron| cron.next(0).is_some())
+                .map(Self::Cron),
+        };
+        schedule.ok_or(ApiError::new(400, 10189, "message schedules pattern is invalid"))
+    }
+
+    /// Returns the next time of a repeating schedule that was due at `due_us`. The times up to `now_us` are left out.
+    fn next(&self, due_us: i64, now_us: i64) -> Option<i64> {
+        match self {
+            Self::At(_) => None,
+            Self::Every(us) => Some(due_us + ((now_us - due_us) / us + 1) * us),
+            Self::Cron(cron) => Some(cron.next(now_us / SECOND_US)? * SECOND_US),
+        }
+    }
+}
+
+/// Sets when a checked message is first due, if it is a schedule.
+pub(super) fn begin(draft: &mut Draft<'_>, now_us: i64) {
+    if draft.rules.rollup.is_some()
+        && draft.header("Nats-Schedule").is_some()
+        && let Ok(schedule) = Schedule::of(draft)
+    {
+        draft.timing().due_us = if let Schedule::At(us) = schedule {
+            Some(us)
+        } else {
+            schedule.next(now_us, now_us)
+        };
+    }
+}
+
+impl Target {
+    /// Checks the headers that begin or end a schedule.
+    pub(super) fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
+        let is_enabled = || {
+            require(
+                self.config.allow_msg_schedules,
+                (400, 10188),
+                "message schedules is disabled",
+            )
+        };
+        let may_publish = |subject: &str| {
+            rights
+                .check_topic(TopicRight::Publish, subject)
+                .map_err(ApiError::forbidden)
+        };
+        if draft.header("Nats-Schedule").is_some() {
+            is_enabled()?;
+            Schedule::of(draft)?;
+            if let Some(ttl) = draft.header("Nats-Schedule-TTL") {
+                require(
+                    parse_ttl(&ttl).is_some(),
+                    (400, 10191),
+                    "message schedules invalid per-message TTL",
+                )?;
+                require(
+                    self.config.allow_msg_ttl,
+                    (400, 10166),
+                    "per-message TTL is disabled",
+                )?;
+            }
+            let target = draft.header("Nats-Schedule-Target").unwrap_or_default();
+            require(
+                self.has_other(&target, draft),
+                (400, 10190),
+                "message schedules target is invalid",
+            )?;
+            may_publish(&target)?;
+            if let Some(source) = draft.header("Nats-Schedule-Source") {
+                require(
+                    self.has_other(&source, draft) && source != target,
+                    (400, 10203),
+                    "message schedules source is invalid",
+                )?;
+                self.allow(rights, TopicRight::Subscribe)?;
+                self.allow_subjects(rights, SubjectUse::read(&self.name, Some(&source)))?;
+            }
+            let rollups = ["Nats-Rollup", "Nats-Schedule-Rollup"].map(|name| draft.header(name));
+            require(
+                rollups.iter().flatten().all(|kind| kind == "sub"),
+                (400, 10192),
+                "message schedules invalid rollup",
+            )?;
+            if rollups[0].is_none() {
+                draft.add_header("Nats-Rollup", "sub");
+            }
+        }
+        match (
+            draft.header("Nats-Scheduler"),
+            draft.header("Nats-Schedule-Next").as_deref(),
+        ) {
+            (None, None) => {}
+            (Some(subject), Some("purge")) if self.has_other(&subject, draft) => {
+                is_enabled().and(may_publish(&subject))?;
+                draft.timing().ends_schedule = Some(subject);
+            }
+            _ => return Err(ApiError::new(400, 10212, "message schedules invalid scheduler")),
+        }
+        Ok(())
+    }
+
+    /// Returns whether `subject` is a single subject of the stream, and not that of `draft`.
+    fn has_other(&self, subject: &str, draft: &Draft<'_>) -> bool {
+        let is_single = pattern(subject).is_some_and(|subject| subject.is_literal())
+            && self.check_size(subject, 0, 0).is_ok();
+        is_single && subject != draft.subject && self.subjects.iter().any(|stored| stored.matches(subject))
+    }
+}
+
+/// Returns the message of a `schedule` that was due at `due_us`. It has the body and the other headers of `content`.
+pub(super) fn fire(
+    schedule: &Draft<'_>,
+    content: &Record,
+    due_us: i64,
+    now_us: i64,
+) -> Result<Draft<'static>, ApiError> {
+    let requests = [
+        "Nats-Schedule",
+        "Nats-Expected-",
+        "Nats-Msg-Id",
+        "Nats-TTL",
+        "Nats-Rollup",
+        "Nats-Batch-",
+    ];
+    let block = headers::without(&headers::of_record(content, &[]), |name| {
+        requests.iter().any(|start| name.starts_with(start.as_bytes()))
+    });
+    let mut draft = Draft::new(
+        schedule.header("Nats-Schedule-Target").unwrap_or_default(),
+        block,
+        content.body.to_vec().into(),
+    );
+    draft.add_header("Nats-Scheduler", &schedule.subject);
+    if let Some(next_us) = Schedule::of(schedule)?.next(due_us, now_us) {
+        draft.add_header("Nats-Schedule-Next", &time_text(Some(next_us)));
+        draft.timing().due_us = Some(next_us);
+    } else {
+        draft.add_header("Nats-Schedule-Next", "purge");
+        draft.timing().ends_schedule = Some(schedule.subject.to_string());
+    }
+    if let Some(ttl) = schedule.header("Nats-Schedule-TTL") {
+        draft.add_header("Nats-TTL", &ttl);
+    }
+    if let Some(kind) = schedule.header("Nats-Schedule-Rollup") {
+        draft.add_header("Nats-Rollup", &kind);
+        draft.rules.rollup = Some(Rollup::Subject);
+    }
+    Ok(draft)
+}

@@ -1,0 +1,256 @@
+//! The monitoring port: the documents of `nats-server` that probes, autoscalers and exporters read.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use axum::{
+    Json, Router,
+    extract::{Query, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use serde_json::{Value, json};
+use tokio::{sync::Semaphore, time::timeout};
+use wiber_broker::platform::runtime;
+
+use super::{
+    Port, Transport,
+    jetstream::{Details, time_text},
+};
+
+/// Maximum number of connections on a page of `/connz`, and of the listed subjects of each.
+const PAGE: usize = 1_024;
+
+struct Monitor {
+    port: Arc<Port>,
+    start_us: i64,
+    max_connections: usize,
+    /// `/jsz` can be large, so one is made at a time.
+    turn: Semaphore,
+}
+
+type Shared = State<Arc<Monitor>>;
+type Options = Query<BTreeMap<String, String>>;
+
+pub(crate) fn router(port: Arc<Port>, max_connections: usize) -> Router {
+    let monitor = Monitor {
+        start_us: port.jetstream.now_us(),
+        port,
+        max_connections,
+        turn: Semaphore::new(1),
+    };
+    Router::new()
+        .route("/healthz", get(healthz))
+        .route("/varz", get(varz))
+        .route("/connz", get(connz))
+        .route("/jsz", get(jsz))
+        .fallback(async || {
+            (
+                StatusCode::NOT_FOUND,
+                "this port has /healthz, /varz, /connz and /jsz\n",
+            )
+        })
+        .with_state(Arc::new(monitor))
+}
+
+fn is_set(options: &Options, name: &str) -> bool {
+    options
+        .get(name)
+        .is_some_and(|value| matches!(value.to_lowercase().as_str(), "1" | "t" | "true"))
+}
+
+fn merged(mut document: Value, more: Value) -> Value {
+    if let (Value::Object(fields), Value::Object(more)) = (&mut document, more) {
+        fields.extend(more);
+    }
+    document
+}
+
+fn unavailable(reason: &str) -> Response {
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        Json(json!({ "status": "unavailable", "error": reason })),
+    )
+        .into_response()
+}
+
+impl Monitor {
+    /// Adds the fields that every document has.
+    fn document(&self, fields: Value) -> Value {
+        let now = time_text(Some(self.port.jetstream.now_us()));
+        merged(
+            fields,
+            json!({ "server_id": self.port.info.fields["server_id"], "now": now }),
+        )
+    }
+
+    /// Returns the fields for something that began at `start_us`.
+    fn age(&self, start_us: i64) -> Value {
+        let seconds = (self.port.jetstream.now_us() - start_us).max(0) / 1_000_000;
+        let parts = [
+            (seconds / 86_400, 'd'),
+            (seconds / 3_600 % 24, 'h'),
+            (seconds / 60 % 60, 'm'),
+            (seconds % 60, 's'),
+        ];
+        let parts = parts
+            .into_iter()
+            .skip_while(|(count, unit)| *count == 0 && *unit != 's');
+        let uptime: Vec<_> = parts.map(|(count, unit)| format!("{count}{unit}")).collect();
+        json!({ "start": time_text(Some(start_us)), "uptime": uptime.concat() })
+    }
+}
+
+/// Helm's probes ask with `js-enabled-only` whether the process lives, with `js-server-only` whether it takes clients, and
+/// without an option whether it can store messages.
+async fn healthz(State(monitor): Shared, options: Options) -> Response {
+    let (port, source) = (&monitor.port, monitor.port.broker.status());
+    let fault = if is_set(&options, "js-enabled-only") || is_set(&options, "js-enabled") {
+        None
+    } else if let Some(reason) = port.jetstream.standing.refusal() {
+        Some(reason.to_owned())
+    } else if is_set(&options, "js-server-only") && !port.info.lame_duck.is_cancelled() {
+        port.broker.serving().err()
+    } else {
+        let ready = timeout(source.ready_timeout(), source.ready()).await;
+        ready.map_or_else(
+            |_| Some("the node did not answer in time".to_owned()),
+            Result::err,
+        )
+    };
+    fault.map_or_else(
+        || Json(json!({ "status": "ok" })).into_response(),
+        |reason| unavailable(&reason),
+    )
+}
+
+async fn varz(State(monitor): Shared) -> Json<Value> {
+    let port = &monitor.port;
+    let (usage, urls) = (port.jetstream.usage(), port.connect_urls(Transport::Tcp));
+    let memory = wiber_telemetry::metrics::resident_bytes();
+    let router = port.hub.router.lock();
+    let (traffic, total) = router.totals();
+    let figures = json!({
+        "max_connections": monitor.max_connections,
+        "connections": router.clients().count(),
+        "total_connections": total,
+        "subscriptions": router.subscription_count(),
+        "routes": router.node_count(),
+        "remotes": router.node_count(),
+        "leafnodes": 0,
+        "slow_consumers": port.broker.counters().nats_slow_consumers.load(Relaxed),
+        "mem": memory.unwrap_or(0),
+        "connect_urls": urls,
+        "cluster": { "name": "wiber" },
+        "jetstream": { "config": usage["config"], "meta": usage["meta_cluster"], "stats": usage },
+    });
+    let parts = [figures, json!(traffic), monitor.age(monitor.start_us)];
+    Json(monitor.document(parts.into_iter().fold(port.info.fields.clone(), merged)))
+}
+
+async fn connz(State(monitor): Shared, options: Options) -> Result<Json<Value>, (StatusCode, String)> {
+    let invalid = |text: String| (StatusCode::BAD_REQUEST, text + "\n");
+    let number = |name: &str| {
+        options
+            .get(name)
+            .map_or(Ok(0), |text| text.parse::<usize>())
+            .map_err(|_| invalid(format!("{name} must be a whole number")))
+    };
+    let (offset, cid) = (number("offset")?, number("cid")? as u64);
+    let limit = Some(number("limit")?)
+        .filter(|limit| (1..PAGE).contains(limit))
+        .unwrap_or(PAGE);
+    if options.get("state").is_some_and(|state| state != "open") {
+        return Err(invalid("Wiber lists only open connections".to_owned()));
+    }
+    let orders = [
+        "cid",
+        "start",
+        "subs",
+        "pending",
+        "msgs_to",
+        "msgs_from",
+        "bytes_to",
+        "bytes_from",
+    ];
+    let order = options
+        .get("sort")
+        .filter(|sort| !sort.is_empty())
+        .map_or(Some(0), |sort| orders.iter().position(|order| order == sort));
+    let order = order.ok_or_else(|| invalid(format!("sort must be one of {}", orders.join(", "))))?;
+
+    let router = monitor.port.hub.router.lock();
+    let mut clients: Vec<_> = router
+        .clients()
+        .filter(|client| cid == 0 || client.id == cid)
+        .collect();
+    clients.sort_by_key(|client| {
+        let (of, subjects) = (client.traffic, client.subjects().len() as u64);
+        Reverse(
+            [
+                0,
+                0,
+                subjects,
+                client.backlog as u64,
+                of.out_msgs,
+                of.in_msgs,
+                of.out_bytes,
+                of.in_bytes,
+            ][order],
+        )
+    });
+    let rows = clients.iter().skip(offset).take(limit).map(|client| {
+        let profile = client.profile;
+        let mut row = json!({
+            "cid": client.id,
+            "kind": "Client",
+            "type": if profile.is_websocket { "websocket" } else { "nats" },
+            "ip": profile.address.ip().to_canonical(),
+            "port": profile.address.port(),
+            "pending_bytes": client.backlog,
+            "subscriptions": client.subjects().len(),
+        });
+        for (name, text) in profile
+            .labels
+            .iter()
+            .filter(|(name, _)| *name != "authorized_user" || is_set(&options, "auth"))
+        {
+            row[name] = json!(text);
+        }
+        if is_set(&options, "subs") {
+            row["subscriptions_list"] = client.subjects().take(PAGE).collect();
+        }
+        merged(merged(row, json!(client.traffic)), monitor.age(profile.start_us))
+    });
+    let rows: Vec<_> = rows.collect();
+    let mut page =
+        json!({ "num_connections": rows.len(), "total": clients.len(), "offset": offset, "limit": limit });
+    page["connections"] = rows.into();
+    Ok(Json(monitor.document(page)))
+}
+
+async fn jsz(State(monitor): Shared, options: Options) -> Response {
+    let (jetstream, _turn) = (&monitor.port.jetstream, monitor.turn.acquire().await);
+    let account = options.get("acc").filter(|name| !name.is_empty());
+    let details = match () {
+        () if account.is_some_and(|name| name != "$G") => None,
+        () if is_set(&options, "consumers") => Some(Details::Consumers),
+        () if is_set(&options, "streams") => Some(Details::Streams),
+        () => (account.is_some() || is_set(&options, "accounts")).then_some(Details::Account),
+    };
+    let mut document = monitor.document(jetstream.usage());
+    if let Some(details) = details {
+        match Box::pin(jetstream.account_details(details, is_set(&options, "config"))).await {
+            Ok(account) => document["account_details"] = vec![account].into(),
+            Err(reason) => return unavailable(&reason),
+        }
+    }
+    match runtime::blocking(move || document.to_string()).await {
+        Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+        Err(error) => unavailable(&error.to_string()),
+    }
+}

@@ -1,0 +1,106 @@
+//! The receivers of a consumer's messages: subscribers, and streams.
+
+use std::collections::BTreeMap;
+
+use rand::seq::IteratorRandom as _;
+use wiber_broker::{observe::counters::count, platform::runtime};
+
+use super::{Party, Router, Subscribers, delivery::Sender, links::MAX_NODE_BACKLOG};
+use crate::nats::op::Message;
+
+impl Router {
+    /// Delivers a message to this node's subscribers of `to`, which need not be the message's subject.
+    pub(in crate::nats) fn send_local(&mut self, to: &str, message: &Message<'_>) {
+        let mut clients = Vec::new();
+        for (queue, all) in self.by_queue(to) {
+            let members = all.iter().flat_map(|found| &found.clients).cloned();
+            if queue.is_empty() {
+                clients.extend(members);
+            } else {
+                clients.extend(members.choose(&mut runtime::rng()));
+            }
+        }
+        self.deliver(&clients, message, None);
+    }
+
+    /// Like [`Self::send_local`], for the subscribers on all nodes.
+    pub(in crate::nats) fn send_everywhere(&mut self, to: &str, message: &Message<'_>) {
+        self.route(to, message, Sender::Consumer);
+    }
+
+    /// Returns whether a stream stores the node's own messages to `subject`. Answers to inboxes are never stored.
+    pub(in crate::nats) fn is_stored(&self, subject: &str) -> bool {
+        !subject.starts_with("_INBOX.") && self.stored.matching(subject).next().is_some()
+    }
+
+    /// Passes a message of the node itself to the stream of the subject `to`, if there is one.
+    pub(in crate::nats) fn store(&self, to: &str, message: &Message<'_>) {
+        if !self.is_stored(to) {
+            return;
+        }
+        if self.sink.backlog() > MAX_NODE_BACKLOG
+            || message.body.len() > wiber_protocol::record::MAX_BODY_BYTES
+        {
+            return count(&self.counters.nats_dropped);
+        }
+        self.sink.push(&format!("TO {to}\r\n"));
+        self.sink.push_message(message, None, None);
+    }
+
+    /// Returns how much waits for the receivers of `subject` on this node, or `None` if there is none. The quickest
+    /// subscriber counts, so a slow observer with a wildcard pauses no consumer.
+    pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
+        let all = self.subscribers.matching(subject).flat_map(BTreeMap::values);
+        let parties = all
+            .flat_map(|found| &found.clients)
+            .filter_map(|(id, _)| self.connections.get(id));
+        let backlogs = parties.filter_map(|connection| match &connection.party {
+            Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
+            Party::Node(_) => None,
+        });
+        backlogs
+            .min()
+            .max(self.is_stored(subject).then(|| self.sink.backlog()))
+    }
+
+    fn exactly(&self, subject: &str, queue: &str) -> Option<&Subscribers> {
+        self.subscribers.literal(subject)?.get(queue)
+    }
+
+    /// Returns whether a client of any node, or a stream, takes exactly this subject in this queue group.
+    pub(in crate::nats) fn is_bound(&self, subject: &str, queue: &str) -> bool {
+        self.exactly(subject, queue).is_some() || (queue.is_empty() && self.stored.literal(subject).is_some())
+    }
+
+    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is the one to deliver.
+    ///
+    /// Each node serves its own members of a queue group. Plain subscribers all get every message, so only one node serves
+    /// a consumer that `is_shared` by the nodes, which keeps the order.
+    pub(in crate::nats) fn backlog_of_push(
+        &self,
+        subject: &str,
+        queue: &str,
+        is_shared: bool,
+    ) -> Option<usize> {
+        let Some(found) = self.exactly(subject, queue) else {
+            return self
+                .backlog_of(subject)
+                .filter(|_| self.is_bound(subject, queue) && (self.is_leader || !is_shared));
+        };
+        let others = found
+            .nodes
+            .keys()
+            .filter(|_| queue.is_empty())
+            .filter_map(|key| self.node_of(key));
+        if found.clients.is_empty() || (is_shared && others.clone().any(|node| self.seniors.contains(&node)))
+        {
+            return None;
+        }
+        let links = others.filter_map(|node| self.links.with_space(node));
+        Some(
+            links
+                .map(|link| link.outbox.backlog())
+                .fold(self.backlog_of(subject)?, usize::max),
+        )
+    }
+}

@@ -1,0 +1,125 @@
+//! The connections on which this node sends to the other nodes, and what it tells them about its clients.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{ids::RaftId, pattern::Pattern};
+
+use super::{ConnectionId, Router, Subscribers};
+use crate::nats::outbox::Outbox;
+
+/// While another node has a larger backlog, messages for it are dropped. Changes of subscriptions must not be dropped,
+/// so at twice this size the connection is closed, and the next one repeats all subscriptions.
+pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
+
+pub(super) struct Link {
+    pub outbox: Arc<Outbox>,
+    /// Whether the node knows the operations `TO`, `WEIGHT` and `NODE`, and takes larger messages than a client may send.
+    pub is_extended: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Links {
+    all: BTreeMap<RaftId, Link>,
+    /// This node's last `NODE` line.
+    presence: String,
+}
+
+pub(super) fn subscribe_line(pattern: &Pattern, queue: &str, sid: u64) -> String {
+    format!("SUB {} {queue} {sid}\r\n", pattern.as_str())
+}
+
+fn weight_line(subscribers: &Subscribers) -> String {
+    format!(
+        "WEIGHT {} {}\r\n",
+        subscribers.announced,
+        subscribers.clients.len()
+    )
+}
+
+impl Link {
+    fn tell(&self, line: &str) {
+        self.outbox.push(line);
+        if self.outbox.backlog() > 2 * MAX_NODE_BACKLOG {
+            self.outbox.close();
+        }
+    }
+}
+
+impl Links {
+    /// Returns the link to `node`, if a message can be sent there now.
+    pub(super) fn with_space(&self, node: RaftId) -> Option<&Link> {
+        self.all
+            .get(&node)
+            .filter(|link| !link.outbox.is_closed() && link.outbox.backlog() <= MAX_NODE_BACKLOG)
+    }
+
+    /// Tells all other nodes of a change in the subscriptions.
+    pub(super) fn announce(&self, line: &str) {
+        self.all.values().for_each(|link| link.tell(line));
+    }
+
+    fn announce_extended(&self, line: &str) {
+        self.all
+            .values()
+            .filter(|link| link.is_extended)
+            .for_each(|link| link.tell(line));
+    }
+
+    /// Tells the other nodes how many members a queue group has here.
+    pub(super) fn weigh(&self, queue: &str, subscribers: &Subscribers) {
+        if !queue.is_empty() {
+            self.announce_extended(&weight_line(subscribers));
+        }
+    }
+}
+
+impl Router {
+    /// Returns the outbox for a new connection to `node`. It begins with all subscriptions of this node's clients.
+    pub(in crate::nats) fn open_to(&mut self, node: RaftId, is_extended: bool) -> Arc<Outbox> {
+        let outbox = Outbox::new(self.memory.clone());
+        if is_extended {
+            outbox.push(&self.links.presence);
+        }
+        for (pattern, queues) in self.subscribers.iter() {
+            for (queue, subscribers) in queues.iter().filter(|(_, found)| !found.clients.is_empty()) {
+                outbox.push(&subscribe_line(pattern, queue, subscribers.announced));
+                if is_extended && !queue.is_empty() {
+                    outbox.push(&weight_line(subscribers));
+                }
+            }
+        }
+        self.links.all.retain(|_, link| !link.outbox.is_closed());
+        self.links.all.insert(
+            node,
+            Link {
+                outbox: outbox.clone(),
+                is_extended,
+            },
+        );
+        outbox
+    }
+
+    /// Tells the other nodes about this one, now and on each new connection.
+    pub(in crate::nats) fn set_presence(&mut self, json: &str) {
+        let line = format!("NODE {json}\r\n");
+        if line != self.links.presence {
+            self.links.announce_extended(&line);
+            self.links.presence = line;
+        }
+    }
+
+    /// Notes how many members the subscription `sid` of another node has.
+    pub(in crate::nats) fn set_weight(&mut self, id: ConnectionId, sid: &str, members: usize) {
+        if let Some((sid, subscription)) = self
+            .connections
+            .get(&id)
+            .and_then(|node| node.subscriptions.get_key_value(sid))
+        {
+            self.subscribers.change(&subscription.pattern, |queues| {
+                let nodes = &mut queues.entry(subscription.queue.clone()).or_default().nodes;
+                nodes.insert((id, sid.clone()), members.min(super::MAX_SUBSCRIPTIONS));
+                true
+            });
+        }
+    }
+}

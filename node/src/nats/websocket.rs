@@ -1,0 +1,258 @@
+//! NATS over WebSocket (RFC 6455).
+//!
+//! The frames carry one stream of bytes, and a browser puts its whole backlog into one frame. So payloads are passed on as
+//! they arrive, and a frame of any size takes no memory.
+
+use std::{
+    io::{self, Cursor},
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
+
+use bytes::{Buf as _, BytesMut};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::TcpStream,
+    sync::watch,
+    time::timeout,
+};
+use tungstenite::{
+    handshake::{
+        machine::TryParse as _,
+        server::{Request, create_response, write_response},
+    },
+    protocol::frame::{
+        FrameHeader,
+        coding::{Control, Data, OpCode},
+    },
+};
+use wiber_net::{pending::LOGIN_TIMEOUT, tls::Stream};
+
+use super::{Port, Transport, client};
+use crate::{
+    security::{Caller, Demands, Gate},
+    socket::{Input, Output},
+};
+
+/// Maximum size of the HTTP request. A larger one is refused.
+const MAX_REQUEST_BYTES: usize = 16 << 10;
+const BUFFER_BYTES: usize = 16 << 10;
+/// Section 5.5.
+const MAX_CONTROL_BYTES: u64 = 125;
+
+impl Port {
+    pub(super) async fn serve_websocket(&self, socket: TcpStream, gate: &Arc<Gate>) -> io::Result<()> {
+        let address = socket.peer_addr()?;
+        let serve = |stream: Stream, caller| {
+            self.serve_frames(stream.into_split(), caller, address, gate.demands(address.ip()))
+        };
+        gate.admit(socket, serve).await.unwrap_or(Ok(()))
+    }
+
+    async fn serve_frames(
+        &self,
+        (mut input, mut output): (Input, Output),
+        caller: Caller,
+        address: SocketAddr,
+        demands: Demands,
+    ) -> io::Result<()> {
+        let mut received = BytesMut::new();
+        let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;
+        let answer = answer(request.as_ref(), &self.info.origins);
+        let (Ok(text) | Err(text)) = &answer;
+        output.write_all(text).await?;
+        if answer.is_err() {
+            return output.shutdown().await;
+        }
+        let ((to_session, session_in), (mut session_out, from_session)) =
+            (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
+        let (pings, pinged) = watch::channel(Vec::new());
+        let receiving = async {
+            // Like the end of the input, an error ends the session.
+            drop(unframe(input, received, to_session, &pings).await);
+            std::future::pending::<()>().await;
+        };
+        let mut sending = std::pin::pin!(futures_util::future::maybe_done(frame(
+            from_session,
+            output,
+            pinged
+        )));
+        let session = async {
+            if let Some(greeted) = self
+                .greet(&mut session_out, address, &demands, Transport::WebSocket)
+                .await?
+            {
+                client::serve((Box::new(session_in), Box::new(session_out)), caller, &greeted).await;
+            }
+            io::Result::Ok(())
+        };
+        tokio::select! {
+            biased;
+            ended = session => ended?,
+            ((), ()) = futures_util::future::join(receiving, &mut sending) => {}
+        }
+        Ok(timeout(client::CLOSE_TIMEOUT, sending).await?)
+    }
+}
+
+/// Returns `None` for anything but a GET request.
+async fn read_request(input: &mut Input, received: &mut BytesMut) -> io::Result<Option<Request>> {
+    while received.len() < MAX_REQUEST_BYTES {
+        fill(input, received).await?;
+        match Request::try_parse(received) {
+            Ok(Some((len, request))) => {
+                received.advance(len);
+                return Ok(Some(request));
+            }
+            Ok(None) => {}
+            Err(_) => break,
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the HTTP answer that accepts or refuses a request.
+fn answer(request: Option<&Request>, origins: &[String]) -> Result<Vec<u8>, Vec<u8>> {
+    let refusal = |status: &str, text: &str| {
+        let len = text.len() + 1;
+        format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{text}\n").into_bytes()
+    };
+    let invalid = || {
+        refusal(
+            "400 Bad Request",
+            "this port serves NATS over WebSocket; connect with a ws:// or wss:// URL",
+        )
+    };
+    let request = request.ok_or_else(invalid)?;
+    let response = create_response(request).map_err(|_| invalid())?;
+    let header = |name| {
+        request
+            .headers()
+            .get(name)
+            .map(|value| String::from_utf8_lossy(value.as_bytes()))
+    };
+    if let Some(origin) =
+        header("origin").filter(|origin| !is_allowed(origin, &header("host").unwrap_or_default(), origins))
+    {
+        return Err(refusal(
+            "403 Forbidden",
+            &format!("the origin {origin} is not allowed; add it to `nats.origins` in cluster.yaml"),
+        ));
+    }
+    let mut text = Vec::new();
+    write_response(&mut text, &response).map_err(|_| invalid())?;
+    Ok(text)
+}
+
+/// Some programs name the port itself as their origin. No web page has that origin, unless it has redirected its own name.
+fn is_allowed(origin: &str, host: &str, origins: &[String]) -> bool {
+    let name = host
+        .rsplit_once(':')
+        .map_or(host, |(name, _)| name)
+        .trim_matches(['[', ']']);
+    let is_own = origin.split_once("://").is_some_and(|(_, rest)| rest == host)
+        && (name == "localhost" || name.parse::<IpAddr>().is_ok());
+    is_own
+        || origins.iter().any(|allowed| {
+            let allowed = allowed.trim_end_matches('/');
+            let default_port = if allowed.starts_with("https:") {
+                ":443"
+            } else {
+                ":80"
+            };
+            allowed == "*"
+                || allowed
+                    .trim_end_matches(default_port)
+                    .eq_ignore_ascii_case(origin)
+        })
+}
+
+async fn fill(input: &mut Input, received: &mut BytesMut) -> io::Result<()> {
+    received.reserve(BUFFER_BYTES);
+    match input.read_buf(received).await? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Writes the payloads of the client's frames to `session`, until the client closes.
+async fn unframe(
+    mut input: Input,
+    mut received: BytesMut,
+    mut session: impl AsyncWrite + Unpin,
+    pings: &watch::Sender<Vec<u8>>,
+) -> io::Result<()> {
+    loop {
+        let mut cursor = Cursor::new(&received[..]);
+        let Some((header, mut left)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else {
+            fill(&mut input, &mut received).await?;
+            continue;
+        };
+        received.advance(usize::try_from(cursor.position()).map_err(io::Error::other)?);
+        let is_data = matches!(header.opcode, OpCode::Data(_));
+        let is_valid = !(header.rsv1 || header.rsv2 || header.rsv3) && (is_data || left <= MAX_CONTROL_BYTES);
+        let mask = header
+            .mask
+            .filter(|_| is_valid)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        let (mut mask, mut control) = (mask.into_iter().cycle(), Vec::new());
+        while left > 0 {
+            if received.is_empty() {
+                fill(&mut input, &mut received).await?;
+            }
+            let mut part = received.split_to(received.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
+            part.iter_mut()
+                .zip(&mut mask)
+                .for_each(|(byte, mask)| *byte ^= mask);
+            left -= part.len() as u64;
+            if is_data {
+                session.write_all(&part).await?;
+            } else {
+                control.extend(part);
+            }
+        }
+        match header.opcode {
+            OpCode::Control(Control::Close) => return Ok(()),
+            OpCode::Control(Control::Ping) => drop(pings.send_replace(control)),
+            _ => {}
+        }
+    }
+}
+
+/// Sends the bytes of `session` in frames, and answers the latest ping, until the session ends.
+async fn frame(
+    mut session: impl AsyncRead + Unpin,
+    mut output: Output,
+    mut pings: watch::Receiver<Vec<u8>>,
+) -> io::Result<()> {
+    const NORMAL_CLOSURE: u16 = 1_000;
+    loop {
+        let mut payload = Vec::with_capacity(BUFFER_BYTES);
+        let opcode = tokio::select! {
+            biased;
+            Ok(()) = pings.changed() => {
+                payload.clone_from(&pings.borrow_and_update());
+                OpCode::Control(Control::Pong)
+            }
+            read = session.read_buf(&mut payload) => if read? > 0 {
+                OpCode::Data(Data::Binary)
+            } else {
+                payload.extend(NORMAL_CLOSURE.to_be_bytes());
+                OpCode::Control(Control::Close)
+            },
+        };
+        let mut bytes = Vec::with_capacity(payload.len() + 4);
+        FrameHeader {
+            opcode,
+            ..FrameHeader::default()
+        }
+        .format(payload.len() as u64, &mut bytes)
+        .map_err(io::Error::other)?;
+        bytes.extend(payload);
+        output.write_all(&bytes).await?;
+        output.flush().await?;
+        if opcode == OpCode::Control(Control::Close) {
+            return output.shutdown().await;
+        }
+    }
+}

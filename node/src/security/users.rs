@@ -1,0 +1,139 @@
+//! Checks passwords and tokens.
+//!
+//! A slow hash must not let strangers occupy the node. So one is computed at a time, on a thread of its own, and none once
+//! the user's right password is known.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, time::sleep};
+use wiber_broker::{
+    platform::runtime,
+    rights::{Rights, User},
+};
+use wiber_net::tls::Credentials;
+use wiber_protocol::{config::UserEntry, pattern::MisplacedRest};
+
+/// If any password has a slow hash, a refusal takes at least this long.
+const REFUSAL_TIME: Duration = Duration::from_millis(500);
+
+/// What a client has sent to log in.
+pub(crate) enum Login {
+    None,
+    /// Without a value, the name or the password was malformed.
+    Password(Option<Credentials>),
+    Token(String),
+}
+
+pub(super) struct Users {
+    accounts: Vec<Arc<Account>>,
+    turn: Arc<Semaphore>,
+}
+
+struct Account {
+    user: Arc<User>,
+    takes_token: bool,
+    /// Quick hashes of the right password, and of the last wrong one. They are compared in constant time.
+    right: OnceLock<blake3::Hash>,
+    wrong: Mutex<Option<blake3::Hash>>,
+    /// The attempts for one user wait here, so that they delay other users by one hash at most.
+    turn: Semaphore,
+}
+
+impl Account {
+    fn is_slow(&self) -> bool {
+        !self.user.password_hash.starts_with("sha256:")
+    }
+
+    /// Returns whether the password is right, if that is known without a slow hash.
+    fn recall(&self, credentials: &Credentials) -> Option<bool> {
+        if !self.is_slow() {
+            return Some(credentials.has_hash(&self.user.password_hash));
+        }
+        let hash = quick_hash(credentials);
+        self.right
+            .get()
+            .map(|right| *right == hash)
+            .or((*self.wrong.lock() == Some(hash)).then_some(false))
+    }
+
+    /// Computes the slow hash. Blocks.
+    fn verify(&self, credentials: &Credentials) -> bool {
+        let is_right = credentials.has_hash(&self.user.password_hash);
+        if is_right {
+            self.right.get_or_init(|| quick_hash(credentials));
+        } else {
+            *self.wrong.lock() = Some(quick_hash(credentials));
+        }
+        is_right
+    }
+}
+
+fn quick_hash(credentials: &Credentials) -> blake3::Hash {
+    blake3::hash(credentials.password_hash().as_bytes())
+}
+
+impl Users {
+    pub(super) fn new(entries: &[UserEntry]) -> Result<Self, MisplacedRest> {
+        let account = |entry: &UserEntry| {
+            Ok(Arc::new(Account {
+                user: User::new(entry)?.into(),
+                takes_token: entry.token,
+                right: OnceLock::new(),
+                wrong: Mutex::default(),
+                turn: Semaphore::new(1),
+            }))
+        };
+        Ok(Self {
+            accounts: entries.iter().map(account).collect::<Result<_, _>>()?,
+            turn: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    pub(super) fn rights_of(&self, name: &str) -> Option<Rights> {
+        let account = self.accounts.iter().find(|account| account.user.name == name)?;
+        Some(Rights::Of(account.user.clone()))
+    }
+
+    /// Returns the rights of a user, or `None` if the login is wrong.
+    pub(super) async fn log_in(&self, login: &Login) -> Option<Rights> {
+        let refusal = sleep(REFUSAL_TIME);
+        let attempts = self.accounts.iter().filter_map(|account| match login {
+            Login::Password(Some(credentials)) if credentials.user() == account.user.name => {
+                Some((account, credentials.clone()))
+            }
+            Login::Token(token) if account.takes_token => {
+                Some((account, Credentials::new(&account.user.name, token).ok()?))
+            }
+            _ => None,
+        });
+        let mut attempts: Vec<_> = attempts.collect();
+        attempts.sort_by_cached_key(|(account, credentials)| account.recall(credentials).is_none());
+        for (account, credentials) in attempts {
+            if self.is_right(account, credentials).await? {
+                return Some(Rights::Of(account.user.clone()));
+            }
+        }
+        if self.accounts.iter().any(|account| account.is_slow()) {
+            refusal.await;
+        }
+        None
+    }
+
+    /// Returns `None` if the node stops.
+    async fn is_right(&self, account: &Arc<Account>, credentials: Credentials) -> Option<bool> {
+        let _own_turn = account.turn.acquire().await.ok()?;
+        if let Some(is_right) = account.recall(&credentials) {
+            return Some(is_right);
+        }
+        let (account, turn) = (account.clone(), self.turn.clone().acquire_owned().await.ok()?);
+        // The thread keeps the turn, because it runs on if the client is disconnected.
+        let (is_right, _) = runtime::blocking(move || (account.verify(&credentials), turn))
+            .await
+            .ok()?;
+        Some(is_right)
+    }
+}

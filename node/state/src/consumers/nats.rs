@@ -1,0 +1,234 @@
+//! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
+//! be reset.
+
+use wiber_protocol::stream_op::AckPolicy;
+
+use super::{Consumer, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
+use crate::{
+    AdvisoryKind, State,
+    mutant::{self, Mutant},
+    topic::Work,
+};
+
+/// Maximum size of [`Consumer::kept`]. Beyond it, the oldest message counts as acknowledged.
+const MAX_KEPT: usize = 65_536;
+/// One entry gives up at most this many messages of a consumer.
+const GIVEN_UP_AT_ONCE: usize = 256;
+
+impl Consumer {
+    /// Counts the unacknowledged messages that were delivered more than once, or were given up.
+    pub fn redelivered_count(&self) -> usize {
+        let given_up = if self.definition.ack_policy == AckPolicy::None {
+            0
+        } else {
+            self.kept.len()
+        };
+        given_up
+            + self
+                .pending
+                .values()
+                .filter(|pending| pending.attempts > 1)
+                .count()
+    }
+
+    pub(crate) fn kept_count(&self) -> u64 {
+        self.kept.len() as u64
+    }
+
+    pub(crate) fn keep(&mut self, offset: u64) {
+        self.kept.insert(offset);
+        if self.kept.len() > MAX_KEPT {
+            self.kept.pop_first();
+        }
+    }
+
+    pub(crate) fn note_use(&mut self, now_ms: u64) {
+        self.active_ms = self.active_ms.max(now_ms);
+    }
+
+    /// Returns when the consumer is deleted unless it is used. A worker that has pulled a message may use its whole timeout.
+    pub(super) fn expiry_ms(&self) -> Option<u64> {
+        let inactive_ms = self.definition.inactive_ms?;
+        let last = self
+            .by_due
+            .last()
+            .max(self.dying.last())
+            .filter(|_| self.has_receipts && !self.definition.is_push);
+        Some(
+            last.map_or(0, |(due_ms, _)| *due_ms)
+                .max(self.active_ms)
+                .saturating_add(inactive_ms),
+        )
+    }
+
+    pub(crate) fn last_grant(&self, offset: u64) -> Option<Grant> {
+        let pending = self.pending.get(&offset).filter(|pending| pending.is_open())?;
+        Some(Grant {
+            offset,
+            attempt: pending.attempts,
+            sequence: pending.delivery.max(pending.sequence),
+        })
+    }
+
+    /// If the acknowledgement of a message is sampled, returns how long ago its timeout began.
+    pub(crate) fn sample(&self, offset: u64, now_ms: u64) -> Option<u64> {
+        let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
+        let pending = self
+            .pending
+            .get(&offset)
+            .filter(|pending| pending.sequence % 100 * percent % 100 < percent)?;
+        Some(
+            self.timeout_ms(pending.attempts, now_ms)
+                .saturating_sub(pending.due_ms),
+        )
+    }
+
+    /// Moves the positions up to `first`, below which a purge has left nothing for the consumer. `floor` is the
+    /// acknowledgement floor before the purge, with the number of the last purged delivery.
+    pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
+        if self.definition.rules.by_key || !self.locks.is_empty() || self.copies > 0 {
+            return;
+        }
+        self.skip_to(first);
+        self.delivered.1 = self.delivered.1.max(first - 1);
+        self.ack_floor = if self.pending.is_empty() {
+            self.delivered
+        } else {
+            (floor.0, floor.1.max(first - 1))
+        };
+    }
+
+    /// Returns the argument `floor` for [`Self::follow_purge`].
+    pub(crate) fn floor_below(&self, first: u64) -> (u64, u64) {
+        let purged = self
+            .pending
+            .range(..first)
+            .next_back()
+            .map_or(0, |(_, pending)| pending.sequence);
+        (self.ack_floor.0.max(purged), self.ack_floor.1)
+    }
+
+    /// Returns the unacknowledged messages below `offset`.
+    pub(crate) fn open_below(&self, offset: u64) -> impl Iterator<Item = u64> {
+        self.pending
+            .range(..offset)
+            .map(|(offset, _)| offset)
+            .chain(self.kept.range(..offset))
+            .copied()
+    }
+
+    /// Returns whether the consumer stops waiting for a message that is deleted. A running job keeps its key locked.
+    fn ends_with_message(pending: &Pending) -> bool {
+        pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
+    }
+
+    /// Returns the messages to forget when `offsets` and all below `start` are deleted.
+    pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = u64> {
+        let deleted = self.open_below(start).chain(offsets.iter().copied());
+        deleted.filter(|offset| {
+            self.kept.contains(offset) || self.pending.get(offset).is_some_and(Self::ends_with_message)
+        })
+    }
+
+    /// Stops waiting for a message. Returns its last delivery if it was pending.
+    pub(crate) fn forget(&mut self, offset: u64, source: Source<'_>) -> Option<Grant> {
+        let grant = self.last_grant(offset);
+        self.kept.remove(&offset);
+        self.finish(offset, source);
+        grant
+    }
+
+    /// Stops waiting for the records from the offset `first` on that are deleted. If `work` is used up before the end,
+    /// returns the offset at which to go on.
+    pub(crate) fn forget_deleted(&mut self, source: Source<'_>, first: u64, work: &mut Work) -> Option<u64> {
+        let mut next = first;
+        loop {
+            let pending = self.pending.range(next..).next().map(|(offset, _)| offset);
+            let offset = *pending.into_iter().chain(self.kept.range(next..).next()).min()?;
+            if !work.take(2 * Work::SEARCH) {
+                return Some(offset);
+            }
+            if self.pending.get(&offset).is_none_or(Self::ends_with_message)
+                && source.topic.next_stored(offset) != Some(offset)
+            {
+                self.forget(offset, source);
+            }
+            next = offset + 1;
+        }
+    }
+
+    /// Notes that a node has found no new message below `offset`. With order by key, only `apply` may pass messages.
+    pub fn skip_to(&mut self, offset: u64) {
+        if !self.definition.rules.by_key && self.locks.is_empty() {
+            self.next = self.next.max(offset);
+        }
+    }
+
+    /// Goes on at `offset`, and numbers the deliveries from 1 again. The caller must forget the pending messages.
+    pub fn reset(&mut self, revision: u64, offset: u64) {
+        let position = (0, offset.max(1) - 1);
+        (self.revision, self.resets, self.next) = (revision, self.resets + 1, position.1 + 1);
+        (
+            self.delivered,
+            self.ack_floor,
+            self.delivered_us,
+            self.acknowledged_us,
+        ) = (position, position, None, None);
+    }
+
+    /// Resets a replicated consumer.
+    pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
+        self.reset(context.log_index, offset);
+        self.seek(self.next, context.source);
+        self.kept.clear();
+        self.note_use(context.now_ms);
+    }
+
+    /// Returns when the last attempt of a message ends that gets no dead letter.
+    pub(super) fn give_up_ms(&self) -> Option<u64> {
+        let first = self
+            .dying
+            .first()
+            .filter(|_| self.kind == Kind::Nats && !self.definition.rules.has_dead_letters);
+        first.map(|(due_ms, _)| *due_ms)
+    }
+}
+
+impl State {
+    /// Gives up the messages whose last attempt has ended, and returns their number.
+    pub(super) fn give_up(&mut self, key: &Key) -> u64 {
+        let mut grants = Vec::new();
+        self.edit_consumer(key, |consumer, context| {
+            let due = consumer.burials(context.now_ms).take(GIVEN_UP_AT_ONCE);
+            for offset in due.map(|burial| burial.offset).collect::<Vec<_>>() {
+                grants.extend(consumer.forget(offset, context.source));
+                consumer.keep(offset);
+                consumer.exhausted += 1;
+            }
+            consumer.note_use(context.now_ms);
+        });
+        for grant in &grants {
+            self.advise(AdvisoryKind::MaxDeliveries, key, *grant, "");
+        }
+        grants.len() as u64
+    }
+
+    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
+    pub(crate) fn needs(&self, key: &Key, subject: &str, offset: u64) -> bool {
+        self.consumers.get(key).is_some_and(|consumer| {
+            let is_open = consumer.kept.contains(&offset)
+                || consumer
+                    .pending
+                    .get(&offset)
+                    .is_some_and(|pending| pending.copy.is_none());
+            let is_passed = || {
+                !consumer.locks.is_empty()
+                    && consumer.is_passed(offset, Source::of(&self.topics, key, consumer))
+            };
+            (offset >= consumer.next
+                || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
+                || is_passed())
+                && consumer.selector(&key.topic).matches(subject)
+        })
+    }
+}

@@ -1,0 +1,140 @@
+//! Ages by cluster time. The replicated clock pauses while there is no leader, but a session or a lease must end anyhow.
+//!
+//! Each record has the cluster time of its arrival. When that runs further ahead of the replicated clock than before, the
+//! difference is *downtime*, which streams add to their ages. Only the earliest possible time of a synchronised node counts,
+//! and it counts before the record's own entry is applied. So downtime never ages a message that came after it.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_option, put_varints},
+    record::Record,
+};
+
+use crate::{
+    State,
+    mutant::{self, Mutant},
+};
+
+/// The leader writes the time if more downtime than this is not counted.
+const LATE_MS: i64 = 50;
+/// Cluster time was set back if it is this far behind.
+const SET_BACK_MS: i64 = 1_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClusterTime {
+    pub downtime_ms: u64,
+    /// Cluster time minus the replicated clock.
+    lead_ms: Option<i64>,
+    /// The term in which `lead_ms` was last checked.
+    term: u64,
+    /// Whether `lead_ms` comes from a synchronised node.
+    is_synchronised: bool,
+}
+
+impl ClusterTime {
+    pub(super) fn put(self, out: &mut BytesMut) {
+        put_varints(out, &[self.downtime_ms, self.term]);
+        put_option(out, self.lead_ms.map(i64::cast_unsigned));
+        out.put_u8(self.is_synchronised.into());
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            downtime_ms: reader.varint("downtime")?,
+            term: reader.varint("term of the cluster time")?,
+            lead_ms: reader.option("cluster time")?.map(u64::cast_signed),
+            is_synchronised: reader.flag("cluster time is synchronised")?,
+        })
+    }
+}
+
+/// Returns how far a time is ahead of the replicated clock, at least and at most.
+fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
+    [
+        time_us.saturating_sub_unsigned(error_us),
+        time_us.saturating_add_unsigned(error_us),
+    ]
+    .map(|us| (us / 1_000).saturating_sub_unsigned(clock_ms))
+}
+
+impl State {
+    fn leads_of(&self, record: &Record) -> [i64; 2] {
+        leads_ms(
+            record.corrected_us,
+            if record.synchronised {
+                record.error_bound_us
+            } else {
+                0
+            },
+            self.clock_ms,
+        )
+    }
+
+    fn term(&self) -> u64 {
+        self.applied.map_or(0, |applied| applied.term)
+    }
+
+    /// Counts the downtime that the records of an entry show.
+    pub(crate) fn observe_time(&mut self, records: &[Record]) {
+        if !self.is_format_3 {
+            return;
+        }
+        let latest = records
+            .iter()
+            .map(|record| (record.synchronised, self.leads_of(record)[0]))
+            .max();
+        let Some((is_synchronised, mut lead_ms)) = latest else {
+            return;
+        };
+        let (term, time) = (self.term(), &mut self.streams.time);
+        match time.lead_ms {
+            Some(_) if !is_synchronised => return,
+            Some(known_ms) if time.is_synchronised || time.term != term => {
+                lead_ms = lead_ms.max(known_ms);
+                if !mutant::is_broken(Mutant::DowntimeNotCounted) {
+                    time.downtime_ms += lead_ms.abs_diff(known_ms);
+                }
+            }
+            // Within one term, a difference from an unsynchronised clock is that clock's error.
+            _ => {}
+        }
+        (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);
+    }
+
+    /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
+    pub(super) fn tick(&mut self, tick: &Record) {
+        let [_, most_ms] = self.leads_of(tick);
+        if let Some(lead_ms) = self
+            .streams
+            .time
+            .lead_ms
+            .as_mut()
+            .filter(|ms| most_ms + SET_BACK_MS < **ms)
+        {
+            *lead_ms = most_ms;
+        }
+    }
+
+    /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
+    pub(crate) fn downtime_before(&self, record: &Record) -> u64 {
+        let time = self.streams.time;
+        let known_ms = time.lead_ms.filter(|_| time.term != self.term());
+        time.downtime_ms
+            + known_ms.map_or(0, |known_ms| {
+                self.leads_of(record)[0].max(known_ms).abs_diff(known_ms)
+            })
+    }
+
+    /// Returns a stream for which the leader must write the cluster time, which is `time_us` at `clock_ms`.
+    pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
+        let ([least_ms, most_ms], time) = (leads_ms(time_us, error_us, clock_ms), self.streams.time);
+        let is_known = time
+            .lead_ms
+            .is_some_and(|ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms));
+        self.topics
+            .any_aging()
+            .filter(|_| !(is_known && time.is_synchronised))
+    }
+}

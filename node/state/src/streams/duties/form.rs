@@ -1,0 +1,115 @@
+//! The encoding of the duties that changed in an index segment. All numbers are varints.
+//!
+//! ```text
+//! changes = count · { stream bytes · kind · number · serial option · [task] }*
+//! task    = by kind: schedule   due_us
+//!                    marker     subject bytes
+//!                    advisory   kind · serial · offset · attempt · sequence · stream bytes · consumer bytes · reason bytes
+//! ```
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints},
+    stream_op::DutyKind,
+};
+
+use super::{Duties, Duty, DutyName, Task};
+use crate::{
+    Advisory, AdvisoryKind, Grant, Key,
+    journal::Changes,
+    mutant::{self, Mutant},
+};
+
+pub(super) fn encoded_bytes((stream, ..): &DutyName, duty: &Duty) -> u64 {
+    let texts = match &duty.task {
+        Task::Schedule { .. } => 0,
+        Task::Marker(subject) => subject.len(),
+        Task::Advisory(of) => of.consumer.topic.len() + of.consumer.name.len() + of.reason.len(),
+    };
+    (64 + stream.len() + texts) as u64
+}
+
+impl Duties {
+    pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<DutyName, Duty>) {
+        put_varint(out, changes.len() as u64);
+        for ((stream, kind, number), duty) in changes {
+            let duty = duty
+                .as_ref()
+                .filter(|_| !mutant::is_broken(Mutant::DutiesNotInCheckpoint));
+            put_bytes(out, stream.as_bytes());
+            put_varints(out, &[*kind as u64, *number]);
+            put_option(out, duty.map(|duty| duty.serial));
+            match duty.map(|duty| &duty.task) {
+                None => {}
+                Some(Task::Schedule { due_us, .. }) => put_varint(out, due_us.cast_unsigned()),
+                Some(Task::Marker(subject)) => put_bytes(out, subject.as_bytes()),
+                Some(Task::Advisory(of)) => {
+                    let kind = match of.kind {
+                        AdvisoryKind::MaxDeliveries => 0,
+                        AdvisoryKind::Terminated => 1,
+                        AdvisoryKind::Naked => 2,
+                        AdvisoryKind::Acknowledged(ms) => ms + 3,
+                    };
+                    put_varints(
+                        out,
+                        &[
+                            kind,
+                            of.serial,
+                            of.grant.offset,
+                            of.grant.attempt,
+                            of.grant.sequence,
+                        ],
+                    );
+                    for text in [&*of.consumer.topic, &of.consumer.name, &of.reason] {
+                        put_bytes(out, text.as_bytes());
+                    }
+                }
+            }
+        }
+    }
+
+    pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<DutyName, Duty>, DecodeError> {
+        reader.list("duties", |reader| {
+            let name = (
+                reader.string("stream of a duty")?.into(),
+                DutyKind::read(reader)?,
+                reader.varint("duty")?,
+            );
+            let Some(serial) = reader.option("duty")? else {
+                return Ok((name, None));
+            };
+            let task = match name.1 {
+                DutyKind::Schedule => Task::Schedule {
+                    offset: name.2,
+                    due_us: reader.varint("due time")?.cast_signed(),
+                },
+                DutyKind::Marker => Task::Marker(reader.string("marked subject")?.into()),
+                DutyKind::Advisory => Task::Advisory(Box::new(read_advisory(reader)?)),
+            };
+            Ok((name, Some(Duty { serial, task })))
+        })
+    }
+}
+
+fn read_advisory(reader: &mut Reader) -> Result<Advisory, DecodeError> {
+    let mut number = || reader.varint("advisory");
+    Ok(Advisory {
+        kind: match number()? {
+            0 => AdvisoryKind::MaxDeliveries,
+            1 => AdvisoryKind::Terminated,
+            2 => AdvisoryKind::Naked,
+            other => AdvisoryKind::Acknowledged(other - 3),
+        },
+        serial: number()?,
+        grant: Grant {
+            offset: number()?,
+            attempt: number()?,
+            sequence: number()?,
+        },
+        consumer: Key::nats(
+            reader.string("advised stream")?,
+            reader.string("advised consumer")?,
+        ),
+        reason: reader.string("reason")?,
+    })
+}

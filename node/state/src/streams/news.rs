@@ -1,0 +1,98 @@
+//! What an entry tells the subscribers of core NATS: advisories, and the messages of streams that republish.
+
+use wiber_protocol::record::Record;
+
+use super::Task;
+use crate::{Grant, Key, Kind, State};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum News {
+    Advisory(Advisory),
+    Stored {
+        record: Box<Record>,
+        offset: u64,
+        /// The offset of the previous message of the subject, or 0.
+        previous: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdvisoryKind {
+    MaxDeliveries,
+    Terminated,
+    Naked,
+    /// A sampled acknowledgement, which came after this many milliseconds.
+    Acknowledged(u64),
+}
+
+/// An event about one message of a NATS consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advisory {
+    pub kind: AdvisoryKind,
+    /// No other advisory of the cluster has this number.
+    pub serial: u64,
+    pub consumer: Key,
+    /// The last delivery of the message.
+    pub grant: Grant,
+    /// Why a message was terminated. It may be empty.
+    pub reason: String,
+}
+
+impl Advisory {
+    pub fn subject(&self) -> String {
+        let kind = match self.kind {
+            AdvisoryKind::MaxDeliveries => "ADVISORY.CONSUMER.MAX_DELIVERIES",
+            AdvisoryKind::Terminated => "ADVISORY.CONSUMER.MSG_TERMINATED",
+            AdvisoryKind::Naked => "ADVISORY.CONSUMER.MSG_NAKED",
+            AdvisoryKind::Acknowledged(_) => "METRIC.CONSUMER.ACK",
+        };
+        format!("$JS.EVENT.{kind}.{}.{}", self.consumer.topic, self.consumer.name)
+    }
+}
+
+impl State {
+    /// Reports an event. If a stream has its subject, the leader must also store it there.
+    pub(crate) fn advise(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
+        if !self.is_format_3 || consumer.kind != Kind::Nats {
+            return;
+        }
+        let advisory = Advisory {
+            kind,
+            serial: self.streams.next_serial(),
+            consumer: consumer.clone(),
+            grant,
+            reason: reason.to_owned(),
+        };
+        let subject = advisory.subject();
+        if let Some((_, stream)) = self
+            .streams
+            .listeners
+            .iter()
+            .find(|(wanted, _)| wanted.matches(&subject))
+        {
+            self.add_duty(&stream.clone(), Task::Advisory(Box::new(advisory.clone())));
+        }
+        self.news.push(News::Advisory(advisory));
+    }
+
+    /// Reports a record that is about to be stored, if its stream republishes.
+    pub(crate) fn announce(&mut self, record: &Record) {
+        if self
+            .streams
+            .get(&record.topic)
+            .is_some_and(|stream| stream.definition.rules.republishes)
+            && let Some(topic) = self.topics.get(&record.topic)
+        {
+            let previous = record
+                .extras()
+                .key
+                .as_ref()
+                .and_then(|key| topic.table()?.versions(key).next_back());
+            self.news.push(News::Stored {
+                record: Box::new(record.clone()),
+                offset: topic.high_watermark + 1,
+                previous: previous.unwrap_or(0),
+            });
+        }
+    }
+}

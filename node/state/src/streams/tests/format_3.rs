@@ -1,0 +1,201 @@
+//! Tests the rules that begin with log format 3, where a comparison with `nats-server` cannot reach them.
+
+use wiber_protocol::stream_op::{Life, Timing};
+
+use super::*;
+use crate::{Snapshot, StateLimits};
+
+const HOUR_MS: u64 = 3_600_000;
+
+impl Case {
+    /// Switches to format 3, and changes the stream, which stems from format 2.
+    fn switched(change: impl FnOnce(&mut StreamDefinition, &mut TopicSettings)) -> Self {
+        let (mut case, mut op) = (Self::new(), definition(&["s.>"], 2));
+        case.state.apply(
+            LogId { term: 1, index: 3 },
+            1,
+            &Change::Upkeep(Upkeep::Format3(ClusterLimits::default())),
+        );
+        if let StreamOp::Define {
+            definition, settings, ..
+        } = &mut op
+        {
+            change(definition, settings);
+        }
+        case.change("S", op);
+        case
+    }
+
+    /// Lets time pass with restarts, and returns the stored offsets.
+    fn after(&mut self, ms: u64) -> Vec<u64> {
+        self.clock_ms += ms;
+        for _ in 0..30 {
+            let snapshot = Snapshot::decode(&self.state.snapshot().encode().unwrap()).unwrap();
+            self.state = State::restore(StateLimits::default(), snapshot, []).unwrap();
+            self.apply(Vec::new());
+        }
+        self.offsets()
+    }
+
+    fn offsets(&self) -> Vec<u64> {
+        self.state
+            .topics
+            .get("S")
+            .unwrap()
+            .records_from(0)
+            .map(|(offset, _)| offset)
+            .collect()
+    }
+
+    /// Applies a record with the cluster time `hour`, while the replicated clock stands still.
+    fn at(&mut self, term: u64, hour: i64, synchronised: bool, extras: Extras) -> Vec<u64> {
+        let records = vec![Record {
+            corrected_us: hour * 3_600_000_000,
+            synchronised,
+            ..record("S", extras)
+        }];
+        self.state.apply(
+            LogId {
+                term,
+                index: self.state.next_index(),
+            },
+            1,
+            &Change::Records(Batch { clock_ms: 0, records }),
+        );
+        self.offsets()
+    }
+}
+
+fn timed(timing: Timing) -> Extras {
+    let message = StreamMessage {
+        timing: Some(Box::new(timing)),
+        ..StreamMessage::default()
+    };
+    Extras {
+        key: Some("s.a".to_owned()),
+        stream_message: Some(message),
+        ..Extras::default()
+    }
+}
+
+#[test]
+fn downtime_ages_only_earlier_messages_and_only_after_opting_in() {
+    let (message, tick) = (
+        || timed(Timing::default()),
+        || Extras {
+            stream_op: Some(Box::new(StreamOp::Tick)),
+            ..Extras::default()
+        },
+    );
+    for opts_in in [true, false] {
+        let mut case = Case::switched(|stream, topic| {
+            (stream.rules.by_cluster_time, topic.max_age_ms) = (opts_in, Some(2 * HOUR_MS))
+        });
+        case.at(1, 100, true, message());
+        assert_eq!(
+            case.at(1, 999, false, message()),
+            [1, 2],
+            "a wrong clock deletes nothing"
+        );
+        assert_eq!(case.at(2, 110, false, message()), [1, 2, 3]);
+        assert_eq!(
+            case.at(2, 111, true, tick()),
+            if opts_in { &[3][..] } else { &[1, 2, 3] }
+        );
+        case.at(2, 50, true, tick());
+        assert_eq!(
+            case.at(3, 51, true, tick()).is_empty(),
+            opts_in,
+            "downtime counts again after the time was set back"
+        );
+    }
+}
+
+#[test]
+fn max_age_passes_a_message_that_never_expires() {
+    let mut case = Case::switched(|_, topic| topic.max_age_ms = Some(100));
+    let lives = [
+        Life::Plain,
+        Life::Lasting,
+        Life::Plain,
+        Life::Lasting,
+        Life::Plain,
+    ];
+    case.apply(
+        lives
+            .map(|life| {
+                record(
+                    "S",
+                    timed(Timing {
+                        life,
+                        ..Timing::default()
+                    }),
+                )
+            })
+            .into(),
+    );
+    assert_eq!((case.after(100), case.state.due_ms()), (vec![2, 4], None));
+}
+
+#[test]
+fn a_long_window_outlives_the_ids_of_the_cluster() {
+    let mut case = Case::switched(|stream, _| stream.duplicate_window_ms = 24 * HOUR_MS);
+    case.publish("s.a", "id");
+    case.after(24 * HOUR_MS);
+    assert_eq!(case.publish("s.b", "id"), PublishOutcome::Duplicate { offset: 1 });
+    case.after(1);
+    assert!(case.state.long_ids.by_age.is_empty());
+}
+
+#[test]
+fn many_lost_messages_and_schedules_are_forgotten_in_steps() {
+    let mut case = Case::switched(|_, topic| topic.max_age_ms = Some(10));
+    case.define(
+        ConsumerDefinition {
+            max_pending: 99,
+            ack_timeouts_ms: vec![HOUR_MS],
+            ..worker(&[])
+        },
+        0,
+    );
+    case.apply(vec![
+        record(
+            "S",
+            timed(Timing {
+                due_us: Some(i64::MAX),
+                ..Timing::default()
+            })
+        );
+        40
+    ]);
+    while !case.deliver().is_empty() {}
+    let open = |case: &Case| {
+        (
+            case.consumer().pending_count(),
+            case.state.duties.in_order().count(),
+        )
+    };
+    assert_eq!(open(&case), (40, 40));
+    case.after(10);
+    case.after(1_000);
+    assert_eq!((open(&case), case.state.due_ms()), ((0, 0), None));
+}
+
+#[test]
+fn interest_ends_with_an_expired_consumer_but_not_with_a_last_attempt() {
+    let mut case = Case::switched(|stream, _| stream.rules.by_interest = true);
+    case.define(
+        ConsumerDefinition {
+            max_deliveries: Some(1),
+            inactive_ms: Some(50),
+            ..worker(&["s.a"])
+        },
+        0,
+    );
+    case.fill(&"ab".repeat(30));
+    case.deliver();
+    assert_eq!((case.after(100).len(), case.consumer().pending_count()), (30, 0));
+    case.ack(3, Ack::Done);
+    assert_eq!(case.offsets()[..2], [1, 5]);
+    assert_eq!(case.after(50), [0; 0]);
+}

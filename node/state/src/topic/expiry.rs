@@ -1,0 +1,94 @@
+//! Deletes the records of a topic by `max_age` and by their time to live.
+
+use wiber_protocol::stream_op::Life;
+
+use super::Topic;
+use crate::{Row, Table};
+
+impl Topic {
+    /// Returns whether the records also age while the cluster has no leader.
+    pub fn ages_by_cluster_time(&self) -> bool {
+        self.uncounted_ms().is_some()
+    }
+
+    pub(crate) fn uncounted_ms(&self) -> Option<u64> {
+        self.rare.as_ref()?.uncounted_ms
+    }
+
+    /// Makes the records age by cluster time from now on. `downtime_ms` is the cluster's downtime so far.
+    pub(crate) fn count_downtime(&mut self, downtime_ms: u64) {
+        self.rare_mut().uncounted_ms.get_or_insert(downtime_ms);
+    }
+
+    /// Returns the time of the topic's clock at which the next record expires.
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        if self.is_sweeping() || self.excess().is_some() {
+            return Some(0);
+        }
+        let by_ttl = self
+            .table()
+            .and_then(Table::next_expiry)
+            .map(|(due_ms, _)| due_ms);
+        by_ttl.into_iter().chain(self.too_old_ms()).min()
+    }
+
+    /// Returns the table if the oldest record never expires.
+    fn behind_lasting(&self) -> Option<&Table> {
+        let is_oldest = |row: &Row| self.spans.front().is_none_or(|span| row.offset < span.first);
+        self.table().filter(|table| {
+            table
+                .first()
+                .is_some_and(|row| row.life == Life::Lasting && is_oldest(row))
+        })
+    }
+
+    fn too_old_ms(&self) -> Option<u64> {
+        let max_age_ms = self.bounds().max_age_ms?;
+        let stored_ms = match self.behind_lasting() {
+            Some(table) => table.first_mortal()?.clock_ms,
+            None => self.oldest()?.clock_ms,
+        };
+        Some(stored_ms.saturating_add(max_age_ms))
+    }
+
+    /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
+    /// stays due until they are deleted one by one. Returns the row whose time was over.
+    pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Row> {
+        if self.enforce_next() {
+            return None;
+        }
+        if self.too_old_ms() == self.due_ms() {
+            return self.expire_oldest();
+        }
+        let keeps_values = self.bounds().keep_per_key.is_some();
+        let table = self.table_mut()?;
+        let row = table.get(table.next_expiry()?.1)?;
+        // An older value must not become current again.
+        let takes_older = row.life == Life::Plain && (keeps_values || row.ends_key);
+        let (offset, key) = (row.offset, row.key.clone().filter(|_| takes_older));
+        if let Some(key) = key {
+            let oldest = table.versions(&key).next();
+            if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
+                table.remove(oldest);
+                return None;
+            }
+            table.trim_key(&key, offset, 0);
+        }
+        table.remove(offset)
+    }
+
+    fn expire_oldest(&mut self) -> Option<Row> {
+        if let Some(table) = self.behind_lasting() {
+            let offset = table.first_mortal()?.offset;
+            return self.table_mut()?.remove(offset);
+        }
+        let oldest = self.oldest()?;
+        let row = self
+            .table()
+            .and_then(Table::first)
+            .filter(|row| row.offset == oldest.first)
+            .cloned();
+        self.trim(oldest.end());
+        row
+    }
+}

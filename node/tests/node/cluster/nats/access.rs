@@ -1,0 +1,185 @@
+//! Tests the ways to a node: logins, WebSockets, the monitoring port, and ports that are taken or mistaken.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpListener, TcpStream},
+};
+
+use tungstenite::{ClientRequestBuilder, Message};
+use wiber_net::tls::Credentials;
+
+use super::*;
+
+/// Configures a single node. Returns it with its monitoring port and its WebSocket port.
+fn single(settings: &str) -> (Cluster, [SocketAddr; 2]) {
+    let cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    let nats = cluster.nats_address(0);
+    let ports @ [monitor, websocket] = [1, 2].map(|below| nats.port() - below);
+    let config = std::fs::read_to_string(cluster.config()).expect("a configuration");
+    let config = config.replace(
+        "nats:",
+        &format!("nats_monitor: {monitor}, nats_websocket: {websocket}, nats:"),
+    );
+    std::fs::write(cluster.config(), config + settings).expect("a configuration");
+    (cluster, ports.map(|port| SocketAddr::new(nats.ip(), port)))
+}
+
+fn run(cluster: &mut Cluster) {
+    cluster.start_node(0);
+    cluster.wait_for_leader();
+}
+
+fn get(address: SocketAddr, path: &str, headers: &str) -> (u16, Value) {
+    let (mut socket, mut answer) = (TcpStream::connect(address).expect("a port"), String::new());
+    write!(socket, "GET {path} HTTP/1.0\r\n{headers}\r\n\r\n").expect("a request");
+    socket.read_to_string(&mut answer).expect("an answer");
+    let (_, body) = answer.split_once("\r\n\r\n").expect("a body");
+    (
+        answer[9..12].parse().expect("a status"),
+        serde_json::from_str(body).unwrap_or_default(),
+    )
+}
+
+#[test]
+fn clients_log_in_with_a_chosen_password_or_a_token() {
+    let [ann, bot] =
+        [("ann", "pä ss"), ("bot", "t0k")].map(|(user, secret)| Credentials::new(user, secret).unwrap());
+    let (slow, quick) = (ann.slow_password_hash([7; 16]), bot.password_hash());
+    let (mut cluster, [monitor, _]) = single(&format!(
+        "insecure: true\nusers:\n  - {{ name: ann, password_hash: '{slow}', publish: [a] }}\n  - {{ name: bot, password_hash: '{quick}', token: true, monitor: true }}\n"
+    ));
+    run(&mut cluster);
+    let refused = "-ERR 'Authorization Violation'";
+    for (login, expected) in [
+        (r#""user":"ann","pass":"wrong""#, refused),
+        (r#""user":"ann","pass":"pä ss""#, "PONG"),
+        (r#""user":"ann","pass":"other""#, refused),
+        (r#""user":"bot","pass":"pä ss""#, refused),
+        (r#""auth_token":"pä ss""#, refused),
+        (
+            r#""auth_token":"t0k""#,
+            r#"-ERR 'Permissions Violation for Publish to "a"'"#,
+        ),
+        (r#""user":null"#, refused),
+    ] {
+        let mut conn = Conn::connect(cluster.nats_address(0)).unwrap();
+        assert!(conn.line().contains(r#""auth_required":true"#));
+        assert_eq!(
+            conn.ask(&format!("CONNECT {{\"verbose\":false,{login}}}\nPUB a 0\n\nPING"))
+                .trim(),
+            expected,
+            "{login}"
+        );
+    }
+    let status = |user: Credentials| {
+        get(
+            monitor,
+            "/connz",
+            &format!("Host: localhost\r\nAuthorization: {}", user.to_header()),
+        )
+        .0
+    };
+    assert_eq!([ann, bot].map(status), [403, 200]);
+}
+
+#[test]
+fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
+    let (mut cluster, [_, address]) =
+        single("nats: { origins: ['https://shop.example.org/'], domain: hub }\n");
+    run(&mut cluster);
+    let open = |origin: &str| {
+        let request = ClientRequestBuilder::new(format!("ws://{address}/nats").parse().unwrap())
+            .with_header("Origin", origin);
+        let socket = TcpStream::connect(address).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        tungstenite::client(request, socket)
+            .ok()
+            .map(|(socket, _)| socket)
+    };
+    for origin in [
+        "https://shop.example.org.evil.example",
+        "http://shop.example.org",
+        "null",
+        "http://localhost:5173",
+    ] {
+        assert!(open(origin).is_none(), "{origin}");
+    }
+    let mut socket = open("https://shop.example.org").unwrap();
+    assert!(socket.read().unwrap().into_data().starts_with(b"INFO "));
+    socket.send(Message::Ping("hi".into())).unwrap();
+    assert_eq!(socket.read().unwrap(), Message::Pong("hi".into()));
+    let large = format!("PUB nobody 1000000\r\n{}\r\n", "x".repeat(1_000_000)).repeat(3);
+    socket
+        .send(Message::text("CONNECT {\"verbose\":false}\r\nSUB in"))
+        .unwrap();
+    socket
+        .send(Message::binary(format!(
+            "box 1\r\n{large}PUB $JS.hub.API.INFO inbox 0\r\n\r\n"
+        )))
+        .unwrap();
+    assert!(
+        socket
+            .read()
+            .unwrap()
+            .to_text()
+            .unwrap()
+            .contains(r#""domain":"hub""#)
+    );
+    socket.close(None).unwrap();
+    assert!(socket.read().unwrap().is_close());
+}
+
+#[test]
+fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
+    let (mut cluster, [monitor, _]) = single("");
+    run(&mut cluster);
+    let mut client = Client::of(&cluster, 0);
+    client.add_stream("S", json!({}));
+    client.add_consumer("S", "c", json!({}));
+    client.request("S", "", "x");
+    let document = |path| get(monitor, path, "Host: nats.shop.svc.cluster.local:8222").1;
+    assert_eq!(
+        document("/healthz?js-server-only=true"),
+        json!({ "status": "ok" })
+    );
+    assert_eq!(document("/varz")["in_msgs"], 3);
+    assert_eq!(document("/connz?sort=subs")["connections"][0]["out_msgs"], 3);
+    let stream =
+        &document("/jsz?acc=%24G&consumers=true&config=true")["account_details"][0]["stream_detail"][0];
+    assert_eq!(
+        [
+            &stream["state"]["last_seq"],
+            &stream["consumer_detail"][0]["num_pending"]
+        ],
+        [1, 1]
+    );
+    assert_eq!(get(monitor, "/varz", "Host: evil.example").0, 403);
+    let refusal = cluster.conn(0).ask("CONNECT {}");
+    assert!(
+        refusal.starts_with("-ERR") && refusal.contains(&format!("nats://{}", cluster.nats_address(0))),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
+    let (mut cluster, _) = single("");
+    let _other = TcpListener::bind(cluster.nats_address(0)).unwrap();
+    assert!(
+        !wiber_testkit::node_command(
+            env!("CARGO_BIN_EXE_wiber-node").as_ref(),
+            "n1",
+            &cluster.config(),
+            &cluster.data_root()
+        )
+        .output()
+        .unwrap()
+        .status
+        .success()
+    );
+    cluster.configure("nats: { optional: true }\n");
+    run(&mut cluster);
+    cluster.await_log_line(0, "runs without its NATS port");
+    assert!(cluster.status(0).unwrap()["nats"].is_null());
+}

@@ -1,0 +1,63 @@
+//! Tests what streams do by themselves, over restarts and without a client on the leader.
+
+use std::time::{Duration, Instant};
+
+use super::*;
+
+#[test]
+fn messages_age_while_the_cluster_is_down_but_the_records_of_topics_do_not() {
+    const AGE: Duration = Duration::from_secs(20);
+    let mut cluster = start();
+    let mut client = Client::of(&cluster, 0);
+    client.add_stream("S", json!({ "max_age": AGE.as_nanos() }));
+    assert!(cluster.conn(0).ask("PUBLISH t 1 --ttl 20000\nx").starts_with("OK"));
+    client.request("S", "", "old");
+    let stored = Instant::now();
+    cluster.kill_all();
+    wait_for("the age has passed", TIMEOUT, || {
+        (stored.elapsed() > AGE).then_some(())
+    });
+    (0..3).for_each(|at| cluster.start_node(at));
+    let mut client = Client::of(&cluster, cluster.wait_for_leader());
+    assert_eq!(client.request("S", "", "new")["seq"], 2);
+    client.await_state("S", [1, 2]);
+    assert!(cluster.conn(0).ask("READ t").starts_with("RECORD"));
+}
+
+#[test]
+fn a_leader_without_a_nats_port_publishes_schedules_markers_and_advisories() {
+    let mut cluster = Cluster::start_steady();
+    let follower = cluster.follower();
+    cluster.open_nats_ports();
+    cluster.stop(follower);
+    cluster.start_node(follower);
+    cluster.await_answer(follower, "PING", "PONG");
+    let [mut client, mut listener] = [follower; 2].map(|at| Client::of(&cluster, at));
+    let second = 1_000_000_000;
+    client.add_stream("ALARMS", json!({ "subjects": ["$JS.EVENT.ADVISORY.>"] }));
+    client.add_stream(
+        "S",
+        json!({ "subjects": ["s.*"], "allow_msg_schedules": true, "subject_delete_marker_ttl": second }),
+    );
+    client.request(
+        "s.plan",
+        "Nats-Schedule: @at 2020-01-01T00:00:00Z\nNats-Schedule-Target: s.due\nNats-Schedule-TTL: 1s\n",
+        "x",
+    );
+    client.await_state("S", [0, 3]);
+
+    listener.sync("SUB copy.> 1");
+    client.add_stream("R", json!({ "republish": { "src": ">", "dest": "copy.>" } }));
+    let copy = wait_for("a republished message", TIMEOUT, || {
+        client.request("R", "", "x");
+        Some(listener.sync("PONG")).filter(|lines| !lines.is_empty())
+    });
+    assert!(copy.contains(&"Nats-Stream: R".to_owned()), "{copy:?}");
+    client.add_consumer(
+        "R",
+        "c",
+        json!({ "ack_policy": "explicit", "max_deliver": 1, "ack_wait": second }),
+    );
+    listener.sync("PUB $JS.API.CONSUMER.MSG.NEXT.R.c copy.job 0\n");
+    client.await_state("ALARMS", [1, 1]);
+}
