@@ -33,6 +33,8 @@ class Difference:
         """Whether the servers now hold different data, so that later differences say nothing new."""
         if self.path != OUTCOME:
             return self.path.endswith(("reply", "state.messages", "state.last_seq", "num_ack_pending"))
+        if re.match(r"ack (?!\+NXT)", self.call) and "message" not in f"{self.theirs} {self.ours}":
+            return False
         refused = all(re.match(r"\d{3}|duplicate", str(side)) for side in (self.theirs, self.ours))
         return not refused and not re.match(r"\S*\.(GET|INFO|NAMES|LIST)\b", self.call)
 

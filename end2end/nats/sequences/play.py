@@ -38,6 +38,8 @@ class Result:
     differences: list[tuple[int, Difference]] = field(default_factory=list)
     transcript: list[str] = field(default_factory=list)
     calls: int = 0
+    # The fields of the state that keep a listed difference from an earlier call.
+    listed: set[str] = field(default_factory=set)
 
 
 class Player:
@@ -158,7 +160,8 @@ class Player:
 
     def is_new(self, found: Difference) -> bool:
         """Whether to report a difference. A field of the state is reported only when it first differs."""
-        known = (difference.path.removeprefix("consumers.") for _, difference in self.result.differences)
+        paths = self.result.listed | {difference.path for _, difference in self.result.differences}
+        known = (path.removeprefix("consumers.") for path in paths)
         return (found.path == OUTCOME or found.path.removeprefix("consumers.") not in known) and not is_listed(found)
 
     def record(self, call: str, found: list[Difference]) -> None:
@@ -171,6 +174,7 @@ class Player:
         for difference in filter(self.is_new, found):
             self.result.differences.append((self.result.calls, difference))
             lines.append(f"    ! {difference.path}: nats-server: {difference.theirs}; Wiber: {difference.ours}")
+        self.result.listed |= {item.path for item in found if "." in item.path and is_listed(item)}
         for client in self.clients:
             client.messages.clear()
             client.ack_subjects.clear()

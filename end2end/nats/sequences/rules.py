@@ -1,8 +1,11 @@
 """The deliberate differences. Each rule needs a table row in docs/nats.md with its name and its reason."""
 
+import operator
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from differences import OUTCOME, Difference
 
@@ -18,11 +21,24 @@ class Rule:
     call: str = ".*"
     theirs: str = ".*"
     ours: str = ".*"
+    # A further condition on their value and ours.
+    holds: Callable[[Any, Any], bool] = lambda _theirs, _ours: True
 
     def allows(self, found: Difference) -> bool:
         pairs = (self.path, found.path), (self.call, found.call), (self.theirs, found.theirs), (self.ours, found.ours)
-        return all(re.fullmatch(pattern, str(value), re.DOTALL) for pattern, value in pairs)
+        matches = all(re.fullmatch(pattern, str(value), re.DOTALL) for pattern, value in pairs)
+        return matches and self.holds(found.theirs, found.ours)
 
+
+def adds_404(theirs: str, ours: str) -> bool:
+    return ours != theirs and (re.sub("(, )?404 No Messages", "", ours) or "nothing") == theirs
+
+
+ERROR = r"[45]\d\d .*"
+PURGE = r".*\.PURGE\..*"
+DELETION = r"(.*\.PURGE\.|.*Nats-Rollup).*"
+EMPTY_VALUE = r'.*(": (null|""|0|false)[,}].*|\| \[\]|"max_msg_size": 2147483648.*)'
+ADVISORIES = "advisory(, advisory)*"
 
 RULES = [
     Rule("about-the-server", path=r".*\.metadata\._nats\.(ver|level|req\.level)"),
@@ -32,11 +48,8 @@ RULES = [
         "refused-stream-setting",
         ours="500 10052 Wiber does not support (mirror|sources|placement|persist_mode|allow_msg_counter)",
     ),
-    Rule(
-        "refused-consumer-setting",
-        ours=r"\d+ 10012 Wiber does not support "
-        "(priority_groups|priority_policy|rate_limit_bps|sample_freq|the replay policy original)",
-    ),
+    Rule("refused-stream-setting", call=r".*\.UPDATE\..*", ours=".* but does have mirror direct"),
+    Rule("refused-consumer-setting", ours=r"\d+ 10012 Wiber does not support (priority_\w+|rate_limit_bps)"),
     Rule(
         "id-before-expectations",
         call="(?=.*Nats-Msg-Id).*Nats-Expected-.*",
@@ -47,6 +60,32 @@ RULES = [
     Rule(
         "json-error-wording", theirs="400 Bad Request - (json:|invalid char|unexpected end).*", ours="400 Bad Request.*"
     ),
+    Rule("empty-values", call=EMPTY_VALUE, theirs="400 10025 invalid JSON.*"),
+    Rule("lenient", theirs="400 10094 .* optional filter subject is not set|400 10018 .*"),
+    Rule("lenient", call='(?!.*"expires": [1-9]).*', theirs="400 Bad Request - heartbeat value too large"),
+    Rule("lenient", call="ack .*", theirs="503|nothing", ours="ok"),
+    Rule("lenient", call=r"ack \+NXT.*", theirs="503"),
+    Rule("lenient", theirs="(-ERR '(no responders requires headers support|invalid client protocol)', )?closed"),
+    Rule("lenient", theirs="-ERR 'Invalid Publish Subject'", ours="nothing"),
+    Rule("not-ignored", call="ack .*", theirs="ok|503", ours="400 Bad Request - unknown acknowledgement"),
+    Rule("not-ignored", call=r".*\| text", ours="400 10025 invalid JSON.*"),
+    Rule("not-ignored", call='.*"unknown".*', ours="408 Malformed Request|400 10025 invalid JSON: unknown field.*"),
+    Rule("not-ignored", call=".*x{40}", theirs="ok", ours="503 10077 maximum bytes exceeded"),
+    Rule("first-error", theirs="400 1007[01] .*|duplicate", ours=r"\d+ (10111|1016[456]|10193) .*"),
+    Rule("first-error", call=r".*\.UPDATE\..*", theirs="404 10059 .*|500 10052 stream name is required.*", ours=ERROR),
+    Rule("first-error", call=r".*\.MSG\.DELETE\..*", theirs="500 10057 no message found", ours="400 100[04]3 .*"),
+    Rule("first-error", theirs="408 Malformed Request", ours="408 Empty Request"),
+    Rule("rollup-in-full-stream", call=".*Nats-Rollup.*", theirs="503 10077 .*", ours="ok"),
+    Rule("purge-beyond-the-end", path=r"state\.(first|last)_seq", call=PURGE + '"seq".*', holds=operator.gt),
+    Rule("purge-beyond-the-end", path=r"state\.first_seq", theirs="1", ours="0"),
+    Rule("pulls-do-not-stall", holds=adds_404),
+    Rule("pulls-do-not-stall", theirs="408 Requests Pending|409 Exceeded MaxWaiting", ours="404 No Messages"),
+    Rule("pulls-do-not-stall", call=DELETION, theirs="nothing", ours="message.*"),
+    Rule("positions", path=r"(consumers\.)?ack_floor\.last_active"),
+    Rule("positions", path=r"consumers\.(delivered|ack_floor)\.stream_seq", call=DELETION, holds=operator.gt),
+    Rule("advisories", call=r"ack \+TERM.*", theirs="advisory", ours="nothing"),
+    Rule("advisories", call=DELETION, theirs=f"nothing|{ADVISORIES}", ours=f"nothing|{ADVISORIES}"),
+    Rule("advisories", path="consumer_seq|deliveries", holds=operator.lt),
 ]
 
 

@@ -216,6 +216,13 @@ impl Session<'_> {
             Op::Pub(message) if message.header_bytes > 0 && !self.options.headers => {
                 return Err(Violation::Unknown);
             }
+            Op::Pub(Message { subject, .. })
+                if self.options.pedantic && subject.split('.').any(|part| matches!(part, "" | "*" | ">")) =>
+            {
+                // As in `nats-server`, the message still goes on.
+                self.outbox.push("-ERR 'Invalid Publish Subject'\r\n");
+                allowed
+            }
             Op::Connect(_) | Op::Pub(_) => allowed,
             Op::Queue(_) | Op::To(_) | Op::Weight { .. } | Op::Node(_) => return Err(Violation::Unknown),
         };
@@ -307,11 +314,7 @@ impl Session<'_> {
 
     fn check_publish(&self, message: &Message<'_>, rights: &Rights) -> Result<(), String> {
         let Message { subject, reply, .. } = *message;
-        let is_literal =
-            || subjects::is_valid(subject) && Pattern::new(subject).is_ok_and(|pattern| pattern.is_literal());
-        if self.options.pedantic && !is_literal() {
-            return Err("Invalid Publish Subject".to_owned());
-        }
+
         if !rights.may_publish(subject) && !Ingress::owns(subject) {
             return Err(format!("Permissions Violation for Publish to \"{subject}\""));
         }

@@ -45,6 +45,7 @@ pub use self::{
     consumer::{Consumer, Delivery, Grant},
     crew::{Holder, MAX_MEMBERS},
     letters::{Burial, Failure, dead_letter_topic},
+    nats::AdvisoryKind,
     plan::{Plan, Wanted},
     selector::Selector,
 };

@@ -62,8 +62,8 @@ pub use command::Command;
 pub use committed::{Committed, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
-    Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS, MAX_MEMBERS,
-    Plan, Selector, Wanted, dead_letter_topic,
+    AdvisoryKind, Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
+    MAX_MEMBERS, Plan, Selector, Wanted, dead_letter_topic,
 };
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
 pub use delayed::{Delayed, Due, Waiting};
@@ -80,9 +80,7 @@ pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;
-pub use streams::{
-    Advisory, AdvisoryKind, Duties, Duty, DutyName, MAX_STREAM_SUBJECTS, News, Stream, Streams, Task,
-};
+pub use streams::{Advisory, Duties, Duty, DutyName, MAX_STREAM_SUBJECTS, News, Stream, Streams, Task};
 pub use survey::{Survey, Usage};
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};

@@ -21,7 +21,7 @@ use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 pub(crate) use self::long_ids::{LongId, LongIds};
 pub use self::{
     duties::{Duties, Duty, DutyName, Task},
-    news::{Advisory, AdvisoryKind, News},
+    news::{Advisory, News},
 };
 
 // These limits must be the same on every node.

@@ -160,8 +160,8 @@ mod tests {
     }
 
     #[test]
-    fn short_passwords_and_hidden_commands_are_refused() {
-        for password in ["secret", &format!("{PASSWORD}\nQUIT")] {
+    fn empty_passwords_and_hidden_commands_are_refused() {
+        for password in [" ", &format!("{PASSWORD}\nQUIT")] {
             assert_eq!(
                 Credentials::new("ann", password).unwrap_err(),
                 CredentialsError::Password

@@ -167,7 +167,7 @@ mod tests {
         let _admin_port = TcpListener::bind((Ipv4Addr::LOCALHOST, first + 101)).unwrap();
         let text = with_free_ports([first, next]).unwrap();
         assert!(
-            text.contains(&format!("n1, host: 127.0.0.1, port: {next} ")),
+            text.contains(&format!("n1, host: 127.0.0.1, port: {next}, nats: 4")),
             "{text}"
         );
         let error = with_free_ports([first]).unwrap_err().to_string();

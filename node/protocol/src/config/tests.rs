@@ -232,7 +232,7 @@ fn an_unknown_key_is_reported_at_its_line() {
     refused(
         &flow("{ id: n2, host: h, port: 9102,\n\n weight: 1 }"),
         6,
-        "unknown key `weight`, expected a node `{ id, host, port }`, if needed with `listen`, `advertise` and `nats`",
+        "unknown key `weight`, expected a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`",
     );
     refused(&flow("{ \"a\\nb\": n2 }"), 4, "unknown key `a\\nb`");
     refused(

@@ -91,17 +91,17 @@ impl Call {
             .check_topic(TopicRight::Subscribe, stream)
             .map_err(|reason| format!("403 {reason}"));
         let pulled = allowed.and_then(|()| {
+            let Some(consumer) = jetstream.consumer(stream, name) else {
+                return Ok(None);
+            };
             let request = PullRequest::parse(&self.body)?;
-            let consumer = jetstream
-                .consumer(stream, name)
-                .filter(|_| is_current || !request.no_wait);
-            consumer
-                .map(|consumer| {
-                    let allowed = jetstream.check_consumer(&self.rights, stream, name);
-                    allowed.map_err(|reason| format!("403 {reason}"))?;
-                    consumer.pull(&request, &self.reply, self.received)
-                })
-                .transpose()
+            if request.no_wait && !is_current {
+                return Ok(None);
+            }
+            jetstream
+                .check_consumer(&self.rights, stream, name)
+                .map_err(|reason| format!("403 {reason}"))?;
+            consumer.pull(&request, &self.reply, self.received).map(Some)
         });
         match pulled {
             Ok(accepted) => accepted.is_some(),

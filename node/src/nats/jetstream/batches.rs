@@ -48,16 +48,11 @@ impl Batches {
             "atomic publish is disabled",
         )?;
         require(id.len() <= 64, (400, 10179), "atomic publish batch ID is invalid")?;
-        let number = draft.header("Nats-Batch-Sequence").ok_or(ApiError::new(
-            400,
-            10175,
-            "atomic publish sequence is missing",
-        ))?;
-        let (number, commit, now) = (
-            number.parse().unwrap_or(usize::MAX),
-            draft.header("Nats-Batch-Commit"),
-            Instant::now(),
-        );
+        let number = draft
+            .header("Nats-Batch-Sequence")
+            .and_then(|text| text.parse::<usize>().ok())
+            .ok_or(ApiError::new(400, 10175, "atomic publish sequence is missing"))?;
+        let (commit, now) = (draft.header("Nats-Batch-Commit"), Instant::now());
         let clients = if self.bytes >= MAX_TOTAL_BYTES {
             0..=ConnectionId::MAX
         } else {

@@ -8,6 +8,7 @@ pub(super) mod acks;
 mod delivery;
 mod outgoing;
 mod pace;
+mod pull;
 mod pulls;
 mod request;
 mod review;
@@ -33,7 +34,7 @@ use wiber_broker::{Replica, platform::runtime, rights::Rights};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 use wiber_state::Consumer;
 
-use self::pulls::{Pull, Pulls};
+use self::{pull::Pull, pulls::Pulls};
 use super::{JetStream, config::ConsumerConfig, error::ApiError};
 
 pub(super) use self::request::PullRequest;
@@ -79,8 +80,8 @@ struct Inner {
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
     pulls: Pulls,
-    /// A number of [`Consumer::resets`], and the offset below which this node has found no new message since then. A wider
-    /// filter does not bring back what was passed.
+    /// A number of [`Consumer::resets`], and the offset below which a waiting pull has found no new message since then. A
+    /// wider filter does not bring back what was passed.
     searched: (u64, u64),
     /// When a client of this node last pulled or waited.
     used_at: Option<Instant>,

@@ -146,7 +146,13 @@ impl Target {
         Ok(draft)
     }
 
+    /// Applies the subject transform. Also removes a status, which a consumer's client would take for the end of its pull.
     pub(super) fn transform(&self, draft: &mut Draft<'_>) {
+        if draft.block.starts_with(b"NATS/1.0 ")
+            && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
+        {
+            draft.block = headers::without(&[b"NATS/1.0", &draft.block[end..]].concat(), |_| false).into();
+        }
         if let Some(subject) = self
             .transform
             .as_ref()

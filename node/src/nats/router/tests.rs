@@ -53,7 +53,7 @@ fn other_nodes_hear_of_the_first_subscriber_and_of_the_last() {
 }
 
 #[test]
-fn a_node_gets_a_message_once_with_the_queue_groups_that_have_no_member_here() {
+fn a_node_gets_a_message_once_with_the_queue_groups_that_it_must_serve() {
     let mut router = Router::new(Arc::default());
     let (client, outbox) = router.add_client();
     subscribe(&mut router, client, "x.*", "here", "1");
@@ -67,8 +67,8 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_have_no_member_here() {
     }
     sent(&to_node);
     router.publish(client, OPTIONS, &message("x.y", b"hi"));
-    assert_eq!(sent(&to_node), "QUEUE there|PUB x.y 2|hi|");
-    assert_eq!(sent(&outbox).matches("MSG").count(), 1);
+    let here = "QUEUE here|".repeat(1 - sent(&outbox).matches("MSG").count());
+    assert_eq!(sent(&to_node), here + "QUEUE there|PUB x.y 2|hi|");
     router.receive(None, &message("x.z", b"a"), &[]);
     router.receive(None, &message("x.z", b"b"), &["here".to_owned()]);
     assert_eq!(

@@ -119,6 +119,7 @@ impl Consumer {
             delivery,
             place,
             failure,
+            due_ms,
             ..
         } = *pending;
         let has_dead_letters = self.definition.rules.has_dead_letters;
@@ -138,6 +139,9 @@ impl Consumer {
                 }
                 return true;
             }
+            // A repeated nack keeps the message's place.
+            Ack::Retry(0)
+                if self.kind == Kind::Nats && failure == Some(Failure::Nacked) && due_ms <= now_ms => {}
             Ack::Retry(mut delay_ms) => {
                 if self.has_receipts && delay_ms > 0 {
                     // As in `nats-server`, the delay takes the place of only the first timeout in a `backoff`.

@@ -5,7 +5,7 @@ use wiber_protocol::stream_op::AckPolicy;
 
 use super::{Consumer, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
 use crate::{
-    AdvisoryKind, State,
+    State,
     mutant::{self, Mutant},
     topic::Work,
 };
@@ -14,6 +14,15 @@ use crate::{
 const MAX_KEPT: usize = 65_536;
 /// One entry gives up at most this many messages of a consumer.
 const GIVEN_UP_AT_ONCE: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdvisoryKind {
+    MaxDeliveries,
+    Terminated,
+    Naked,
+    /// A sampled acknowledgement, which came after this many milliseconds.
+    Acknowledged(u64),
+}
 
 impl Consumer {
     /// Counts the unacknowledged messages that were delivered more than once, or were given up.
@@ -99,12 +108,17 @@ impl Consumer {
     }
 
     /// Returns the argument `floor` for [`Self::follow_purge`].
-    pub(crate) fn floor_below(&self, first: u64) -> (u64, u64) {
-        let purged = self
+    pub(crate) fn floor_below(&self, first: u64, source: Source<'_>) -> (u64, u64) {
+        const MOST_VISITS: usize = 64;
+        let newest = self
             .pending
-            .range(..first)
-            .next_back()
-            .map_or(0, |(_, pending)| pending.sequence);
+            .iter()
+            .rev()
+            .take(if self.ack_floor.1 < first { MOST_VISITS } else { 0 });
+        let purged = newest
+            .chain(self.pending.range(..first).next_back())
+            .find(|(offset, _)| source.size_of(**offset, None).is_none());
+        let purged = purged.map_or(0, |(_, pending)| pending.sequence);
         (self.ack_floor.0.max(purged), self.ack_floor.1)
     }
 
@@ -133,6 +147,14 @@ impl Consumer {
     /// Stops waiting for a message. Returns its last delivery if it was pending.
     pub(crate) fn forget(&mut self, offset: u64, source: Source<'_>) -> Option<Grant> {
         let grant = self.last_grant(offset);
+        if let Some(pending) = self
+            .pending
+            .get(&offset)
+            .filter(|_| self.has_receipts && !self.definition.is_push)
+        {
+            // Its worker may still use the whole timeout.
+            self.note_use(pending.due_ms);
+        }
         self.kept.remove(&offset);
         self.finish(offset, source);
         grant
@@ -213,8 +235,9 @@ impl State {
         grants.len() as u64
     }
 
-    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
-    pub(crate) fn needs(&self, key: &Key, subject: &str, offset: u64) -> bool {
+    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement. For a message
+    /// that `is_new`, a matching filter is enough.
+    pub(crate) fn needs(&self, key: &Key, subject: &str, offset: u64, is_new: bool) -> bool {
         self.consumers.get(key).is_some_and(|consumer| {
             let is_open = consumer.kept.contains(&offset)
                 || consumer
@@ -225,7 +248,8 @@ impl State {
                 !consumer.locks.is_empty()
                     && consumer.is_passed(offset, Source::of(&self.topics, key, consumer))
             };
-            (offset >= consumer.next
+            (is_new
+                || offset >= consumer.next
                 || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
                 || is_passed())
                 && consumer.selector(&key.topic).matches(subject)

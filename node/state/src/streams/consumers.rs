@@ -53,7 +53,8 @@ impl State {
                     StreamRefusal::Outdated,
                 )?;
                 self.edit_consumer(&key, |consumer, context| consumer.restart(*offset, context));
-                true
+                // A sequence that the stream has not reached is probably a mistake.
+                *offset <= self.topics.next_offset(&key.topic)
             }
             ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,
         };

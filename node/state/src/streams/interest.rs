@@ -20,9 +20,16 @@ impl State {
             if by_interest && work.0 == 0 {
                 return self.review_interest(name);
             }
-            if !by_interest || !self.is_wanted(name, *offset, &key.name, &mut work) {
+            if !by_interest || !self.is_wanted(name, *offset, Some(&key.name), &mut work) {
                 self.delete_consumed(name, *offset, &mut work);
             }
+        }
+    }
+
+    /// Deletes a message that was just stored by interest, unless the filter of a consumer matches it.
+    pub(super) fn delete_if_unwanted(&mut self, name: &Arc<str>, offset: u64) {
+        if self.deletable(name).is_ok() && !self.is_wanted(name, offset, None, &mut Work(0)) {
+            self.delete_consumed(name, offset, &mut Work(0));
         }
     }
 
@@ -44,7 +51,7 @@ impl State {
             if !work.take(Work::SEARCH) {
                 return false;
             }
-            if !self.is_wanted(name, offset, "", work) {
+            if !self.is_wanted(name, offset, Some(""), work) {
                 self.delete_consumed(name, offset, work);
             }
             *next = offset + 1;
@@ -53,16 +60,21 @@ impl State {
     }
 
     /// Returns whether a consumer needs the message at `offset`. The search begins behind the consumer `after`, so that it is
-    /// short when consumers acknowledge in the order of their names.
-    fn is_wanted(&self, name: &Arc<str>, offset: u64, after: &str, work: &mut Work) -> bool {
+    /// short when consumers acknowledge in the order of their names. Without `after`, the message is new.
+    fn is_wanted(&self, name: &Arc<str>, offset: u64, after: Option<&str>, work: &mut Work) -> bool {
         let row = self.topics.get(name).and_then(|topic| topic.table()?.get(offset));
         let subject = row.and_then(|row| row.key.as_deref()).unwrap_or(name);
         self.consumers
             .filters
-            .covering(name, subject, after)
+            .covering(name, subject, after.unwrap_or_default())
             .any(|consumer| {
                 work.spend(Work::SEARCH);
-                self.needs(&Key::nats(name.clone(), consumer.clone()), subject, offset)
+                self.needs(
+                    &Key::nats(name.clone(), consumer.clone()),
+                    subject,
+                    offset,
+                    after.is_none(),
+                )
             })
     }
 

@@ -139,7 +139,7 @@ impl State {
                     let is_touched =
                         filters.is_empty() || filters.iter().any(|filter| filter.overlaps(subjects));
                     let to = if is_covered { of_subjects } else { of_all };
-                    is_touched.then(|| (to, consumer.floor_below(to)))
+                    is_touched.then(|| (to, consumer.floor_below(to, context.source)))
                 });
                 let rest = consumer.forget_deleted(context.source, first, work);
                 if let Some((to, floor)) = moved.filter(|_| rest.is_none()) {

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Key, State, Task, Topic,
+    Command, State, Task, Topic,
     admission::Claims,
     topic::{Keys, Purge},
 };
@@ -42,12 +42,16 @@ impl State {
         if rules.is_sealed {
             return refused(StreamRefusal::Sealed);
         }
+
         let end = topic.high_watermark;
-        if record.expect.is_some_and(|expected| expected != end) {
-            return Some(PublishOutcome::OffsetMismatch { end });
-        }
-        if message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id) {
-            return refused(StreamRefusal::WrongLastId);
+        let mismatch = if record.expect.is_some_and(|expected| expected != end) {
+            Some(PublishOutcome::OffsetMismatch { end })
+        } else {
+            refused(StreamRefusal::WrongLastId)
+                .filter(|_| message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id))
+        };
+        if mismatch.is_some() && !self.is_format_3 {
+            return mismatch;
         }
         let key = record.extras().key.as_deref();
         let rolled_up = key
@@ -67,6 +71,9 @@ impl State {
             if offset != *expected {
                 return Some(PublishOutcome::KeyMismatch { offset });
             }
+        }
+        if mismatch.is_some() {
+            return mismatch;
         }
         let bounds = topic.bounds();
         let ends_schedule = message
@@ -150,6 +157,19 @@ impl State {
         }
         let by_interest = stream.definition.rules.by_interest;
         self.roll_up(record, offset);
+        // Any message to the subject of a schedule ends that schedule.
+        if let Some(key) = record
+            .extras()
+            .key
+            .as_ref()
+            .filter(|_| !self.duties.by_name.is_empty())
+        {
+            let previous = self
+                .topics
+                .get(&record.topic)
+                .and_then(|topic| topic.table()?.versions_in(key, 0..offset).next_back());
+            self.duties.end_schedules(&record.topic, previous.as_slice());
+        }
         if let Some(timing) = record.extras().timing() {
             if let Some(subject) = &timing.ends_schedule {
                 let before = timing.fulfils.map_or(offset, |schedule| schedule.number + 1);
@@ -164,7 +184,7 @@ impl State {
             }
         }
         if by_interest {
-            self.consumed(&Key::nats(record.topic.clone(), ""), &[offset]);
+            self.delete_if_unwanted(&record.topic, offset);
         }
     }
 

@@ -3,7 +3,7 @@
 use wiber_protocol::record::Record;
 
 use super::Task;
-use crate::{Grant, Key, Kind, State};
+use crate::{AdvisoryKind, Grant, Key, Kind, State};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
@@ -14,15 +14,6 @@ pub enum News {
         /// The offset of the previous message of the subject, or 0.
         previous: u64,
     },
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AdvisoryKind {
-    MaxDeliveries,
-    Terminated,
-    Naked,
-    /// A sampled acknowledgement, which came after this many milliseconds.
-    Acknowledged(u64),
 }
 
 /// An event about one message of a NATS consumer.

@@ -251,18 +251,14 @@ impl Api<'_> {
             DeliverPolicy::All => offset = first,
             DeliverPolicy::New => {}
             DeliverPolicy::Last => offset = self.replica.last_wanted(selector).await.unwrap_or(end).min(end),
-            DeliverPolicy::ByStartSequence => offset = config.opt_start_seq.min(u64::MAX / 2),
+            DeliverPolicy::ByStartSequence => offset = config.opt_start_seq.min(u64::MAX / 2).max(first),
             DeliverPolicy::ByStartTime => {
                 offset = self
                     .replica
                     .first_since(stream, config.start_us().unwrap_or(0))
                     .await?;
-                offset = self
-                    .replica
-                    .next_wanted(selector, offset)
-                    .await
-                    .unwrap_or(end)
-                    .min(end);
+                let wanted = self.replica.next_wanted(selector, offset).await;
+                offset = wanted.filter(|wanted| wanted + 1 < end).unwrap_or(offset);
             }
             DeliverPolicy::LastPerSubject => {
                 newest_below = end;

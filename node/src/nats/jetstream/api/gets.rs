@@ -303,7 +303,11 @@ impl Api<'_> {
         });
         found.await;
         require(offsets.len() <= MAX_LAST, (413, 0), "Too Many Results")?;
-        require(!offsets.is_empty(), (404, 0), "No Results")?;
+        require(
+            !offsets.is_empty() && up_to <= self.replica.state().topics.high_watermark(selector.stream),
+            (404, 0),
+            "No Results",
+        )?;
         offsets.retain(|offset| *offset >= request.seq);
         offsets.sort_unstable();
         Ok((offsets, up_to))

@@ -50,18 +50,13 @@ impl Api<'_> {
             self.require_subjects(SubjectUse::manage(stream, Some(&headers::subject_of(&record))))?;
         }
         match self.change(stream, StreamOp::DeleteMessage { offset }).await {
-            Err(error) if error == ApiError::NO_SEQUENCE => {
-                let is_beyond = offset > self.replica.state().topics.high_watermark(stream);
-                Err(ApiError::new(
-                    500,
-                    10057,
-                    if is_beyond {
-                        "stream store EOF"
-                    } else {
-                        "no message found"
-                    },
-                ))
-            }
+            Err(error) if error == ApiError::NO_SEQUENCE => Err(match offset {
+                0 => ApiError::new(500, 10057, "no message found"),
+                _ if offset > self.replica.state().topics.high_watermark(stream) => {
+                    ApiError::new(500, 10057, "stream store EOF")
+                }
+                _ => ApiError::new(400, 10043, format!("sequence {offset} not found")),
+            }),
             deleted => deleted.map(|_| json!({ "success": true })),
         }
     }

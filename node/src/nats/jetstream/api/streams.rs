@@ -67,6 +67,11 @@ impl Api<'_> {
             .try_for_each(|subject| self.require(TopicRight::Subscribe, subject))?;
         let has_nodes = config.num_replicas.unsigned_abs() <= self.replica.other_members().len() as u64 + 1;
         require(
+            has_nodes || config.num_replicas <= 5,
+            (500, 10052),
+            "maximum replicas is 5",
+        )?;
+        require(
             has_nodes || !self.replica.other_members().is_empty(),
             (500, 10074),
             "replicas > 1 not supported in non-clustered mode",
@@ -151,7 +156,9 @@ impl Api<'_> {
             .replica
             .read_offsets(name, first.into_iter().collect())
             .await?;
-        info["cluster"] = self.cluster();
+        if !self.replica.other_members().is_empty() {
+            info["cluster"] = self.cluster();
+        }
         info["state"]["first_ts"] = json!(time_text(first.values().next().map(|record| record.corrected_us)));
         Ok(info)
     }
@@ -183,9 +190,10 @@ impl Api<'_> {
         if request.deleted_details && info["state"]["num_deleted"].is_number() {
             info["state"]["deleted"] = json!(self.replica.state().topics.get(name).map(deleted));
         }
+        info["cluster"] = self.cluster();
         info["total"] = json!(total);
-        info["offset"] = json!(request.offset);
-        info["limit"] = json!(filter.map_or(0, |_| DETAILS));
+        info["offset"] = json!(if total > 0 { request.offset } else { 0 });
+        info["limit"] = json!(if total > 0 { DETAILS } else { 0 });
 
         Ok(info)
     }

@@ -143,7 +143,7 @@ impl Api<'_> {
             info
         };
         let (mut detail, mut consumers) = (trimmed(self.stream_info(stream).await?), Vec::new());
-        detail["name"] = json!(stream);
+        (detail["name"], detail["cluster"]) = (json!(stream), self.cluster());
         if details == Details::Consumers {
             for name in self.consumer_names(stream)? {
                 consumers.extend(unless_deleted(self.consumer_info(stream, &name).await)?.map(trimmed));

@@ -17,18 +17,12 @@ use wiber_broker::Grants;
 use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
 use wiber_state::{Advisory, AdvisoryKind, Grant, Plan, Wanted};
 
-use super::{
-    Served,
-    pace::Pace,
-    pulls::{Demand, Pull},
-};
+use super::{Served, pace::Pace, pull::Pull, pulls::Demand};
 use crate::nats::jetstream::error::ApiError;
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
 
-/// A consumer that cannot deliver looks this far ahead for a message.
-const HELD_SEARCH: usize = 1_024;
 /// The pause while the clients read their backlog.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
@@ -50,8 +44,7 @@ struct Round {
     turns: (usize, usize),
     /// With the replay policy `original`, the time of the consumer's creation.
     replays_until_us: Option<i64>,
-    /// Whether messages remain that a pause or `max_ack_pending` holds back.
-    is_held: bool,
+
     /// The number of pulls that were added before the plan.
     added: u64,
 }
@@ -65,6 +58,8 @@ struct Courier<'a> {
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
     pace: Pace,
+    /// A revision of the consumer, and the offset below which it has no new message.
+    searched: (u64, u64),
 }
 
 impl Served {
@@ -78,6 +73,7 @@ impl Served {
             counted: None,
             has_waited_turn: false,
             pace: Pace::default(),
+            searched: (0, 0),
         };
         let mut last_error = None;
         loop {
@@ -181,13 +177,11 @@ impl Courier<'_> {
             yield_now().await;
             return Ok(());
         }
-        if !round.is_held {
-            served
-                .inner
-                .lock()
-                .pulls
-                .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
-        }
+        served
+            .inner
+            .lock()
+            .pulls
+            .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
         // Other streams can free the cluster's room for pending messages, and that wakes nobody here.
         let longest = round.due_in.unwrap_or(Duration::MAX).min(Duration::from_secs(5));
         self.wait(async { drop(timeout(longest, changed.changed()).await) })
@@ -205,7 +199,7 @@ impl Courier<'_> {
         Ok(())
     }
 
-    fn plan(&self, demand: u64) -> Option<Round> {
+    fn plan(&mut self, demand: u64) -> Option<Round> {
         let served = self.served;
         let mut inner = served.inner.lock();
         let pause = served.config(&mut inner)?.pause_left(served.jetstream.now_us());
@@ -218,23 +212,19 @@ impl Courier<'_> {
             // A pause may have begun since the configuration was read.
             let (mut plan, is_outdated) = (Plan::default(), consumer.revision != inner.config.1);
             if pause.is_none() && !is_outdated {
-                plan = state.plan(
-                    &served.name,
-                    consumer,
-                    now_ms,
-                    Wanted::records(demand, inner.searched(consumer)),
-                );
-                searched = (consumer.resets, plan.skip_to);
+                let known = if self.searched.0 == consumer.revision {
+                    self.searched.1
+                } else {
+                    inner.searched(consumer)
+                };
+                plan = state.plan(&served.name, consumer, now_ms, Wanted::records(demand, known));
+                self.searched = (consumer.revision, plan.skip_to);
+                if !inner.pulls.only_look() {
+                    searched = (consumer.resets, plan.skip_to);
+                }
             }
             plan.is_unfinished |= is_outdated;
-            let is_held = plan.offsets.is_empty()
-                && !plan.is_at_end
-                && state.topics.get(&served.key.0).is_some_and(|topic| {
-                    let next = consumer
-                        .selector(&served.key.0)
-                        .scan(topic, consumer.next.max(plan.next));
-                    next.take(HELD_SEARCH).any(|(_, size)| size.is_some())
-                });
+
             let grants = (consumer.delivered.0 + 1..)
                 .zip(&plan.offsets)
                 .map(|(sequence, &offset)| Grant {
@@ -251,7 +241,6 @@ impl Courier<'_> {
                 turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
                 added: inner.pulls.added,
                 replays_until_us: inner.config.0.replays().then_some(consumer.created_us),
-                is_held,
                 plan,
             }
         });

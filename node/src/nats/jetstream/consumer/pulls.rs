@@ -1,202 +1,16 @@
 //! The requests for a consumer's messages that wait on this node. Does no I/O and reads no clock.
 //!
-//! The requests take turns, one message each. The subscription of a push consumer is a request without an end.
+//! The requests take turns, one message each.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tokio::time::Instant;
 
-use super::PullRequest;
-use crate::nats::{
-    jetstream::{
-        config::ConsumerConfig,
-        headers::{self, Added},
-    },
-    op::Message,
-    router::Router,
-};
+use super::pull::{Budget, Pull};
+use crate::nats::{op::Message, router::Router};
 
-/// A pull ends this much before its client stops listening, so that no message arrives too late.
-const EARLY: Duration = Duration::from_millis(5);
-/// Shorter heartbeat intervals count as this one.
-const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
 /// A client with a larger backlog gets no messages until it has read some.
 const MAX_BACKLOG: usize = 4 << 20;
-/// With flow control, the client must confirm each time that it has handled this many bytes. Deliveries pause at twice
-/// as many.
-const FLOW_BYTES: usize = 1 << 20;
-
-/// What a request still takes.
-#[derive(Clone, Copy)]
-struct Budget {
-    messages: u64,
-    bytes: Option<usize>,
-}
-
-impl Budget {
-    /// Takes a message of this size, unless it is too large.
-    fn spend(&mut self, size: impl FnOnce() -> usize) -> bool {
-        if let Some(left) = &mut self.bytes {
-            let Some(rest) = left.checked_sub(size()) else {
-                return false;
-            };
-            *left = rest;
-        }
-        self.messages -= 1;
-        true
-    }
-
-    fn is_spent(self) -> bool {
-        self.messages == 0 || self.bytes == Some(0)
-    }
-}
-
-/// The flow control of a push consumer.
-struct Flow {
-    /// The subject of the next confirmation is this text and `number`.
-    prefix: String,
-    number: u64,
-    /// The bytes that were sent and not confirmed.
-    bytes: usize,
-    /// The part of `bytes` that an open request for a confirmation covers.
-    requested: Option<usize>,
-}
-
-pub(super) struct Pull {
-    reply: String,
-    budget: Budget,
-    /// Whether the request ends as soon as there are no more messages. A `no_wait` with `expires` waits for its first.
-    ends_when_empty: bool,
-    no_wait: bool,
-    expires: Option<Instant>,
-    /// The interval of heartbeats, and the time of the next one.
-    heartbeat: Option<(Duration, Instant)>,
-    /// The queue group of a push consumer, which may be empty, and whether other nodes know the consumer. `None` for a pull.
-    group: Option<(String, bool)>,
-    flow: Option<Flow>,
-    /// The value of [`Pulls::added`] before the request.
-    serial: u64,
-    _place: Option<OwnedSemaphorePermit>,
-}
-
-impl Pull {
-    pub(super) fn new(
-        request: &PullRequest,
-        reply: &str,
-        received: Instant,
-        place: Option<OwnedSemaphorePermit>,
-    ) -> Self {
-        let time = |ns| (ns > 0).then(|| Duration::from_nanos(ns));
-        let heartbeat = time(request.idle_heartbeat).map(|interval| interval.max(SHORTEST_HEARTBEAT));
-        Self {
-            reply: reply.to_owned(),
-            budget: Budget {
-                messages: request.messages(),
-                bytes: Some(request.max_bytes).filter(|bytes| *bytes > 0),
-            },
-            ends_when_empty: request.no_wait && request.expires == 0,
-            no_wait: request.no_wait,
-            expires: time(request.expires).map(|wait| received + wait - EARLY.min(wait / 10)),
-            heartbeat: heartbeat.map(|interval| (interval, received + interval)),
-            group: None,
-            flow: None,
-            serial: 0,
-            _place: place,
-        }
-    }
-
-    /// Returns the endless request of a push consumer. `flow_prefix` begins the subjects of its flow control.
-    pub(super) fn of_push(
-        config: &ConsumerConfig,
-        is_shared: bool,
-        flow_prefix: String,
-        now: Instant,
-    ) -> Self {
-        let endless = PullRequest {
-            batch: i64::MAX,
-            ..PullRequest::default()
-        };
-        Self {
-            heartbeat: config.heartbeat().map(|interval| (interval, now + interval)),
-            group: Some((config.deliver_group.clone(), is_shared)),
-            flow: config.flow_control.then_some(Flow {
-                prefix: flow_prefix,
-                number: 1,
-                bytes: 0,
-                requested: None,
-            }),
-            ..Self::new(&endless, &config.deliver_subject, now, None)
-        }
-    }
-
-    /// Returns when the request expires or needs a heartbeat.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.expires
-            .into_iter()
-            .chain(self.heartbeat.map(|(_, next)| next))
-            .min()
-    }
-
-    /// Returns the backlog of the receiver, or `None` if nobody listens any more.
-    fn backlog(&self, router: &Router) -> Option<usize> {
-        match &self.group {
-            Some((group, is_shared)) => router.backlog_of_push(&self.reply, group, *is_shared),
-            None => router.backlog_of(&self.reply),
-        }
-    }
-
-    fn send(&self, router: &mut Router, message: &Message<'_>) {
-        if self.group.is_some() {
-            router.send_everywhere(&self.reply, message);
-        } else {
-            router.send_local(&self.reply, message);
-        }
-    }
-
-    /// Returns the subject of the confirmation for which deliveries have paused.
-    fn stalled_at(&self) -> Option<String> {
-        let flow = self.flow.as_ref().filter(|flow| flow.bytes >= 2 * FLOW_BYTES)?;
-        Some(format!("{}{}", flow.prefix, flow.number))
-    }
-
-    fn tell(&self, router: &mut Router, status: &str, reply: &str, headers: Added<'_>) {
-        let block = headers::status(status, headers);
-        let message = Message {
-            subject: &self.reply,
-            reply,
-            header_bytes: block.len(),
-            body: &block,
-        };
-        self.send(router, &message);
-    }
-
-    /// Ends the request with a status that says what it did not get.
-    fn end(&self, router: &mut Router, status: &str) {
-        let Budget { messages, bytes } = self.budget;
-        self.tell(
-            router,
-            status,
-            "",
-            &[
-                ("Nats-Pending-Messages", &messages),
-                ("Nats-Pending-Bytes", &bytes.unwrap_or(0)),
-            ],
-        );
-    }
-
-    /// Asks for a confirmation if enough bytes were sent.
-    fn control_flow(&mut self, router: &mut Router) {
-        if let Some(flow) = self
-            .flow
-            .as_mut()
-            .filter(|flow| flow.bytes >= FLOW_BYTES && flow.requested.is_none())
-        {
-            flow.requested = Some(flow.bytes);
-            let subject = format!("{}{}", flow.prefix, flow.number);
-            self.tell(router, "100 FlowControl Request", &subject, &[]);
-        }
-    }
-}
 
 /// How many messages the waiting requests want.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,11 +38,9 @@ impl Pulls {
         self.waiting.iter().any(|pull| pull.budget.bytes.is_some())
     }
 
-    pub(super) fn add(&mut self, pull: Pull) {
-        self.waiting.push_back(Pull {
-            serial: self.added,
-            ..pull
-        });
+    pub(super) fn add(&mut self, mut pull: Pull) {
+        pull.serial = self.added;
+        self.waiting.push_back(pull);
         self.added += 1;
     }
 
@@ -313,7 +125,7 @@ impl Pulls {
             }
             pull.send(router, message);
             router.store(&pull.reply, message);
-            pull.ends_when_empty = pull.no_wait;
+            (pull.ends_when_empty, pull.is_fresh) = (pull.no_wait, false);
             if let Some((interval, next)) = &mut pull.heartbeat {
                 *next = now + *interval;
             }
@@ -329,6 +141,13 @@ impl Pulls {
             return true;
         }
         false
+    }
+
+    /// Returns whether all requests only ask whether there is a message.
+    pub(super) fn only_look(&self) -> bool {
+        self.waiting
+            .iter()
+            .all(|pull| pull.is_fresh && pull.ends_when_empty)
     }
 
     /// Ends the requests that do not wait, because a search that began after the first `added` requests found nothing.

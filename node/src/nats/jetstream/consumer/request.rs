@@ -15,7 +15,7 @@ pub(in crate::nats) struct PullRequest {
     pub batch: i64,
     pub expires: u64,
     pub idle_heartbeat: u64,
-    pub max_bytes: usize,
+    pub max_bytes: i64,
     pub no_wait: bool,
     /// These three belong to priority groups.
     pub min_pending: i64,
@@ -60,7 +60,7 @@ impl PullRequest {
                 "409 Exceeded MaxRequestExpires of {}",
                 duration_text(Duration::from_nanos(config.max_expires.unsigned_abs()))
             )
-        } else if exceeds(self.max_bytes as u64, config.max_bytes) {
+        } else if exceeds(self.max_bytes.max(0).unsigned_abs(), config.max_bytes) {
             format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes)
         } else {
             return Ok(());

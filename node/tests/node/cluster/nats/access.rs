@@ -45,7 +45,9 @@ fn get(address: SocketAddr, path: &str, headers: &str) -> (u16, Value) {
 fn clients_log_in_with_a_chosen_password_or_a_token() {
     let [ann, bot] =
         [("ann", "pä ss"), ("bot", "t0k")].map(|(user, secret)| Credentials::new(user, secret).unwrap());
-    let (slow, quick) = (ann.slow_password_hash([7; 16]), bot.password_hash());
+    // From `hashlib.pbkdf2_hmac` of Python. A build without optimisation is too slow for the usual rounds.
+    let slow = "pbkdf2-sha256:1000:07070707070707070707070707070707:0a2e2ca405aa702af0f1ca9106acd01f111884a88658088e1a91ec2f9a0804b7";
+    let quick = bot.password_hash();
     let (mut cluster, [monitor, _]) = single(&format!(
         "insecure: true\nusers:\n  - {{ name: ann, password_hash: '{slow}', publish: [a] }}\n  - {{ name: bot, password_hash: '{quick}', token: true, monitor: true }}\n"
     ));

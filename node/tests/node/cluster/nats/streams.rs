@@ -10,7 +10,12 @@ fn messages_age_while_the_cluster_is_down_but_the_records_of_topics_do_not() {
     let mut cluster = start();
     let mut client = Client::of(&cluster, 0);
     client.add_stream("S", json!({ "max_age": AGE.as_nanos() }));
-    assert!(cluster.conn(0).ask("PUBLISH t 1 --ttl 20000\nx").starts_with("OK"));
+    assert!(
+        cluster
+            .conn(0)
+            .ask("PUBLISH t 1 --ttl 20000\nx")
+            .starts_with("OK")
+    );
     client.request("S", "", "old");
     let stored = Instant::now();
     cluster.kill_all();

@@ -1,0 +1,198 @@
+//! One request for a consumer's messages. The subscription of a push consumer is a request without an end.
+
+use std::time::Duration;
+
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+
+use super::PullRequest;
+use crate::nats::{
+    jetstream::{
+        config::ConsumerConfig,
+        headers::{self, Added},
+    },
+    op::Message,
+    router::Router,
+};
+
+/// A pull ends this much before its client stops listening, so that no message arrives too late.
+const EARLY: Duration = Duration::from_millis(5);
+/// Shorter heartbeat intervals count as this one.
+const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
+/// With flow control, the client must confirm each time that it has handled this many bytes. Deliveries pause at twice
+/// as many.
+const FLOW_BYTES: usize = 1 << 20;
+
+/// What a request still takes.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    pub messages: u64,
+    pub bytes: Option<usize>,
+}
+
+impl Budget {
+    /// Takes a message of this size, unless it is too large.
+    pub(super) fn spend(&mut self, size: impl FnOnce() -> usize) -> bool {
+        if let Some(left) = &mut self.bytes {
+            let Some(rest) = left.checked_sub(size()) else {
+                return false;
+            };
+            *left = rest;
+        }
+        self.messages -= 1;
+        true
+    }
+
+    pub(super) fn is_spent(self) -> bool {
+        self.messages == 0 || self.bytes == Some(0)
+    }
+}
+
+/// The flow control of a push consumer.
+pub(super) struct Flow {
+    /// The subject of the next confirmation is this text and `number`.
+    prefix: String,
+    pub number: u64,
+    /// The bytes that were sent and not confirmed.
+    pub bytes: usize,
+    /// The part of `bytes` that an open request for a confirmation covers.
+    pub requested: Option<usize>,
+}
+
+pub(super) struct Pull {
+    pub reply: String,
+    pub budget: Budget,
+    /// Whether the request ends as soon as there are no more messages. A `no_wait` with `expires` waits for its first.
+    pub ends_when_empty: bool,
+    pub no_wait: bool,
+    /// Whether the request has got no message yet.
+    pub is_fresh: bool,
+    pub expires: Option<Instant>,
+    /// The interval of heartbeats, and the time of the next one.
+    pub heartbeat: Option<(Duration, Instant)>,
+    /// The queue group of a push consumer, which may be empty, and whether other nodes know the consumer. `None` for a pull.
+    pub group: Option<(String, bool)>,
+    pub flow: Option<Flow>,
+    /// The value of [`super::pulls::Pulls::added`] before the request.
+    pub serial: u64,
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl Pull {
+    pub(super) fn new(
+        request: &PullRequest,
+        reply: &str,
+        received: Instant,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        let time = |ns| (ns > 0).then(|| Duration::from_nanos(ns));
+        let heartbeat = time(request.idle_heartbeat).map(|interval| interval.max(SHORTEST_HEARTBEAT));
+        Self {
+            reply: reply.to_owned(),
+            budget: Budget {
+                messages: request.messages(),
+                bytes: usize::try_from(request.max_bytes).ok().filter(|bytes| *bytes > 0),
+            },
+            ends_when_empty: request.no_wait && request.expires == 0,
+            no_wait: request.no_wait,
+            is_fresh: true,
+            expires: time(request.expires).map(|wait| received + wait - EARLY.min(wait / 10)),
+            heartbeat: heartbeat.map(|interval| (interval, received + interval)),
+            group: None,
+            flow: None,
+            serial: 0,
+            _place: place,
+        }
+    }
+
+    /// Returns the endless request of a push consumer. `flow_prefix` begins the subjects of its flow control.
+    pub(super) fn of_push(
+        config: &ConsumerConfig,
+        is_shared: bool,
+        flow_prefix: String,
+        now: Instant,
+    ) -> Self {
+        let endless = PullRequest {
+            batch: i64::MAX,
+            ..PullRequest::default()
+        };
+        Self {
+            heartbeat: config.heartbeat().map(|interval| (interval, now + interval)),
+            group: Some((config.deliver_group.clone(), is_shared)),
+            flow: config.flow_control.then_some(Flow {
+                prefix: flow_prefix,
+                number: 1,
+                bytes: 0,
+                requested: None,
+            }),
+            ..Self::new(&endless, &config.deliver_subject, now, None)
+        }
+    }
+
+    /// Returns when the request expires or needs a heartbeat.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.expires
+            .into_iter()
+            .chain(self.heartbeat.map(|(_, next)| next))
+            .min()
+    }
+
+    /// Returns the backlog of the receiver, or `None` if nobody listens any more.
+    pub(super) fn backlog(&self, router: &Router) -> Option<usize> {
+        match &self.group {
+            Some((group, is_shared)) => router.backlog_of_push(&self.reply, group, *is_shared),
+            None => router.backlog_of(&self.reply),
+        }
+    }
+
+    pub(super) fn send(&self, router: &mut Router, message: &Message<'_>) {
+        if self.group.is_some() {
+            router.send_everywhere(&self.reply, message);
+        } else {
+            router.send_local(&self.reply, message);
+        }
+    }
+
+    /// Returns the subject of the confirmation for which deliveries have paused.
+    pub(super) fn stalled_at(&self) -> Option<String> {
+        let flow = self.flow.as_ref().filter(|flow| flow.bytes >= 2 * FLOW_BYTES)?;
+        Some(format!("{}{}", flow.prefix, flow.number))
+    }
+
+    pub(super) fn tell(&self, router: &mut Router, status: &str, reply: &str, headers: Added<'_>) {
+        let block = headers::status(status, headers);
+        let message = Message {
+            subject: &self.reply,
+            reply,
+            header_bytes: block.len(),
+            body: &block,
+        };
+        self.send(router, &message);
+    }
+
+    /// Ends the request with a status that says what it did not get.
+    pub(super) fn end(&self, router: &mut Router, status: &str) {
+        let Budget { messages, bytes } = self.budget;
+        self.tell(
+            router,
+            status,
+            "",
+            &[
+                ("Nats-Pending-Messages", &messages),
+                ("Nats-Pending-Bytes", &bytes.unwrap_or(0)),
+            ],
+        );
+    }
+
+    /// Asks for a confirmation if enough bytes were sent.
+    pub(super) fn control_flow(&mut self, router: &mut Router) {
+        if let Some(flow) = self
+            .flow
+            .as_mut()
+            .filter(|flow| flow.bytes >= FLOW_BYTES && flow.requested.is_none())
+        {
+            flow.requested = Some(flow.bytes);
+            let subject = format!("{}{}", flow.prefix, flow.number);
+            self.tell(router, "100 FlowControl Request", &subject, &[]);
+        }
+    }
+}
