@@ -34,7 +34,7 @@ class Difference:
         if self.path != OUTCOME:
             return self.path.endswith(("reply", "state.messages", "state.last_seq", "num_ack_pending"))
         if re.match(r"ack (?!\+NXT)", self.call) and "message" not in f"{self.theirs} {self.ours}":
-            return False
+            return "advisory" in str(self.ours)
         refused = all(re.match(r"\d{3}|duplicate", str(side)) for side in (self.theirs, self.ours))
         return not refused and not re.match(r"\S*\.(GET|INFO|NAMES|LIST)\b", self.call)
 

@@ -162,7 +162,8 @@ class Player:
         """Whether to report a difference. A field of the state is reported only when it first differs."""
         paths = self.result.listed | {difference.path for _, difference in self.result.differences}
         known = (path.removeprefix("consumers.") for path in paths)
-        return (found.path == OUTCOME or found.path.removeprefix("consumers.") not in known) and not is_listed(found)
+        is_first = found.path == OUTCOME or found.path.removeprefix("consumers.") not in known
+        return is_first and not is_listed(found, self.result.transcript)
 
     def record(self, call: str, found: list[Difference]) -> None:
         theirs, ours = self.clients
@@ -174,7 +175,7 @@ class Player:
         for difference in filter(self.is_new, found):
             self.result.differences.append((self.result.calls, difference))
             lines.append(f"    ! {difference.path}: nats-server: {difference.theirs}; Wiber: {difference.ours}")
-        self.result.listed |= {item.path for item in found if "." in item.path and is_listed(item)}
+        self.result.listed |= {item.path for item in found if "." in item.path and is_listed(item, lines)}
         for client in self.clients:
             client.messages.clear()
             client.ack_subjects.clear()

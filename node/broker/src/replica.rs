@@ -151,6 +151,11 @@ impl Replica {
         self.log_format.refusal(format)
     }
 
+    /// Returns whether the log stays in an older format until something needs the newest one.
+    pub fn keeps_older_format(&self) -> bool {
+        self.log_format.current() < wiber_protocol::upkeep::NEWEST_LOG_FORMAT && !self.log_format.is_new()
+    }
+
     /// Returns whether the log has this format, or every member is known to read it.
     pub fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format

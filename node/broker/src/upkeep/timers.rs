@@ -103,7 +103,8 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     if copies.is_empty() && !needs_tick {
         return Ok(false);
     }
-    let moment = stamper.moment();
+    // A difference between the two clocks would count as downtime.
+    let (moment, clock_ms) = (stamper.moment(), replica.leader_clock.now_ms(term));
     let records: Vec<_> = copies
         .into_iter()
         .map(|copy| stamper.restamp(&moment, copy))

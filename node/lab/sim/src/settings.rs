@@ -57,7 +57,11 @@ impl Settings {
             16..19 => settings.use_nats(Nats::FullWorkQueue),
             19..31 => settings.use_workers(Duration::ZERO),
             31..37 => settings.use_workers(Duration::from_secs(3)),
-            37..46 => settings.use_nats(Nats::Shop),
+            37..41 => settings.use_nats(Nats::Shop),
+            41..48 => {
+                settings.use_nats(Nats::Shop);
+                settings.use_true_clocks();
+            }
             _ => {}
         }
         settings
@@ -72,6 +76,16 @@ impl Settings {
             (self.first_log_format, self.window.ids) = (3, 60);
         }
         self.has_latecomer &= nats != Nats::FullWorkQueue;
+    }
+
+    /// Only with true clocks can an oracle say when a message must expire.
+    fn use_true_clocks(&mut self) {
+        self.clocks_are_ahead = false;
+        for fault in &mut self.faults {
+            if matches!(fault, Fault::ClockJump | Fault::ClocksJump) {
+                *fault = Fault::Crash;
+            }
+        }
     }
 
     /// Workers that begin late find groups in log format 1.

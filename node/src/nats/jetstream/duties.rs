@@ -1,11 +1,13 @@
 //! The leader's task that publishes what the state asks for: scheduled messages, markers of expiry, and stored advisories.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_broker::{Leader, Replica, Route, Write, platform::pauses::share_thread};
-use wiber_protocol::{pattern::Pattern, stream_op::Fulfilment};
+use wiber_broker::{
+    Leader, Replica, Route, Write, observe::counters::count_many, platform::pauses::share_thread,
+};
+use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::Fulfilment};
 use wiber_state::{Duty, DutyName, Selector, Task};
 
 use super::{
@@ -26,7 +28,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 impl JetStream {
     /// Runs forever.
     pub(super) async fn fulfil_duties(self: Arc<Self>, replica: Arc<Replica>) {
-        let mut last_error = None;
+        let (mut last_error, mut failed) = (None, BTreeSet::new());
         loop {
             let Some(first_us) = replica
                 .state()
@@ -55,7 +57,7 @@ impl JetStream {
                     )
                     .await,
                 );
-            } else if let Err(error) = Box::pin(self.fulfil_due(&replica, now_us)).await {
+            } else if let Err(error) = Box::pin(self.fulfil_due(&replica, now_us, &mut failed)).await {
                 if last_error.as_ref() != Some(&error) {
                     tracing::warn!(target: "nats", "cannot store schedules, markers or advisories, trying again: {}", error.description);
                 }
@@ -65,17 +67,27 @@ impl JetStream {
         }
     }
 
-    async fn fulfil_due(&self, replica: &Replica, now_us: i64) -> Result<(), ApiError> {
+    /// The duties with the serial numbers in `failed` wait until no other one is due.
+    async fn fulfil_due(
+        &self,
+        replica: &Replica,
+        now_us: i64,
+        failed: &mut BTreeSet<u64>,
+    ) -> Result<(), ApiError> {
         let due: Vec<(DutyName, Duty)> = {
             let state = replica.state();
             let due = state
                 .duties
                 .in_order()
                 .take_while(|(_, duty)| duty.due_us() <= now_us);
-            due.take(DUTIES_AT_ONCE)
+            due.filter(|(_, duty)| !failed.contains(&duty.serial))
+                .take(DUTIES_AT_ONCE)
                 .map(|(name, duty)| (name.clone(), duty.clone()))
                 .collect()
         };
+        if due.is_empty() {
+            failed.clear();
+        }
         let (routes, stamper) = (self.routes(), self.broker.stamper());
         let (mut write, mut bytes, mut result) = (Write::default(), 0, Ok(()));
         for ((stream, kind, number), Duty { serial, task }) in due {
@@ -85,14 +97,16 @@ impl JetStream {
             match self.draft(replica, target, task, now_us).await {
                 Ok(Some(mut draft)) => {
                     draft.timing().fulfils = Some(Fulfilment { kind, number, serial });
-                    bytes += draft.block.len() + draft.body.len();
+                    bytes += draft.subject.len() + draft.block.len() + draft.body.len();
                     write
                         .records
                         .push(target.record(draft, stamper, &stamper.moment()));
                 }
                 Ok(None) => {}
-                // An unreadable schedule must not hold up the others.
-                Err(error) => result = Err(error),
+                Err(error) => {
+                    failed.insert(serial);
+                    result = Err(error);
+                }
             }
             share_thread().await;
         }
@@ -104,7 +118,15 @@ impl JetStream {
             .broker
             .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
             .await;
-        ApiError::unless_committed(pending.result().await.0).and(result)
+        let outcomes = ApiError::unless_committed(pending.result().await.0)?;
+        let dropped = outcomes.iter().filter(|outcome| {
+            matches!(
+                outcome,
+                PublishOutcome::Stream(_) | PublishOutcome::TooManyTracked
+            )
+        });
+        count_many(&self.broker.counters().nats_dropped, dropped.count());
+        result
     }
 
     /// Returns the message for a duty, or `None` if its schedule was just deleted.
@@ -123,7 +145,7 @@ impl JetStream {
                     Vec::new(),
                     self.advisory_json(&advisory).into(),
                 );
-                target.transform(&mut draft);
+                target.transform_if_possible(&mut draft);
             }
             Task::Marker(subject) => {
                 let ttl = duration_text(Duration::from_secs(target.config.marker_seconds().unwrap_or(1)));
@@ -159,7 +181,7 @@ impl JetStream {
                         .unwrap_or(content);
                 }
                 draft = schedule::fire(&stored, &content, due_us, now_us)?;
-                target.transform(&mut draft);
+                target.transform_if_possible(&mut draft);
             }
         }
         target.read_ttl(&mut draft)?;

@@ -213,19 +213,17 @@ impl Ingress {
             return;
         };
         let (block, body) = message.body.split_at(message.header_bytes);
-        // A delivery keeps its subject, unless that would pass for one that the consumer's creator may have no right to.
-        let is_foreign = !target
-            .subjects
-            .iter()
-            .any(|stored| stored.matches(message.subject));
-        let mut draft = Draft::new(
-            if is_foreign { message.subject } else { to },
-            block,
-            self.bodies.copy(body),
-        );
-        target.transform(&mut draft);
+        let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
+        // A delivery keeps its subject. If that is one of this stream, the message goes in a circle, or around the rights to it.
+        let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
+        let is_foreign = source
+            .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));
+        if source.is_none() {
+            target.transform(&mut draft);
+        }
         let has_valid_ttl = !target.config.allow_msg_ttl || target.read_ttl(&mut draft).is_ok();
-        if has_valid_ttl
+        if is_foreign
+            && has_valid_ttl
             && target
                 .check_size(&draft.subject, block.len(), message.body.len())
                 .is_ok()

@@ -162,6 +162,24 @@ impl Target {
         }
     }
 
+    /// Applies the subject transform to a message that cannot be refused, unless the result is no storable subject.
+    pub(super) fn transform_if_possible(&self, draft: &mut Draft<'_>) {
+        let subject = draft.subject.clone();
+        self.transform(draft);
+        if self.check_size(&draft.subject, 0, 0).is_err() {
+            draft.subject = subject;
+        }
+    }
+
+    /// Returns whether publishers can give a message of the stream this subject.
+    pub(super) fn has_subject(&self, subject: &str) -> bool {
+        self.subjects.iter().any(|own| own.matches(subject))
+            || self
+                .transform
+                .as_ref()
+                .is_some_and(|transform| transform.results().matches(subject))
+    }
+
     pub(super) fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()

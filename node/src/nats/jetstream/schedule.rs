@@ -42,9 +42,7 @@ impl Schedule {
                 .and_then(|time| time.as_micros().try_into().ok())
                 .filter(|us| *us >= SECOND_US)
                 .map(Self::Every),
-            _ => Cron::parse(&text, zone)
-                .filter(|cron| cron.next(0).is_some())
-                .map(Self::Cron),
+            _ => Cron::parse(&text, zone).map(Self::Cron),
         };
         schedule.ok_or(ApiError::new(400, 10189, "message schedules pattern is invalid"))
     }

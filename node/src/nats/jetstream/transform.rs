@@ -6,6 +6,9 @@ use wiber_protocol::pattern::Pattern;
 
 use super::config::pattern;
 
+/// Maximum number of parts of a destination. Each can repeat a part of the subject.
+const MAX_PARTS: usize = 32;
+
 pub(super) struct Transform {
     source: Pattern,
     parts: Vec<Part>,
@@ -56,6 +59,9 @@ impl Transform {
                     return Err(format!(
                         "invalid mapping destination: invalid transform in {text}"
                     ));
+                }
+                _ if parts.len() == MAX_PARTS => {
+                    return Err(format!("a destination has at most {MAX_PARTS} parts"));
                 }
                 "*" => return Err("invalid subject".to_owned()),
                 ">" => Part::Rest(rest.take().ok_or("invalid subject")?),

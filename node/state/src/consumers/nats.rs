@@ -198,11 +198,11 @@ impl Consumer {
         ) = (position, position, None, None);
     }
 
-    /// Resets a replicated consumer.
+    /// Resets a replicated consumer. The messages below `offset` that it has given up stay unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
         self.reset(context.log_index, offset);
         self.seek(self.next, context.source);
-        self.kept.clear();
+        self.kept.split_off(&self.next);
         self.note_use(context.now_ms);
     }
 

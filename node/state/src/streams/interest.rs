@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use wiber_protocol::stream_op::DutyKind;
+
 use crate::{Key, Kind, State, sweeps::Task, topic::Work};
 
 impl State {
@@ -59,9 +61,16 @@ impl State {
         true
     }
 
-    /// Returns whether a consumer needs the message at `offset`. The search begins behind the consumer `after`, so that it is
+    /// Returns whether a schedule or a consumer needs the message at `offset`. The search begins behind the consumer `after`, so that it is
     /// short when consumers acknowledge in the order of their names. Without `after`, the message is new.
     fn is_wanted(&self, name: &Arc<str>, offset: u64, after: Option<&str>, work: &mut Work) -> bool {
+        if self
+            .duties
+            .by_name
+            .contains_key(&(name.clone(), DutyKind::Schedule, offset))
+        {
+            return true;
+        }
         let row = self.topics.get(name).and_then(|topic| topic.table()?.get(offset));
         let subject = row.and_then(|row| row.key.as_deref()).unwrap_or(name);
         self.consumers

@@ -124,12 +124,11 @@ impl State {
             if pending == 0 && firsts.is_none() && work.take(Work::SEARCH) {
                 continue;
             }
+            let first = if key.name == *next { *offset } else { 0 };
             if !work.take(Work::REMOVAL) {
-                *offset = if key.name == *next { *offset } else { 0 };
-                *next = key.name;
+                (*next, *offset) = (key.name, first);
                 return false;
             }
-            let first = if key.name == *next { *offset } else { 0 };
 
             let rest = self.edit_consumer(&key, |consumer, context| {
                 let filters = &consumer.definition.filters;

@@ -80,7 +80,7 @@ impl State {
             .timing
             .as_ref()
             .is_some_and(|timing| timing.ends_schedule.is_some());
-        // The publisher of a schedule has its acknowledgement, so no limit of the cluster may refuse the message.
+
         let is_duty = message
             .timing
             .as_ref()
@@ -107,7 +107,12 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            PublishOutcome::TooManyTracked if is_duty && ends_schedule => None,
+            // The message takes the place of its schedule, or of an expired message.
+            PublishOutcome::TooManyTracked
+                if is_duty && (ends_schedule || message.expect_subject.is_some()) =>
+            {
+                None
+            }
             PublishOutcome::TopicFull if replaces_messages && rollup_fits(record, message, topic) => None,
             PublishOutcome::TopicFull
                 if is_at_max_records(topic)
@@ -136,9 +141,9 @@ impl State {
 
     /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
     pub(crate) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
-        let is_work_queue = self.streams.get(&record.topic)?.definition.deletes_consumed();
-        let is_refused =
-            is_work_queue && record.extras().key.is_none() && !Command::of(record).is_dead_letter();
+        let is_refused = self.streams.deletes_consumed(&record.topic)
+            && record.extras().key.is_none()
+            && !Command::of(record).is_dead_letter();
         is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 

@@ -33,6 +33,14 @@ impl Replica {
             .await
     }
 
+    /// Like [`Self::first_since`], but passes the offsets of deleted records.
+    pub async fn first_stored_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
+        let first = self.first_since(topic, corrected_us).await?;
+        let state = self.state();
+        let stored = state.topics.get(topic).and_then(|topic| topic.next_stored(first));
+        Ok(stored.unwrap_or_else(|| state.topics.next_offset(topic)))
+    }
+
     /// Finds the first offset at or after `from` whose record satisfies `condition`. The binary search expects that all
     /// later records satisfy `condition`, too. Otherwise, the result is approximate.
     async fn first_where(

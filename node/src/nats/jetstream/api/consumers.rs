@@ -255,10 +255,10 @@ impl Api<'_> {
             DeliverPolicy::ByStartTime => {
                 offset = self
                     .replica
-                    .first_since(stream, config.start_us().unwrap_or(0))
+                    .first_stored_since(stream, config.start_us().unwrap_or(0))
                     .await?;
                 let wanted = self.replica.next_wanted(selector, offset).await;
-                offset = wanted.filter(|wanted| wanted + 1 < end).unwrap_or(offset);
+                offset = wanted.unwrap_or(offset);
             }
             DeliverPolicy::LastPerSubject => {
                 newest_below = end;

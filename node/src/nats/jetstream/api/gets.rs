@@ -288,7 +288,7 @@ impl Api<'_> {
         request: &Request,
     ) -> Result<(Vec<u64>, u64), ApiError> {
         let up_to = match (&request.up_to_time, request.up_to_seq) {
-            (Some(time), _) => self.replica.first_since(selector.stream, time.us).await? - 1,
+            (Some(time), _) => self.replica.first_stored_since(selector.stream, time.us).await? - 1,
             (None, 0) => self.replica.state().topics.high_watermark(selector.stream),
             (None, seq) => seq,
         };

@@ -48,9 +48,8 @@ impl Api<'_> {
     /// Returns the configuration in the request, if the client may give it to the stream.
     fn requested_config(&self, name: &str) -> Result<StreamConfig, ApiError> {
         self.require(TopicRight::Manage, name)?;
-        let mut config = config::parse::<StreamConfig>(self.body)?.complete(name)?;
-        // nats.py asks for this in every bucket, which must keep working while a member runs an earlier release.
-        config.allow_msg_ttl &= self.replica.can_use_format(3) || config.marker_seconds().is_some();
+        let config = config::parse::<StreamConfig>(self.body)?.complete(name)?;
+
         if let Some(results) = config.republisher().map(|transform| transform.results()) {
             self.require(TopicRight::Subscribe, name)?;
             self.require(TopicRight::Publish, results.as_str())?;
@@ -85,7 +84,11 @@ impl Api<'_> {
     }
 
     pub(super) async fn create_stream(&self, name: &str) -> Answered {
-        let config = self.requested_config(name)?;
+        let mut config = self.requested_config(name)?;
+        // nats.py asks for this in every bucket, which must not end an upgraded cluster's way back.
+        if self.replica.keeps_older_format() && name.starts_with("KV_") {
+            config.allow_msg_ttl = config.marker_seconds().is_some();
+        }
         require(
             !config.sealed,
             (500, 10052),

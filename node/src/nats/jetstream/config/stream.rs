@@ -187,7 +187,8 @@ impl StreamConfig {
             by_cluster_time: self.metadata.contains_key(CLOCK) || (may_begin_ages && self.max_age > 0),
             has_markers: self.marker_seconds().is_some(),
             republishes: self.republish.is_some(),
-            is_extended: self.allow_atomic
+            is_extended: self.allow_msg_ttl
+                || self.allow_atomic
                 || self.allow_msg_schedules
                 || self.subject_transform.is_some()
                 || has_long_window

@@ -60,6 +60,8 @@ struct Courier<'a> {
     pace: Pace,
     /// A revision of the consumer, and the offset below which it has no new message.
     searched: (u64, u64),
+    /// [`super::pulls::Pulls::added_patient`] at the last search, if that found nothing.
+    idle_for: Option<u64>,
 }
 
 impl Served {
@@ -74,6 +76,7 @@ impl Served {
             has_waited_turn: false,
             pace: Pace::default(),
             searched: (0, 0),
+            idle_for: None,
         };
         let mut last_error = None;
         loop {
@@ -219,7 +222,12 @@ impl Courier<'_> {
                 };
                 plan = state.plan(&served.name, consumer, now_ms, Wanted::records(demand, known));
                 self.searched = (consumer.revision, plan.skip_to);
-                if !inner.pulls.only_look() {
+                // A later filter can want the messages that arrive while a request waits in vain.
+                let idle_for =
+                    (plan.offsets.is_empty() && !plan.is_unfinished).then_some(inner.pulls.added_patient);
+                let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
+                self.idle_for = idle_for;
+                if !inner.pulls.only_look() && !stays_idle {
                     searched = (consumer.resets, plan.skip_to);
                 }
             }

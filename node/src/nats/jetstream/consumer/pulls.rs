@@ -27,6 +27,8 @@ pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
     /// The number of requests that were ever added.
     pub added: u64,
+    /// How many of those wait for messages.
+    pub added_patient: u64,
 }
 
 impl Pulls {
@@ -40,6 +42,7 @@ impl Pulls {
 
     pub(super) fn add(&mut self, mut pull: Pull) {
         pull.serial = self.added;
+        self.added_patient += u64::from(!pull.ends_when_empty);
         self.waiting.push_back(pull);
         self.added += 1;
     }

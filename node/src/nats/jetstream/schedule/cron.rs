@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use chrono::{DateTime, Datelike as _, Timelike as _};
+use chrono::{DateTime, Datelike as _, NaiveDate, Timelike as _};
 use parking_lot::Mutex;
 use tz::TimeZone;
 
@@ -79,16 +79,21 @@ impl Cron {
             other => other,
         };
         let words: [&str; 6] = text.split_whitespace().collect::<Vec<_>>().try_into().ok()?;
-        let fields = words
+        let fields: Vec<u64> = words
             .iter()
             .zip(FIELDS)
             .map(|(word, limits)| field(word, limits))
             .collect::<Option<_>>()?;
-        Some(Self {
+        let takes_either_day = ![words[3], words[5]]
+            .iter()
+            .any(|day| matches!(*day, "*" | "?" | "*/1"));
+        let has_day = |month: u32| {
+            fields[4] >> month & 1 == 1
+                && NaiveDate::from_ymd_opt(2000, month, fields[3].trailing_zeros()).is_some()
+        };
+        (takes_either_day || (1..=12).any(has_day)).then_some(Self {
             fields,
-            takes_either_day: ![words[3], words[5]]
-                .iter()
-                .any(|day| matches!(*day, "*" | "?" | "*/1")),
+            takes_either_day,
             zone,
         })
     }
@@ -107,6 +112,7 @@ impl Cron {
             let is_day =
                 has(4, time.month()) && (days == [true; 2] || (self.takes_either_day && days != [false; 2]));
             at += i64::from(match () {
+                () if !has(4, time.month()) && time.day() < 27 => (27 - time.day()) * 86_400,
                 // The step ends before midnight, because the day may be a short one.
                 () if !is_day && time.hour() < 21 => (21 - time.hour()) * 3_600,
                 () if !is_day || !has(2, time.hour()) => 3_600 - time.num_seconds_from_midnight() % 3_600,

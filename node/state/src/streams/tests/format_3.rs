@@ -89,7 +89,7 @@ fn downtime_ages_only_earlier_messages_and_only_after_opting_in() {
     );
     for opts_in in [true, false] {
         let mut case = Case::switched(|stream, topic| {
-            (stream.rules.by_cluster_time, topic.max_age_ms) = (opts_in, Some(2 * HOUR_MS))
+            (stream.rules.by_cluster_time, topic.max_age_ms) = (opts_in, Some(2 * HOUR_MS));
         });
         case.at(1, 100, true, message());
         assert_eq!(
@@ -196,6 +196,11 @@ fn interest_ends_with_an_expired_consumer_but_not_with_a_last_attempt() {
     case.deliver();
     assert_eq!((case.after(100).len(), case.consumer().pending_count()), (30, 0));
     case.ack(3, Ack::Done);
+    let reset = ConsumerOp::Reset {
+        offset: 4,
+        replaces: case.consumer().revision,
+    };
+    case.change("S", StreamOp::Consumer("c".to_owned(), reset));
     assert_eq!(case.offsets()[..2], [1, 5]);
     assert_eq!(case.after(50), [0; 0]);
 }

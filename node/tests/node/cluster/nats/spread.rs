@@ -9,7 +9,7 @@ fn each_member_of_a_queue_group_gets_its_share_on_any_node() {
     near.sync("SUB jobs workers 1");
     far.sync("SUB jobs workers 1\nSUB jobs workers 2\nSUB jobs workers 3");
     near.await_subscriptions_of(&mut far);
-    let share = near.sync(&["PUB jobs 0\n"; 2_000].join("\n")).len() / 2;
+    let share = near.sync(&vec!["PUB jobs 0\n"; 2_000].join("\n")).len() / 2;
     assert!((350..650).contains(&share), "{share} of 2,000");
 }
 
@@ -40,6 +40,15 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
     admins[2].add_stream("COPY", json!({ "subjects": ["copy"] }));
     admins[2].add_consumer("S", "d", json!({ "deliver_subject": "copy" }));
     admins[2].await_state("COPY", [60, 60]);
+    admins[2].add_consumer("COPY", "circle", json!({ "deliver_subject": "S" }));
+    wait_for("the circle is cut", TIMEOUT, || {
+        ((0..3)
+            .map(|at| metric(&cluster, at, "wiber_nats_dropped_total"))
+            .sum::<u64>()
+            >= 60)
+            .then_some(())
+    });
+    admins[2].await_state("S", [60, 60]);
 }
 
 #[test]
