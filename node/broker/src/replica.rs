@@ -123,6 +123,14 @@ impl ReplicaCell {
 }
 
 impl Replica {
+    pub fn own(&self) -> RaftId {
+        self.own
+    }
+
+    pub fn last_entry(&self) -> Option<wiber_protocol::ids::LogId> {
+        self.log.last()
+    }
+
     /// Locks the replicated state for reading. Applying the log waits until the guard is dropped.
     pub fn state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()

@@ -1,21 +1,13 @@
 //! What the simulation's oracles and scenarios may see of a replica, beyond what a port sees.
 
-use wiber_protocol::ids::{LogId, RaftId};
+use wiber_protocol::ids::LogId;
 use wiber_storage::Log;
 
 use super::Replica;
 
 impl Replica {
-    pub fn own(&self) -> RaftId {
-        self.own
-    }
-
     pub fn log(&self) -> &Log {
         self.log.log()
-    }
-
-    pub fn last_entry(&self) -> Option<LogId> {
-        self.log.last()
     }
 
     pub fn committed(&self) -> Option<LogId> {
