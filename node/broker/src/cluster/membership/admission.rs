@@ -50,16 +50,16 @@ pub(super) fn decide(
     if requested.is_some_and(|requested| requested.change.removes() == Some(name.as_str())) {
         return Admission::Refuse(format!("{name} is being removed from the cluster; stop it"));
     }
-    if same_id.is_some() {
-        return Admission::Admit;
-    }
+
     let mut same_name = members
         .iter()
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
+        // A learner gives way to a voter that returns, but not to another learner.
+        let is_rival = |known: &Known<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
-            same_name.find(|known| known.is_leader || known.is_live && *known.member != join.member);
+            same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);
         return elsewhere.map_or(Admission::Admit, |known| {
             let Member { host, port, .. } = known.member;
             Admission::Refuse(format!(
@@ -186,6 +186,32 @@ mod tests {
         assert_eq!(decide_for("n2", "box", None, false), Admission::Admit);
         assert_refused(&decide_for("n3", "box", None, false), "the member n3, at n3:9101");
         assert_refused(&decide_for("n1", "n1", None, false), "the member n1, at n1:9101");
+    }
+
+    #[test]
+    fn a_learner_is_refused_when_the_voter_of_its_name_returns() {
+        let (old, new) = (member("n2", "old"), member("n2", "new"));
+        let known = |id, member, is_live| Known {
+            id: RaftId(id),
+            member,
+            is_voter: id == 1,
+            is_live,
+            is_leader: false,
+        };
+        let join = JoinRequest {
+            raft_id: RaftId(2),
+            member: new.clone(),
+        };
+        let decide = |is_back| {
+            decide(
+                &join,
+                &[known(1, &old, is_back), known(2, &new, true)],
+                None,
+                false,
+            )
+        };
+        assert_eq!(decide(false), Admission::Admit);
+        assert_refused(&decide(true), "the member n2, at old:9101");
     }
 
     #[test]

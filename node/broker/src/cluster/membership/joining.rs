@@ -100,7 +100,10 @@ impl Joining {
         {
             Some(Admission::Admit) => {}
             Some(Admission::Voter) => return JoinReply::Accepted(formed),
-            Some(Admission::Refuse(reason)) => return JoinReply::Refused(reason),
+            Some(Admission::Refuse(reason)) => {
+                self.dismiss(replica, &join);
+                return JoinReply::Refused(reason);
+            }
             None => return JoinReply::NotLeader(None),
         }
         if let Some(reason) = replica.log_format.join_refusal(join.raft_id, name) {
@@ -127,6 +130,31 @@ impl Joining {
             });
         }
         JoinReply::Accepted(formed)
+    }
+
+    /// Removes a refused node that is a learner beside the voter of its name. Otherwise it would stay a learner for ever.
+    fn dismiss(&self, replica: Arc<Replica>, join: &JoinRequest) {
+        let (id, name) = (join.raft_id, join.member.name.clone());
+        let known = replica.raft.state(|state| {
+            let mut voters = state.voters().filter_map(|voter| state.member(voter));
+            (state.member(id).is_some() && voters.any(|voter| voter.name == name))
+                .then(|| state.membership_id())
+        });
+        if let Some(known) = known
+            && let Some(slot) = self.busy.begin(id, &name)
+        {
+            crate::platform::runtime::spawn(async move {
+                match replica.raft.remove_learners(&BTreeSet::from([id]), &known).await {
+                    Ok(()) => {
+                        tracing::warn!(target: "raft", "removed the learner {id}: another process is {name}");
+                    }
+                    Err(error) => {
+                        tracing::warn!(target: "raft", "could not remove the learner {id}: {error}");
+                    }
+                }
+                drop(slot);
+            });
+        }
     }
 
     /// Decides about a request to join. Returns `None` if this leader cannot admit the node, because no majority answers
