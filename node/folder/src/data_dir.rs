@@ -20,7 +20,10 @@ use std::{
 
 use wiber_protocol::lock::{LOCK_FILE, LockHolder, MAX_LOCK_BYTES, StartedBy};
 
-use crate::atomic_file::{at, sync_folder};
+use crate::{
+    atomic_file::{at, sync_folder},
+    in_place,
+};
 
 /// The name of the file that holds the identity of a data folder.
 pub const IDENTITY_FILE: &str = "identity.json";
@@ -75,6 +78,7 @@ impl DataDir {
             admin_port,
         };
         let lock = take_lock(&path, &holder)?;
+        in_place::complete(&path, now_us)?;
         let logs = path.join("logs");
         fs::create_dir_all(&logs).map_err(|e| at(&logs, "cannot create", &e))?;
         // Without these syncs, a power failure could remove the new folder, and the node would restart with a new
@@ -112,28 +116,47 @@ impl DataDir {
 }
 
 /// Moves a node's data folder out of the way, to `<id>.set-aside-<unix seconds>`. Returns the new path, or `None` if
-/// there is no data folder. Fails while a node uses the folder.
+/// there is no data folder. A link or a mount point stays, and its data moves to a subfolder. Fails while a node uses
+/// the folder.
 pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathBuf>, DataDirError> {
     let path = data_root.join(id);
     if !path.is_dir() {
         return Ok(None);
     }
+    let _lock = lock_by_hand(&path, now_us)?;
+    let aside = in_place::aside_path(data_root, &format!("{id}."), now_us);
+    if !path.is_symlink() {
+        match fs::rename(&path, &aside) {
+            Ok(()) => {
+                sync_folder(data_root)?;
+                return Ok(Some(aside));
+            }
+            // The folder is a mount point, or only its contents may change.
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    ErrorKind::ResourceBusy
+                        | ErrorKind::CrossesDevices
+                        | ErrorKind::PermissionDenied
+                        | ErrorKind::ReadOnlyFilesystem
+                ) => {}
+            Err(e) => return Err(at(&path, "cannot set aside", &e).into()),
+        }
+    }
+    Ok(Some(in_place::set_aside(&path, now_us)?))
+}
+
+/// Keeps nodes out of a folder until the result is dropped.
+pub(crate) fn lock_by_hand(folder: &Path, now_us: i64) -> Result<File, DataDirError> {
     let holder = LockHolder {
         pid: std::process::id(),
         started_by: StartedBy::Hand,
         started_at_us: now_us,
         admin_port: 0,
     };
-    let _lock = take_lock(&path, &holder)?;
-    let mut seconds = now_us / 1_000_000;
-    let mut aside = data_root.join(format!("{id}.set-aside-{seconds}"));
-    while aside.exists() {
-        seconds += 1;
-        aside.set_file_name(format!("{id}.set-aside-{seconds}"));
-    }
-    fs::rename(&path, &aside).map_err(|e| at(&path, "cannot set aside", &e))?;
-    sync_folder(data_root)?;
-    Ok(Some(aside))
+    let lock = take_lock(folder, &holder)?;
+    in_place::complete(folder, now_us)?;
+    Ok(lock)
 }
 
 fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
@@ -204,6 +227,16 @@ mod tests {
             std::process::id()
         );
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn a_linked_data_folder_stays_on_its_disk() {
+        let [root, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(disk.path(), root.path().join("n1")).unwrap();
+        fs::write(disk.path().join("some"), "data").unwrap();
+        set_aside(root.path(), "n1", 5_000_000).unwrap();
+        assert!(open(root.path()).unwrap().path().is_symlink());
+        assert!(disk.path().join("set-aside-5/some").exists() && !disk.path().join("some").exists());
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub mod atomic_file;
 pub mod backup;
 pub mod data_dir;
 pub mod identity;
+mod in_place;
 pub mod log_version;
 pub mod origin;
 pub mod restore;

@@ -20,8 +20,9 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
     backup::{self, BackupError, Header},
-    data_dir::{CUT, DataDir},
+    data_dir::{CUT, DataDir, lock_by_hand},
     identity::{ContinuedLog, Identity, member, random_cluster_id},
+    in_place,
     log_version::raise_version_for,
 };
 
@@ -71,14 +72,24 @@ pub fn restore(
     }
     let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new_folders: Vec<&Path> = data_root.ancestors().take_while(is_missing).collect();
-    // A node's name has no dot, so no node uses this folder.
-    let folder = DataDir::open(
-        data_root,
-        &format!("{}.restoring", own.id),
-        StartedBy::Hand,
-        0,
-        now_us,
-    )?;
+    let target = data_root.join(&own.id);
+    // An existing folder can be a disk of its own.
+    let lock = target
+        .is_dir()
+        .then(|| lock_by_hand(&target, now_us))
+        .transpose()?;
+    let (parent, partial, complete) = if lock.is_some() {
+        refuse_existing(&target)?;
+        (
+            target.as_path(),
+            in_place::RESTORING.to_owned(),
+            target.join(in_place::RESTORED),
+        )
+    } else {
+        // A node's name has no dot, so no node uses this folder.
+        (data_root, format!("{}.restoring", own.id), target.clone())
+    };
+    let folder = DataDir::open(parent, &partial, StartedBy::Hand, 0, now_us)?;
     let written = write_folder(backup, own, config, &folder).with_context(cannot);
     let cluster_id = written.inspect_err(|_| {
         // The next attempt overwrites a folder that cannot be deleted.
@@ -87,7 +98,6 @@ pub fn restore(
             drop(fs::remove_dir(folder));
         }
     })?;
-    let complete = data_root.join(&own.id);
     fs::rename(folder.path(), &complete).with_context(|| {
         format!(
             "cannot rename {} to {}",
@@ -95,10 +105,11 @@ pub fn restore(
             complete.display()
         )
     })?;
-    sync_folder(data_root)?;
+    sync_folder(parent)?;
+    in_place::complete(&target, now_us)?;
     Ok(Restored {
         header,
-        folder: complete,
+        folder: target,
         cluster_id,
     })
 }
@@ -145,14 +156,10 @@ fn write_folder(
 }
 
 fn refuse_existing(folder: &Path) -> anyhow::Result<()> {
-    let has_files = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => false,
-        files => files
-            .with_context(|| format!("cannot read {}", folder.display()))?
-            .next()
-            .is_some(),
-    };
-    if has_files {
+    let exists = folder
+        .try_exists()
+        .with_context(|| format!("cannot read {}", folder.display()))?;
+    if exists && !in_place::data(folder)?.is_empty() {
         bail!(
             "{} exists. A backup is restored only where no node has data: stop the nodes and rename their folders, or \
              use another --data-root",

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, OpenOptions},
     io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt as _},
     path::Path,
     sync::Arc,
     time::Instant,
@@ -40,7 +40,7 @@ impl Default for RealDisk {
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true);
+        options.read(true).write(true).create_new(true).mode(0o640);
         let file = wait_for_descriptor(path, || options.open(path))?;
         #[cfg(target_os = "linux")]
         disable_copy_on_write(&file);

@@ -77,9 +77,11 @@ fn a_node_with_a_damaged_vote_names_the_place_and_starts_only_with_rebuild() {
     let [aside] = &aside[..] else {
         panic!("expected one directory that was set aside, found {aside:?}");
     };
-    assert!(
-        aside.join("log/00000000000000000000.seg").is_file(),
-        "the old log was deleted"
+    let segment = fs::metadata(aside.join("log/00000000000000000000.seg")).expect("the old log");
+    assert_eq!(
+        std::os::unix::fs::MetadataExt::mode(&segment) & 0o007,
+        0,
+        "other users have no access"
     );
 }
 

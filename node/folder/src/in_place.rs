@@ -1,0 +1,97 @@
+//! Replaces the contents of a data folder that cannot be renamed: a mount point, or a link to another disk.
+//!
+//! That takes several renames. A subfolder marks the move, and whoever locks the data folder next completes it. So no node
+//! starts with a part of its files.
+
+use std::{
+    ffi::OsString,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use wiber_protocol::lock::LOCK_FILE;
+
+use crate::atomic_file::{at, sync_folder};
+
+/// While this subfolder exists, the data moves into it.
+const SETTING_ASIDE: &str = "set-aside-unfinished";
+/// The subfolder into which a backup is unpacked.
+pub(crate) const RESTORING: &str = "restoring";
+/// While this subfolder exists, the data moves out of it.
+pub(crate) const RESTORED: &str = "restore-unfinished";
+
+/// Returns the names in `folder` that are a node's data.
+pub(crate) fn data(folder: &Path) -> io::Result<Vec<OsString>> {
+    let names =
+        fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names: Vec<OsString> = names.map_err(|e| at(folder, "cannot read", &e))?;
+    let stays =
+        |name: &str| [LOCK_FILE, RESTORING, "lost+found"].contains(&name) || name.starts_with("set-aside-");
+    names.retain(|name| !name.to_str().is_some_and(stays));
+    Ok(names)
+}
+
+/// Returns an unused path `<prefix>set-aside-<unix seconds>` in `folder`.
+pub(crate) fn aside_path(folder: &Path, prefix: &str, now_us: i64) -> PathBuf {
+    let path = |seconds| folder.join(format!("{prefix}set-aside-{seconds}"));
+    let mut seconds = now_us / 1_000_000;
+    while path(seconds).exists() {
+        seconds += 1;
+    }
+    path(seconds)
+}
+
+/// Moves the data of a locked folder into a new subfolder, and returns that.
+pub(crate) fn set_aside(folder: &Path, now_us: i64) -> io::Result<PathBuf> {
+    let (unfinished, aside) = (folder.join(SETTING_ASIDE), aside_path(folder, "", now_us));
+    fs::create_dir_all(&unfinished).map_err(|e| at(&unfinished, "cannot create", &e))?;
+    move_data(folder, &unfinished)?;
+    fs::rename(&unfinished, &aside).map_err(|e| at(&unfinished, "cannot rename", &e))?;
+    sync_folder(folder)?;
+    Ok(aside)
+}
+
+/// Completes the move that has begun in a locked folder, if any.
+pub(crate) fn complete(folder: &Path, now_us: i64) -> io::Result<()> {
+    if folder.join(SETTING_ASIDE).is_dir() {
+        set_aside(folder, now_us)?;
+    }
+    let restored = folder.join(RESTORED);
+    if restored.is_dir() {
+        move_data(&restored, folder)?;
+        fs::remove_dir_all(&restored).map_err(|e| at(&restored, "cannot delete", &e))?;
+        sync_folder(folder)?;
+    }
+    Ok(())
+}
+
+fn move_data(from: &Path, to: &Path) -> io::Result<()> {
+    let sync = || sync_folder(to).and_then(|()| sync_folder(from));
+    sync()?;
+    for name in data(from)? {
+        let path = from.join(&name);
+        fs::rename(&path, to.join(&name)).map_err(|e| at(&path, "cannot move", &e))?;
+    }
+    sync()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_move_is_completed() {
+        for (marker, target) in [(SETTING_ASIDE, "set-aside-5"), (RESTORED, "")] {
+            let root = tempfile::tempdir().unwrap();
+            let folder = root.path();
+            for path in ["lost+found", "index", &format!("{marker}/log")] {
+                fs::create_dir_all(folder.join(path)).unwrap();
+            }
+            complete(folder, 5_000_000).unwrap();
+            let mut names = data(&folder.join(target)).unwrap();
+            names.sort();
+            assert_eq!(names, ["index", "log"]);
+            assert!(folder.join("lost+found").is_dir() && !folder.join(marker).exists());
+        }
+    }
+}
