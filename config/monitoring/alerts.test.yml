@@ -244,3 +244,12 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberLongPauses",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-bad"}', values: "1000000x40" }
+      - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-good"}', values: "2000000x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberCertificateExpires",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

@@ -82,6 +82,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, so the node takes no messages."
           description: "Free disk space, or delete records. The node continues by itself."
 
+      - alert: WiberCertificateExpires
+        expr: wiber_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days."
+          description: "Renew it, for example with `wiber certs`, and restart the node."
+
       - alert: WiberLogDamaged
         expr: wiber_log_damaged == 1
         for: 5m

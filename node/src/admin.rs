@@ -57,6 +57,7 @@ struct Admin {
     source: Arc<dyn StatusSource>,
     broker: Arc<Broker>,
     events: Arc<Events>,
+    gate: Arc<Gate>,
 }
 
 /// Serves the admin port to the clients that `gate` admits, until `shutdown` is cancelled. Then closes every
@@ -76,6 +77,7 @@ pub(crate) async fn serve(
             source,
             broker,
             events: Arc::clone(&events),
+            gate: Arc::clone(&gate),
         },
         host_names,
     );

@@ -39,6 +39,11 @@ pub(super) async fn handle(
         if older_names {
             metrics::render_older(&mut page, &status);
         }
+        let expiry = "wiber_certificate_expiry_timestamp_seconds";
+        page.gauge(expiry, "When the node's certificate expires. Only with TLS.");
+        if let Some(expires_s) = admin.gate.certificate_expires_s() {
+            page.sample(expiry, &[], expires_s);
+        }
         render_process(&mut page);
         page.text
     });

@@ -108,6 +108,11 @@ impl Gate {
         })
     }
 
+    /// Returns when the node's certificate expires, in Unix seconds.
+    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
+        Some(self.access.security.as_ref()?.tls.expires_s())
+    }
+
     /// Returns whether everybody has all rights.
     pub(crate) fn is_open(&self) -> bool {
         self.access.is_open()

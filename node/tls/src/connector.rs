@@ -132,7 +132,7 @@ pub(crate) fn client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, W
 }
 
 async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect((host, port)).await?;
+    let socket = crate::names::connect(host, port).await?;
     // Send small requests at once, because a caller waits for each answer.
     socket.set_nodelay(true)?;
     Ok(socket)

@@ -106,5 +106,10 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 }
 
 fn read(path: &Path, what: &str) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| TlsError::new(path, format!("cannot read the {what}: {error}")))
+    let bytes = std::fs::read(path)
+        .map_err(|error| TlsError::new(path, format!("cannot read the {what}: {error}")))?;
+    // A file that was joined from several can have a byte order mark before each part.
+    Ok(String::from_utf8_lossy(&bytes)
+        .replace('\u{feff}', "")
+        .into_bytes())
 }

@@ -5,6 +5,7 @@ mod connector;
 mod credentials;
 mod failure;
 mod files;
+pub mod names;
 mod node;
 mod stream;
 

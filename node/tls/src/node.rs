@@ -70,6 +70,11 @@ impl NodeTls {
         Ok(Stream::Tls(Box::new(tls.map_err(failure::explain)?.into())))
     }
 
+    /// Returns the end of the certificate's validity, in Unix seconds.
+    pub fn expires_s(&self) -> u64 {
+        self.expires_s
+    }
+
     /// Returns the time until the certificate expires, if that is less than 30 days. Zero means that it has expired.
     pub fn expires_soon(&self) -> Option<Duration> {
         let left = Duration::from_secs(self.expires_s.saturating_sub(UnixTime::now().as_secs()));

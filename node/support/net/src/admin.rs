@@ -32,6 +32,8 @@ pub enum AdminError {
     Http(#[from] hyper::Error),
     #[error("no connection within {} s", .0.as_secs_f64())]
     ConnectTimeout(Duration),
+    #[error("no answer from DNS within {} s", .0.as_secs_f64())]
+    LookupTimeout(Duration),
     #[error("connected, but no response within {} s", .0.as_secs_f64())]
     ResponseTimeout(Duration),
 }
@@ -102,7 +104,13 @@ pub async fn send(
     let connector = crate::login::connector();
     let socket = timeout_at(deadline, connector.open(host, port))
         .await
-        .map_err(|_| AdminError::ConnectTimeout(timeout))??;
+        .map_err(|_| {
+            if wiber_tls::names::is_awaited(host) {
+                AdminError::LookupTimeout(timeout)
+            } else {
+                AdminError::ConnectTimeout(timeout)
+            }
+        })??;
     if let Some(credentials) = connector.credentials_for(&socket)? {
         let value = HeaderValue::try_from(credentials.to_header()).map_err(io::Error::other)?;
         request.headers_mut().insert(AUTHORIZATION, value);

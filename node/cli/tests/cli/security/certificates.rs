@@ -76,13 +76,19 @@ fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
         });
     };
     warns(&cluster, 0, "expires within 5 days");
+    let (_, metrics) = cluster.get(0, "/metrics").unwrap();
+    let expiry = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("wiber_certificate_expiry_timestamp_seconds "));
+    let left_s = expiry.unwrap().parse::<u64>().unwrap() - std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    assert_eq!(left_s.div_ceil(86_400), 5);
     cluster.edit_config("first", "second");
     cluster.ok("certs");
     cluster.fails("pub t x", 1, "signed by another CA");
     // n2 trusts n1, so n1 must be the one that refuses n2's connection.
     fs::write(
         cluster.path("second/ca.pem"),
-        cluster.text_of("second/ca.pem") + &cluster.text_of("first/ca.pem"),
+        cluster.text_of("second/ca.pem") + "\u{feff}" + &cluster.text_of("first/ca.pem"),
     )
     .unwrap();
     cluster.start_node(1);

@@ -1,0 +1,178 @@
+//! Connects to hosts by name, also if lookups are slow or some addresses are silent.
+//!
+//! A lookup outlives the timeout of its caller, so that the next attempt can use its result. Each name has at most one
+//! lookup at a time.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{SocketAddr, ToSocketAddrs as _},
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use tokio::{net::TcpStream, sync::watch, time::timeout};
+
+/// After this time, a caller stops waiting for a lookup and takes the addresses of an earlier one.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// A lookup that takes longer is logged.
+const SLOW: Duration = Duration::from_secs(1);
+/// The time after which the next address is tried as well (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(150);
+/// At this number of names, those without a running lookup are forgotten.
+const MAX_NAMES: usize = 256;
+
+type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
+
+static NAMES: Mutex<BTreeMap<String, watch::Sender<Name>>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct Name {
+    is_pending: bool,
+    /// The result of the last successful lookup.
+    addresses: Vec<SocketAddr>,
+    /// Why the last lookup failed.
+    error: Option<String>,
+    was_slow: bool,
+}
+
+impl Name {
+    /// Stores the result of a lookup. Logs a problem when it begins.
+    fn finish(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>, time: Duration) {
+        let error = found.map(|found| self.addresses = found).err();
+        let error = error.map(|error| format!("DNS has no address for {host}: {error}"));
+        match &error {
+            Some(error) if self.error.is_none() => tracing::warn!(target: "node", "{error}"),
+            None if time > SLOW && !self.was_slow => {
+                tracing::warn!(target: "node", "the DNS lookup of {host} took {time:.1?}; check the name servers");
+            }
+            _ => {}
+        }
+        (self.is_pending, self.error, self.was_slow) = (false, error, time > SLOW);
+    }
+}
+
+/// Returns whether connections to `host` wait for its first addresses.
+pub fn is_awaited(host: &str) -> bool {
+    let is_awaited = |name: &Name| name.is_pending && name.addresses.is_empty();
+    NAMES
+        .lock()
+        .get(host)
+        .is_some_and(|name| is_awaited(&name.borrow()))
+}
+
+fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Name>> {
+    let mut names = NAMES.lock();
+    if names.len() >= MAX_NAMES {
+        names.retain(|_, name| name.borrow().is_pending);
+    }
+    let name = names.entry(host.to_owned()).or_default();
+    if name.send_if_modified(|name| !std::mem::replace(&mut name.is_pending, true)) {
+        let (host, sender) = (host.to_owned(), name.clone());
+        // A runtime that shuts down would wait for one of its blocking tasks.
+        let started = std::thread::Builder::new()
+            .name("lookup".to_owned())
+            .spawn(move || {
+                let since = Instant::now();
+                let found = resolve(&host);
+                sender.send_modify(|name| name.finish(&host, found, since.elapsed()));
+            });
+        started.inspect_err(|_| name.send_modify(|name| name.is_pending = false))?;
+    }
+    Ok(name.subscribe())
+}
+
+async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>> {
+    let mut name = start_lookup(host, resolve)?;
+    let earlier = name.borrow().addresses.clone();
+    let current = async {
+        let name = name
+            .wait_for(|name| !name.is_pending)
+            .await
+            .map_err(io::Error::other)?;
+        match &name.error {
+            Some(error) => Err(io::Error::other(error.clone())),
+            None => Ok(name.addresses.clone()),
+        }
+    };
+    if earlier.is_empty() {
+        return current.await;
+    }
+    timeout(PATIENCE, current).await.unwrap_or(Ok(earlier))
+}
+
+/// Connects to the first address of `host` that answers, without a timeout.
+pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    if let Ok(ip) = host.parse() {
+        return TcpStream::connect(SocketAddr::new(ip, port)).await;
+    }
+    let found = addresses(host, |host| Ok((host, 0).to_socket_addrs()?.collect())).await?;
+    first_success(found.into_iter().map(|mut address| {
+        address.set_port(port);
+        TcpStream::connect(address)
+    }))
+    .await
+}
+
+/// Starts each attempt when an earlier one has failed, or has had its head start.
+async fn first_success<T>(
+    mut attempts: impl Iterator<Item: Future<Output = io::Result<T>>>,
+) -> io::Result<T> {
+    let mut running = FuturesUnordered::new();
+    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    loop {
+        running.extend(attempts.next());
+        match timeout(HEAD_START, running.next()).await {
+            Ok(Some(Ok(connected))) => return Ok(connected),
+            Ok(Some(Err(error))) => last = error,
+            Ok(None) => return Err(last),
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Barrier,
+        atomic::{AtomicU8, Ordering::Relaxed},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lookup_that_its_caller_gave_up_serves_the_next_caller() {
+        static ANSWERS: Barrier = Barrier::new(2);
+        static LOOKUPS: AtomicU8 = AtomicU8::new(1);
+        let resolve: Resolver = |_| {
+            ANSWERS.wait();
+            Ok(vec![([127, 0, 0, LOOKUPS.fetch_add(1, Relaxed)], 0).into()])
+        };
+        assert!(timeout(2 * PATIENCE, addresses("slow", resolve)).await.is_err());
+        assert!(is_awaited("slow"));
+        for expected in ["127.0.0.1:0", "127.0.0.2:0"] {
+            let mut name = start_lookup("slow", resolve).unwrap();
+            ANSWERS.wait();
+            drop(name.wait_for(|name| !name.is_pending).await.unwrap());
+            assert_eq!(
+                addresses("slow", resolve).await.unwrap(),
+                [expected.parse().unwrap()]
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn silent_and_refusing_addresses_do_not_hide_a_working_one() {
+        let attempt = |at| async move {
+            match at {
+                0 => std::future::pending().await,
+                1 => Err(io::ErrorKind::ConnectionRefused.into()),
+                _ => Ok(at),
+            }
+        };
+        assert_eq!(first_success((0..4).map(attempt)).await.unwrap(), 2);
+        let error = first_success((1..2).map(attempt)).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
+}
