@@ -1,9 +1,13 @@
 //! `wiber status`: the status of every node as a table with one line per node, like `etcdctl endpoint status -w table`.
 
+mod ready;
 mod table;
 mod verdict;
 
-use std::process::ExitCode;
+use std::{
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use clap::Args;
 use serde::Serialize;
@@ -23,17 +27,23 @@ use crate::{
     nodes::NodesOptions,
     output::nats_line,
     output::{self, print},
-    runtime, watch,
+    runtime, watch, when,
 };
+
+/// The pause between two checks of `--wait`.
+const WAIT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = exit_codes!("if all members answered and a majority answers the leader, or after --watch", "if not")
+    after_help = exit_codes!("if all members answered and all voters are ready, or after --watch", "if not")
 )]
 pub(crate) struct StatusOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
     #[arg(long)]
     watch: bool,
+    /// Wait until all voters are ready, for at most TIME (default: 5m)
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "5m", value_parser = when::time_span, conflicts_with = "watch")]
+    wait: Option<Duration>,
     /// Print JSON, one document per line
     #[arg(long)]
     json: bool,
@@ -168,6 +178,8 @@ impl<'a> Report<'a> {
                     Some(format!("{id} runs but has not joined the cluster"))
                 } else if status.is_opening() && status.storage.damage.is_some() {
                     Some(format!("{id} is repairing its log"))
+                } else if status.is_opening() {
+                    Some(format!("{id} is starting"))
                 } else {
                     let is_cut_off = status.majority_lost_ms().is_some()
                         || (leads && self.verdict.outlook.lacks_majority());
@@ -243,9 +255,22 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         watch::watch(&mut board, !options.json, text).await?;
         return Ok(Vec::new());
     }
-    board.refresh(board::ALL_NODES_TIMEOUT).await;
-    print(&text(board.nodes())?)?;
-    Ok(Report::new(board.nodes()).problems(is_configured))
+    let since = Instant::now();
+    loop {
+        board.refresh(board::ALL_NODES_TIMEOUT).await;
+        let report = Report::new(board.nodes());
+        let mut problems = report.problems(is_configured);
+        if problems.is_empty() {
+            let voters = report.rows.iter().filter(|row| row.standing == Standing::Voter);
+            let checks = voters.map(|row| ready::problem(row.id, row.address));
+            problems.extend(futures_util::future::join_all(checks).await.into_iter().flatten());
+        }
+        if problems.is_empty() || options.wait.is_none_or(|wait| since.elapsed() >= wait) {
+            print(&text(board.nodes())?)?;
+            return Ok(problems);
+        }
+        tokio::time::sleep(WAIT_PAUSE).await;
+    }
 }
 
 #[cfg(test)]

@@ -144,3 +144,18 @@ fn without_nodes_status_and_topics_fail_with_a_reason() {
         assert_eq!(errors.lines().count(), 1, "{errors}");
     }
 }
+
+#[test]
+fn waiting_ends_when_a_restarted_voter_is_ready() {
+    let mut cluster = Cluster::start(3);
+    cluster.kill(2);
+    let (code, _, errors) = code_and_output(&cluster.wiber(&["status", "--wait", "300ms"]));
+    assert!(
+        code == Some(1) && errors.contains("n3: connection refused"),
+        "{errors}"
+    );
+    cluster.start_node(2);
+    let table = cluster.stdout_of(&["status", "--wait"]);
+    assert_eq!(table.matches("node  address").count(), 1, "{table}");
+    assert!(!table.contains("learner"), "{table}");
+}
