@@ -234,6 +234,8 @@ async fn run(
     let stopping = stop.clone();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut hangup = wiber_net::hangup::Hangup::new()?;
+    let mut quit = signal(SignalKind::quit())?;
+    wiber_net::signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
     let parent = parent_id();
     let hung_up = async move {
         hangup.recv().await;
@@ -251,6 +253,7 @@ async fn run(
             tokio::select! {
                 () = hung_up => {}
                 _ = terminate.recv() => {}
+                _ = quit.recv() => {}
                 _ = interrupt.recv() => {}
             }
         });

@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     /// Adds to the view why the gateway cannot start a node.
-    pub(crate) fn refuse_start(&self, node: usize, reason: String) {
+    pub(crate) fn refuse_start(&self, node: usize, reason: Option<String>) {
         self.fold(|fold| fold.refuse_start(node, reason));
     }
 

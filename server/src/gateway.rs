@@ -232,6 +232,7 @@ impl Gateway {
             router,
             closing.clone(),
         ));
+        supervisor.watch_hosts(start_nodes.is_some());
         if let Some(tell) = start_nodes
             && let Some(started) = closing.run_until_cancelled(supervisor.start_local()).await
         {

@@ -11,7 +11,7 @@ use tokio::{
     sync::oneshot,
 };
 use tokio_util::sync::CancellationToken;
-use wiber_net::hangup::Hangup;
+use wiber_net::{hangup::Hangup, signals};
 use wiber_protocol::{address::host_and_port, config::NodeSpec};
 
 use crate::gateway::{Gateway, NodesStarted};
@@ -30,14 +30,18 @@ pub struct LifetimeOptions {
 pub struct Lifetime {
     interrupt: Signal,
     terminate: Signal,
+    quit: Signal,
     hangup: Hangup,
 }
 
 impl Lifetime {
     pub fn new() -> io::Result<Self> {
+        signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
+        signals::ignore(SignalKind::user_defined2(), "SIGUSR2")?;
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
+            quit: signal(SignalKind::quit())?,
             hangup: Hangup::new()?,
         })
     }
@@ -51,6 +55,7 @@ impl Lifetime {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
+            _ = self.quit.recv() => {}
             () = self.hangup.recv() => {}
             () = stdin_closed(), if options.until_stdin_closes => {}
             error = report_start(started) => {
@@ -88,7 +93,7 @@ async fn report_start(started: Option<oneshot::Receiver<NodesStarted>>) -> Strin
             Err(_) => return "the task that starts the nodes failed".to_owned(),
         };
         // An error is ignored, because standard output may be closed.
-        let _ = writeln!(io::stdout(), "Nodes: {nodes}");
+        crate::logging::print(move || drop(writeln!(io::stdout(), "Nodes: {nodes}"))).await;
     }
     pending().await
 }

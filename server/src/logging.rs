@@ -1,6 +1,12 @@
 //! The gateway's own log, on standard error.
 
-use std::{fmt, io::stderr, time::UNIX_EPOCH};
+mod queue;
+
+use std::{
+    fmt,
+    io::{self, stderr},
+    time::UNIX_EPOCH,
+};
 
 use tracing::{Event, Subscriber};
 use tracing_subscriber::{
@@ -10,18 +16,21 @@ use tracing_subscriber::{
 };
 use wiber_telemetry::log::{Line, LogFormat, shows_colours};
 
+use self::queue::Flush;
+pub(crate) use self::queue::print;
+
 /// Starts the log of this process. `RUST_LOG` says what is logged.
-pub fn install(format: LogFormat) {
+pub(crate) fn install(format: LogFormat) -> io::Result<Flush> {
+    let (writer, flush) = queue::start()?;
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(stderr)
-        // Reporting a failed write would panic if the terminal is closed.
-        .log_internal_errors(false);
+        .with_writer(writer);
     match format {
         LogFormat::Text => builder.with_ansi(shows_colours(&stderr())).init(),
         LogFormat::Json => builder.event_format(JsonLines).init(),
     }
+    Ok(flush)
 }
 
 /// Formats events as the same JSON objects that nodes write.

@@ -77,7 +77,7 @@ pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
         }
         Err(help) => help.exit(),
     };
-    crate::logging::install(args.log_format);
+    let _log = crate::logging::install(args.log_format)?;
     match args.tokens.run(&args.data_root, &args.reach, args.port) {
         Ok(None) => {}
         Ok(Some(links)) => {
@@ -116,10 +116,15 @@ async fn run(args: Args, commit: &'static str) -> anyhow::Result<ExitCode> {
         }
     };
     let lifetime = Lifetime::new()?;
-    // An error is ignored, because standard output may be closed.
-    let _ = writeln!(std::io::stdout(), "Wiber: {}", gateway.local_url());
-    if let Some(links) = gateway.new_login_links() {
-        announce_tokens(links, args.log_format == LogFormat::Json);
-    }
+    let (url, links) = (gateway.local_url(), gateway.new_login_links().map(str::to_owned));
+    let first_line = format!("Wiber: {url}");
+    crate::logging::print(move || {
+        // An error is ignored, because standard output may be closed.
+        let _ = writeln!(std::io::stdout(), "{first_line}");
+        if let Some(links) = links {
+            announce_tokens(&links, args.log_format == LogFormat::Json);
+        }
+    })
+    .await;
     lifetime.run(gateway, args.lifetime).await
 }

@@ -70,7 +70,7 @@ impl Supervisor {
         let slots: Vec<_> = config.nodes.iter().map(slot).collect();
         for (index, slot) in slots.iter().enumerate() {
             if let Some(reason) = slot.start_refusal() {
-                cluster.refuse_start(index, format!("{reason}."));
+                cluster.refuse_start(index, Some(format!("{reason}.")));
             }
         }
         let closing = watch::channel(false).0;
@@ -99,7 +99,7 @@ impl Supervisor {
             self.inner.cluster.add_node(&slot.spec)
         };
         if let Some(reason) = slot.start_refusal() {
-            self.inner.cluster.refuse_start(index, format!("{reason}."));
+            self.inner.cluster.refuse_start(index, Some(format!("{reason}.")));
         }
         index
     }
@@ -142,7 +142,7 @@ impl Supervisor {
 
     /// Returns whether the node is configured to run on this machine.
     pub(crate) fn is_local(&self, index: usize) -> bool {
-        self.slot(index).local
+        self.slot(index).is_local()
     }
 
     /// Records that the process `pid` answered on the node's admin port. Returns false if the caller must ignore the
@@ -160,7 +160,7 @@ impl Supervisor {
                 };
                 let holder = slot.lock.holder().filter(|holder| holder.pid == pid);
                 let is_ours =
-                    slot.local && (holder.is_some() || identify::was_started_as(pid, &slot.spec.id));
+                    slot.is_local() && (holder.is_some() || identify::was_started_as(pid, &slot.spec.id));
                 let by_gateway = holder.is_some_and(|holder| holder.started_by == StartedBy::Gateway);
                 if !(is_ours && self.adopt(index, pid, by_gateway)) {
                     self.set_remote(index, pid);
@@ -229,7 +229,7 @@ impl Supervisor {
     /// If the node has no known process, assigns the process that holds its lock file.
     fn adopt_by_lock(&self, index: usize) {
         let slot = self.slot(index);
-        if slot.local
+        if slot.is_local()
             && slot.process().is_none()
             && let Some(holder) = slot.lock.holder()
         {

@@ -37,8 +37,11 @@ impl Supervisor {
     /// Starts every member of the cluster that is not running, and the configured nodes that have never run. A removed
     /// node stays stopped. If the members are unknown, starts every configured node.
     pub(crate) async fn start_all(&self) -> StartReport {
+        self.start_among(self.slots()).await
+    }
+
+    pub(super) async fn start_among(&self, mut slots: Vec<(usize, std::sync::Arc<Slot>)>) -> StartReport {
         let members = self.inner.cluster.members();
-        let mut slots = self.slots();
         slots.retain(|(_, slot)| match &members {
             Some(members) if members.has_name(&slot.spec.id) => true,
             Some(_) if !slot.state.borrow().is_running() && slot.lock.exists() => false,
@@ -264,7 +267,7 @@ impl Supervisor {
 /// Returns the error for a running node that the gateway cannot stop.
 fn remote(slot: &Slot) -> ServiceError {
     let NodeSpec { id, host, .. } = &slot.spec;
-    ServiceError::WrongState(if slot.local {
+    ServiceError::WrongState(if slot.is_local() {
         format!(
             "{id} answers on {host}, but its process on this machine is unknown: stop it where it was started."
         )

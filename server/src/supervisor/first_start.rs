@@ -1,17 +1,52 @@
 //! `--start-nodes`: starts the nodes of this machine together with the gateway.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::config::NodeSpec;
 
-use super::Supervisor;
+use super::{Supervisor, is_this_machine};
 
 /// How long the start waits for a leader, if all nodes are on this machine.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause between two checks of a node's host grows by a quarter, from the first to the last.
+const HOST_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
 impl Supervisor {
+    /// Watches the hosts of the other nodes, because a machine can get its name or its address after the gateway has started.
+    pub(crate) fn watch_hosts(&self, starts_nodes: bool) {
+        for (index, slot) in self.slots() {
+            if slot.is_configured && !slot.is_local() {
+                tokio::spawn(self.clone().watch_host(index, starts_nodes));
+            }
+        }
+    }
+
+    async fn watch_host(self, index: usize, starts_node: bool) {
+        let (slot, [mut pause, longest]) = (self.slot(index), HOST_PAUSES);
+        loop {
+            sleep(pause).await;
+            pause = longest.min(pause + pause / 4);
+            let host = slot.spec.host.clone();
+            if let Ok(true) = tokio::task::spawn_blocking(move || is_this_machine(&host)).await {
+                break;
+            }
+        }
+        tracing::info!(
+            "{} is this machine now, so this gateway controls {}",
+            slot.spec.host,
+            slot.spec.id
+        );
+        slot.local.store(true, Ordering::Relaxed);
+        self.inner.cluster.refuse_start(index, None);
+        if starts_node {
+            for error in self.start_among(vec![(index, slot)]).await.errors {
+                tracing::error!("{} did not start: {}", error.node, error.error);
+            }
+        }
+    }
+
     /// Starts the nodes of this machine, and returns those that run. Fails if there are such nodes and none of them runs.
     pub(crate) async fn start_local(&self) -> Result<Vec<NodeSpec>, String> {
         let mut errors = self.start_all().await.errors;
@@ -19,7 +54,7 @@ impl Supervisor {
         let slots = self.slots();
         let running = slots
             .iter()
-            .filter(|(_, slot)| slot.local && slot.state.borrow().is_running());
+            .filter(|(_, slot)| slot.is_local() && slot.state.borrow().is_running());
         let running: Vec<NodeSpec> = running.map(|(_, slot)| slot.spec.clone()).collect();
         if running.is_empty()
             && let Some(first) = errors.first()

@@ -2,7 +2,7 @@
 
 use std::{
     net::{TcpListener, ToSocketAddrs as _},
-    sync::atomic::AtomicBool,
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ pub(super) struct Current {
 pub(super) struct Slot {
     pub(super) spec: NodeSpec,
     /// Whether the node is configured to run on this machine. The gateway can start and signal only such nodes.
-    pub(super) local: bool,
+    pub(super) local: AtomicBool,
     /// False for a member that the gateway's `cluster.yaml` lacks.
     pub(super) is_configured: bool,
     pub(super) is_removed: AtomicBool,
@@ -80,7 +80,7 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(spec: NodeSpec, lock: LockFile, is_configured: bool) -> Self {
         Self {
-            local: is_this_machine(&spec.host),
+            local: is_this_machine(&spec.host).into(),
             is_configured,
             is_removed: AtomicBool::new(false),
             spec,
@@ -91,10 +91,14 @@ impl Slot {
         }
     }
 
+    pub(super) fn is_local(&self) -> bool {
+        self.local.load(Ordering::Relaxed)
+    }
+
     /// Returns why the gateway cannot start the node. `None` if it can.
     pub(super) fn start_refusal(&self) -> Option<String> {
         let NodeSpec { id, host, .. } = &self.spec;
-        if !self.local {
+        if !self.is_local() {
             return Some(format!(
                 "{id} runs on {host}, not on this machine: start it there"
             ));

@@ -248,3 +248,22 @@ fn an_old_lock_file_does_not_count_as_a_running_node() {
     assert_eq!(home.process("n1")["state"], "stopped");
     assert_eq!(home.post("/cluster/start", "").json()["started"][0], "n1");
 }
+
+#[test]
+fn a_gateway_serves_and_stops_although_nobody_reads_its_log() {
+    use std::{
+        io::Write as _,
+        os::{fd::OwnedFd, unix::net::UnixStream},
+    };
+
+    let (mut full, _reader) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[0; 1_024]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let mut home = Home::without_gateway(1);
+    let mut command = home.command();
+    command.stderr(OwnedFd::from(full));
+    home.launch(command);
+    assert_eq!(home.post("/cluster/start", "").json()["status"], "ok");
+    assert!(home.end_gateway(Signal::QUIT).success());
+}

@@ -10,5 +10,6 @@ pub mod open_files;
 pub mod pending;
 pub mod ports;
 mod refusal;
+pub mod signals;
 
 pub use wiber_tls as tls;

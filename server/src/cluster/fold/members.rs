@@ -54,8 +54,8 @@ impl Fold {
     }
 
     /// Sets the reason why the gateway cannot start the node.
-    pub(crate) fn refuse_start(&mut self, node: usize, reason: String) {
-        self.nodes[node].view.start_refusal = Some(reason);
+    pub(crate) fn refuse_start(&mut self, node: usize, reason: Option<String>) {
+        self.nodes[node].view.start_refusal = reason;
         self.nodes[node].throttle.raise(Urgency::Immediate);
     }
 
