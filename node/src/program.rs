@@ -95,7 +95,8 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
 
     let machine = machine(args, &access);
     let mut ports = Ports::bind(&own_entry)?;
-    let taken = ports.bind_nats(&own_entry, args.nats_listen.as_deref(), file.nats.optional)?;
+    let nats_listen = args.nats_listen.as_deref().filter(|address| !address.is_empty());
+    let taken = ports.bind_nats(&own_entry, nats_listen, file.nats.optional)?;
     let (config, spec) = (file.cluster(), own_entry.spec());
     let false_clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
     if args.clock_skew_ms != 0.0 || args.clock_drift_ppm != 0.0 {

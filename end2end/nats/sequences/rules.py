@@ -42,6 +42,7 @@ PURGE = r".*\.PURGE\..*"
 DELETION = r"(.*\.PURGE\.|.*Nats-Rollup).*"
 EMPTY_VALUE = r'.*(": (null|""|0|false)[,}].*|\| \[\]|"max_msg_size": 2147483648.*)'
 RESET = r".*\.RESET\..*"
+FILTERED = r"(?=.*\.CREATE\..*filter_subject)"
 FLOOR = r"(consumers\.)?ack_floor\."
 POLICY_ALL = '"ack_policy": "all"'
 ONE_ATTEMPT = '"max_deliver": 1'
@@ -96,15 +97,17 @@ RULES = [
     Rule("pulls-do-not-stall", holds=adds_404),
     Rule("pulls-do-not-stall", theirs="408 Requests Pending|409 Exceeded MaxWaiting", ours="404 No Messages"),
     Rule("pulls-do-not-stall", call=r".*\.PAUSE\..*", after="deliver_subject", theirs="nothing", ours="message.*"),
+    Rule("pulls-do-not-stall", call=FILTERED + ".*", after="filter_subject", theirs="nothing", ours="message.*"),
     Rule("pulls-do-not-stall", call=DELETION, theirs="nothing", ours="message.*"),
     Rule("positions", path=r"(consumers\.)?ack_floor\.last_active"),
     Rule("positions", path=r"consumers\.(delivered|ack_floor)\.stream_seq", call=DELETION, holds=operator.gt),
+    Rule("positions", path=r".*\.stream_seq", call=FILTERED + '.*"deliver_policy": "last".*', theirs="0"),
     Rule("positions", path=FLOOR + "consumer_seq", call=PURGE + '"filter".*'),
     Rule("positions", path=FLOOR + "consumer_seq", call="ack .*", after=POLICY_ALL, holds=operator.lt),
     Rule(
         "positions",
         path=FLOOR + r"\w+_seq|consumers\.num_redelivered",
-        call="wait.*",
+        call="(wait|ack -NAK).*",
         after=ONE_ATTEMPT,
         holds=operator.lt,
     ),

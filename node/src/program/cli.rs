@@ -82,7 +82,7 @@ pub(crate) struct Args {
     )]
     pub log_format: LogFormat,
     /// The address on which the NATS ports listen, such as 0.0.0.0 in a container [default: that of the other ports]
-    #[arg(long, env = "WIBER_NATS_LISTEN", value_name = "ADDRESS")]
+    #[arg(long, env = "WIBER_NATS_LISTEN", value_name = "ADDRESS", value_parser = without_port)]
     pub nats_listen: Option<String>,
     /// The log format in which a new cluster begins. Tests of the switch need an older one
     #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
@@ -90,6 +90,15 @@ pub(crate) struct Args {
     /// The starter of this process. A gateway that exits stops only the nodes that a gateway started
     #[arg(long, hide = true, default_value_t = StartedBy::Hand, value_parser = started_by())]
     pub started_by: StartedBy,
+}
+
+fn without_port(text: &str) -> Result<String, &'static str> {
+    if text.contains(':') && text.parse::<std::net::Ipv6Addr>().is_err() {
+        return Err(
+            "WIBER_NATS_LISTEN takes an address without a port, such as 0.0.0.0; the ports are in cluster.yaml",
+        );
+    }
+    Ok(text.to_owned())
 }
 
 fn started_by() -> impl TypedValueParser<Value = StartedBy> {

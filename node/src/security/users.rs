@@ -15,10 +15,12 @@ use wiber_broker::{
     rights::{Rights, User},
 };
 use wiber_net::tls::Credentials;
-use wiber_protocol::{config::UserEntry, pattern::MisplacedRest};
+use wiber_protocol::config::UserEntry;
 
 /// If any password has a slow hash, a refusal takes at least this long.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
+/// A token names no user, so its first login can take one slow hash for each of these. Clients wait two seconds.
+const MAX_SLOW_TOKENS: usize = 3;
 
 /// What a client has sent to log in.
 pub(crate) enum Login {
@@ -77,7 +79,7 @@ fn quick_hash(credentials: &Credentials) -> blake3::Hash {
 }
 
 impl Users {
-    pub(super) fn new(entries: &[UserEntry]) -> Result<Self, MisplacedRest> {
+    pub(super) fn new(entries: &[UserEntry]) -> anyhow::Result<Self> {
         let account = |entry: &UserEntry| {
             Ok(Arc::new(Account {
                 user: User::new(entry)?.into(),
@@ -87,8 +89,17 @@ impl Users {
                 turn: Semaphore::new(1),
             }))
         };
+        let accounts = entries.iter().map(account).collect::<anyhow::Result<Vec<_>>>()?;
+        let slow_tokens = accounts
+            .iter()
+            .filter(|account| account.takes_token && account.is_slow());
+        anyhow::ensure!(
+            slow_tokens.count() <= MAX_SLOW_TOKENS,
+            "at most {MAX_SLOW_TOKENS} users with `token: true` can have a password of your own choice; make the others with \
+             `wiber certs --user NAME`, without --password-stdin"
+        );
         Ok(Self {
-            accounts: entries.iter().map(account).collect::<Result<_, _>>()?,
+            accounts,
             turn: Arc::new(Semaphore::new(1)),
         })
     }

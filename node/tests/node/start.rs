@@ -152,3 +152,22 @@ fn a_node_creates_files_only_in_its_own_directory() {
         .collect();
     assert_eq!(names, ["n1"]);
 }
+
+#[test]
+fn nats_settings_that_cannot_work_are_refused() {
+    let cluster = Cluster::of(1);
+    let command = || node("n1", &cluster.config(), &cluster.data_root());
+    assert_refused(
+        command().env("WIBER_NATS_LISTEN", "127.0.0.1:4222"),
+        &["without a port"],
+    );
+
+    let users = [1, 2, 3, 4].map(|at| {
+        format!(
+            "  - {{ name: u{at}, token: true, password_hash: \"pbkdf2-sha256:600000:{at:032}:{at:064}\" }}\n"
+        )
+    });
+    let config = fs::read_to_string(cluster.config()).unwrap() + "insecure: true\nusers:\n" + &users.concat();
+    fs::write(cluster.config(), config).unwrap();
+    assert_refused(&mut command(), &["at most 3 users"]);
+}
