@@ -232,6 +232,9 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
         }
     };
     slow_disks(5_000);
+    // One flush takes only as long as the timeout. So the delivery must wait behind another one.
+    let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
     let batch = consumer.batch().max_messages(1).expires(2 * TIMEOUT);
     let mut messages = batch.messages().await.unwrap();
     cluster.await_log_line(0, "cannot deliver for the consumer worker");

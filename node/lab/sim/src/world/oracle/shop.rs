@@ -33,6 +33,8 @@ pub(super) struct Shop {
     given_up: BTreeSet<u64>,
     /// The subject and the body of the markers and scheduled messages that must still come.
     owed: BTreeSet<(String, String)>,
+    /// The markers that may come late, because an unsynchronised clock that is ahead prolongs a session.
+    prolonged: BTreeSet<(String, String)>,
     /// The earliest and the latest end of each session in the world's time, by sequence.
     sessions: BTreeMap<u64, (u64, u64)>,
     /// The log shows that the world's time has reached this.
@@ -73,8 +75,7 @@ impl Shop {
             record.extras().key.clone().unwrap_or_default(),
             String::from_utf8_lossy(&record.body).into_owned(),
         );
-        let has_true_time = record.synchronised
-            && !world.settings().clocks_are_ahead
+        let has_true_clocks = !world.settings().clocks_are_ahead
             && !world
                 .settings()
                 .faults
@@ -84,7 +85,7 @@ impl Shop {
             .id
             .split_once('@')
             .and_then(|(_, us)| us.parse::<u64>().ok())
-            .filter(|_| has_true_time);
+            .filter(|_| has_true_clocks && record.synchronised);
         let slack_us = SLACK_US + 2 * record.error_bound_us.min(TTL_US * 100);
         self.known_us = self.known_us.max(sent_us.unwrap_or(0).saturating_sub(slack_us));
         match (&*record.topic, subject.split('.').nth(1)) {
@@ -103,6 +104,9 @@ impl Shop {
             (_, Some("plan")) => _ = self.owed.insert(("timed.due".to_owned(), body.clone())),
             (_, Some("session")) if !body.is_empty() => {
                 self.owed.insert((subject.clone(), String::new()));
+                if !has_true_clocks && !record.synchronised {
+                    self.prolonged.insert((subject.clone(), String::new()));
+                }
                 self.sessions.extend(sent_us.map(|us| {
                     (
                         offset,
@@ -205,7 +209,12 @@ impl Oracle {
                     .next()
                     .map(|offset| format!("order {offset} has no bill"))
             })
-            .or_else(|| shop.owed.first().map(|owed| format!("{owed:?} is not published")))
+            .or_else(|| {
+                shop.owed
+                    .difference(&shop.prolonged)
+                    .next()
+                    .map(|owed| format!("{owed:?} is not published"))
+            })
             .or_else(|| {
                 kept.find(|offset| !shop.given_up.contains(offset))
                     .map(|offset| format!("order {offset} stays without an advisory"))
