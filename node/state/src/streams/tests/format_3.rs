@@ -158,16 +158,15 @@ fn many_lost_messages_and_schedules_are_forgotten_in_steps() {
         },
         0,
     );
-    case.apply(vec![
-        record(
-            "S",
-            timed(Timing {
-                due_us: Some(i64::MAX),
-                ..Timing::default()
-            })
-        );
-        40
-    ]);
+    let schedule = timed(Timing {
+        due_us: Some(i64::MAX),
+        ..Timing::default()
+    });
+    let extras = (0..40).map(|at| Extras {
+        key: Some(format!("s.{at}")),
+        ..schedule.clone()
+    });
+    case.apply(extras.map(|extras| record("S", extras)).collect());
     while !case.deliver().is_empty() {}
     let open = |case: &Case| {
         (
