@@ -14,7 +14,7 @@ pub struct Row {
     pub offset: u64,
     /// The log entry to which the record was first written.
     pub log_index: u64,
-    /// The clock of its topic when the record was stored.
+    /// When the record was stored, by its topic's clock.
     pub clock_ms: u64,
     /// The time to live, or 0 if the record has none.
     pub ttl_ms: u64,

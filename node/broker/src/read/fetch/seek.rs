@@ -33,7 +33,7 @@ impl Replica {
             .await
     }
 
-    /// Like [`Self::first_since`], but passes the offsets of deleted records.
+    /// Like [`Self::first_since`], but skips deleted records.
     pub async fn first_stored_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
         let first = self.first_since(topic, corrected_us).await?;
         let state = self.state();
