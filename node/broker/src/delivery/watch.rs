@@ -24,8 +24,15 @@ fn patience(replica: &Replica) -> Duration {
     replica.timings.election_timeout_max * 4
 }
 
-/// The commit index that each node with members has not reached yet, and since when.
-type Lagging = BTreeMap<Arc<str>, (Option<u64>, Instant)>;
+/// What a leader with a majority has seen of a node with members.
+#[derive(Clone, Copy)]
+struct Watched {
+    since: Instant,
+    /// The commit index that the node has not reached yet, and since when.
+    lag: (Option<u64>, Instant),
+}
+
+type Lagging = BTreeMap<Arc<str>, Watched>;
 
 /// Runs forever. `node` is the name of this node.
 pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
@@ -69,7 +76,11 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
         .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    let leads = matches!(replica.leader(), Leader::Own { .. });
+    // A leader that was frozen or cut off has heard nobody, and its successor would carry out its verdicts.
+    let confirmed = replica
+        .raft
+        .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
+    let leads = confirmed.is_some_and(|age| age < replica.timings.lease());
     let is_full = leads && replica.disk_space.is_full();
     let lost = members.into_iter().filter(|(_, token, node, is_silent)| {
         let is_gone = if **node == *own {
@@ -86,12 +97,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
 }
 
 /// Returns whether this leader has lost `node`.
-fn is_lost(
-    replica: &Replica,
-    node: &Arc<str>,
-    lagged: Option<(Option<u64>, Instant)>,
-    lagging: &mut Lagging,
-) -> bool {
+fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging: &mut Lagging) -> bool {
     let (found, committed) = replica.raft.state(|state| {
         let found = state.members().find(|(_, member)| member.name == **node);
         (
@@ -102,33 +108,40 @@ fn is_lost(
     let Some((member, matched, since_ack)) = found else {
         return true;
     };
-    let (_, since) = *lagging.entry(node.clone()).or_insert(
-        lagged
-            .filter(|(index, _)| matched < *index)
-            .unwrap_or((committed, Instant::now())),
-    );
+    let now = Instant::now();
+    let lag = before
+        .map(|before| before.lag)
+        .filter(|(index, _)| matched < *index)
+        .unwrap_or((committed, now));
+    let since = before.map_or(now, |before| before.since);
+    lagging.insert(node.clone(), Watched { since, lag });
+    let silence = since_ack.unwrap_or_default().min(now - since);
     let has_ended = replica
         .links
         .get(&member)
         .is_some_and(|link| *link.presence().borrow() == Presence::Refused);
-    has_ended || since.elapsed().max(since_ack.unwrap_or_default()) > patience(replica)
+    has_ended || silence.max(now - lag.1) > patience(replica)
 }
 
 /// Ends this node's memberships when it has not been able to keep up for a while. Runs forever.
 pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
+    // An election can take half the patience.
+    let longest = patience(&replica) * 3 / 4;
     loop {
         replica.await_period(STANDING_PERIOD).await;
         let began = Instant::now();
-        let is_fine = match replica.leader() {
+        let asked = replica.leader();
+        let is_fine = match asked {
             _ if replica.seats.is_empty() => true,
             Leader::Own { .. } => replica.has_working_leader(),
             Leader::Other { .. } => replica.await_read_index().await.is_ok(),
             Leader::Unknown => false,
         };
-        if is_fine {
+        // A new leader deserves a question of its own.
+        if is_fine || ![asked, Leader::Unknown].contains(&replica.leader()) {
             failing_since = None;
-        } else if failing_since.get_or_insert(began).elapsed() >= patience(&replica) / 2 {
+        } else if failing_since.get_or_insert(began).elapsed() >= longest {
             replica.seats.dismiss_all();
         }
     }

@@ -114,6 +114,20 @@ impl Cluster {
         self.await_answer(self.wait_for_leader(), &command, "OK ");
     }
 
+    /// Cuts or heals all links of the node `at`.
+    pub(crate) fn set_cut(&self, at: usize, amount: u8) {
+        for other in (0..3).filter(|other| *other != at) {
+            for (from, to) in [(at, other), (other, at)] {
+                let cut = serde_json::json!({"kind": "cut", "node": node_id(from), "to": node_id(to), "amount": amount})
+                .to_string();
+                wait_for("a node that takes the fault", TIMEOUT, || {
+                    self.post(from, "/faults/set", &cut)
+                        .filter(|(code, _)| *code == 200)
+                });
+            }
+        }
+    }
+
     /// Waits until a node has logged `text`.
     #[track_caller]
     pub(crate) fn await_log_line(&self, at: usize, text: &str) {

@@ -82,21 +82,6 @@ async fn consume(consumer: PullConsumer, ledger: Shared) {
     }
 }
 
-/// Cuts or heals all links of the node `at`.
-fn set_cut(cluster: &Cluster, at: usize, amount: u8) {
-    for other in (0..3).filter(|other| *other != at) {
-        for (from, to) in [(at, other), (other, at)] {
-            let cut = json!({"kind": "cut", "node": node_id(from), "to": node_id(to), "amount": amount})
-                .to_string();
-            wait_for("a node that takes the fault", TIMEOUT, || {
-                cluster
-                    .post(from, "/faults/set", &cut)
-                    .filter(|(code, _)| *code == 200)
-            });
-        }
-    }
-}
-
 /// Waits until further messages were stored and consumed.
 fn await_progress(ledger: &Shared) {
     let counts = || with(ledger, |ledger| [ledger.stored.len(), ledger.done.len()]);
@@ -139,11 +124,11 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
     for _ in 0..2 {
         await_progress(&ledger);
         let leader = cluster.wait_for_leader();
-        set_cut(&cluster, leader, 1);
+        cluster.set_cut(leader, 1);
         let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
         let successor = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
         await_progress(&ledger);
-        set_cut(&cluster, leader, 0);
+        cluster.set_cut(leader, 0);
         cluster.kill(successor);
         await_progress(&ledger);
         cluster.start_node_with(successor, &["--allow-faults"]);

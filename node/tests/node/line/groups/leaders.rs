@@ -168,3 +168,30 @@ fn a_record_in_its_last_attempt_becomes_a_dead_letter_if_it_is_not_acknowledged(
         (&"1".into(), &"not_acknowledged".into())
     );
 }
+
+#[test]
+fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
+    let mut cluster = Cluster::steady();
+    (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
+    let old = cluster.wait_for_leader();
+    let _lost = member(&cluster, old, "--ack-timeout 600000");
+    let mut heir = member(&cluster, cluster.follower(), "");
+    publish(&mut cluster.conn(old), 1..=2);
+    assert_eq!(next(&mut heir), (2, 1));
+    cluster.set_cut(old, 1);
+    assert_eq!(next(&mut heir), (1, 2));
+    cluster.set_cut(old, 0);
+    // The old leader commits this leave after everything that it has decided before.
+    drop(wait_for("a member at the old leader", TIMEOUT, || {
+        let mut conn = cluster.conn(old);
+        conn.try_ask("SUBSCRIBE t --group g")
+            .ok()?
+            .starts_with("OK")
+            .then_some(conn)
+    }));
+    let mut conn = cluster.conn(old);
+    wait_for("only one member is left", TIMEOUT, || {
+        (listed(&mut conn)?["members"].as_u64()? < 2).then_some(())
+    });
+    heir.check("NACK t g 2", "OK nacked t g 2");
+}
