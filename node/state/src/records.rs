@@ -28,7 +28,7 @@ impl State {
             ..Applied::default()
         };
         self.advance_clock(batch.clock_ms);
-        self.observe_time(&batch.records);
+        self.observe_time(log_index, &batch.records);
         self.expire_long_ids();
         self.expire_records(&mut applied.trimmed);
         self.forget_deleted_topics(&mut applied.trimmed);

@@ -58,6 +58,7 @@ pub struct Table {
     pub(super) dropped: Vec<u64>,
     /// All rows below this offset have [`Life::Lasting`].
     lasting_below: u64,
+    lasting_rows: u64,
 }
 
 impl Table {
@@ -154,8 +155,38 @@ impl Table {
     fn push_row(&mut self, row: Row) {
         self.bytes += u64::from(row.bytes);
         self.key_bytes += row.key.as_ref().map_or(0, |key| key.len() as u64);
+        self.lasting_rows += u64::from(row.life == Life::Lasting);
         self.rows.push(row);
         self.pass_lasting();
+    }
+
+    /// See [`crate::Topic::redate`].
+    pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
+        let mut unsaved = self.saved_offset + 1;
+        for row in self
+            .rows
+            .iter_mut()
+            .rev()
+            .take_while(|row| row.log_index >= first_index)
+        {
+            let clock_ms = correct(row.log_index, row.clock_ms);
+            if clock_ms != row.clock_ms {
+                if let Some(expiry) = row.expiry() {
+                    self.lookup.expiries.remove(&expiry);
+                }
+                (row.clock_ms, unsaved) = (clock_ms, unsaved.min(row.offset));
+                self.lookup.expiries.extend(row.expiry());
+            }
+        }
+        // The next checkpoint replaces the saved rows from the first changed one on.
+        let offsets = self.rows.starting_at(unsaved).map(|row| row.offset);
+        self.removed
+            .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
+        self.saved_offset = unsaved - 1;
+    }
+
+    pub(super) fn has_lasting(&self) -> bool {
+        self.lasting_rows > 0
     }
 
     /// Returns the oldest row that can expire, provided that the very oldest cannot.
@@ -226,6 +257,7 @@ impl Table {
         let row = self.rows.remove(offset)?;
         self.bytes -= u64::from(row.bytes);
         self.key_bytes -= row.key.as_ref().map_or(0, |key| key.len() as u64);
+        self.lasting_rows -= u64::from(row.life == Life::Lasting);
         self.lookup.remove(&row);
         self.pass_lasting();
         Some(row)

@@ -114,11 +114,12 @@ impl State {
             .filter(|copied| !copied.record.extras().is_tracked())
         {
             let name = &copied.record.topic;
-            if self
-                .topics
-                .get(name)
-                .is_some_and(|topic| topic.holds(copied.offset, copied.origin.log_index))
-            {
+            if self.topics.get(name).is_some_and(|topic| {
+                topic.holds(copied.offset, copied.origin.log_index)
+                    && topic
+                        .table()
+                        .is_none_or(|table| table.get(copied.offset).is_none())
+            }) {
                 self.topics
                     .edit(name, 0, |topic| topic.note_copy(copied.offset, chunk.first_index));
             }

@@ -3,6 +3,8 @@
 //! Each record has the cluster time of its arrival. When that runs further ahead of the replicated clock than before, the
 //! difference is *downtime*, which streams add to their ages. Only the earliest possible time of a synchronised node counts,
 //! and it counts before the record's own entry is applied. So downtime never ages a message that came after it.
+//!
+//! Until a term has such a record, each message is dated by its own node's clock. That record then corrects these dates.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    State,
+    State, Topic,
     mutant::{self, Mutant},
 };
 
@@ -31,6 +33,10 @@ pub(crate) struct ClusterTime {
     term: u64,
     /// Whether `lead_ms` comes from a synchronised node.
     is_synchronised: bool,
+    /// The first log entry whose messages may have a wrong date.
+    unsure_index: Option<u64>,
+    /// The last term with such messages, its first entry with them, and the replicated clock at that entry.
+    unsure_term: [u64; 3],
 }
 
 impl ClusterTime {
@@ -38,6 +44,8 @@ impl ClusterTime {
         put_varints(out, &[self.downtime_ms, self.term]);
         put_option(out, self.lead_ms.map(i64::cast_unsigned));
         out.put_u8(self.is_synchronised.into());
+        put_option(out, self.unsure_index);
+        put_varints(out, &self.unsure_term);
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
@@ -46,6 +54,12 @@ impl ClusterTime {
             term: reader.varint("term of the cluster time")?,
             lead_ms: reader.option("cluster time")?.map(u64::cast_signed),
             is_synchronised: reader.flag("cluster time is synchronised")?,
+            unsure_index: reader.option("first unsure entry")?,
+            unsure_term: [
+                reader.varint("unsure term")?,
+                reader.varint("unsure entry")?,
+                reader.varint("unsure clock")?,
+            ],
         })
     }
 }
@@ -77,7 +91,7 @@ impl State {
     }
 
     /// Counts the downtime that the records of an entry show.
-    pub(crate) fn observe_time(&mut self, records: &[Record]) {
+    pub(crate) fn observe_time(&mut self, log_index: u64, records: &[Record]) {
         if !self.is_format_3 {
             return;
         }
@@ -90,7 +104,13 @@ impl State {
         };
         let (term, time) = (self.term(), &mut self.streams.time);
         match time.lead_ms {
-            Some(_) if !is_synchronised => return,
+            Some(_) if !is_synchronised => {
+                if time.term != term && time.unsure_term[0] != term {
+                    time.unsure_index.get_or_insert(log_index);
+                    time.unsure_term = [term, log_index, self.clock_ms];
+                }
+                return;
+            }
             Some(known_ms) if time.is_synchronised || time.term != term => {
                 lead_ms = lead_ms.max(known_ms);
                 if !mutant::is_broken(Mutant::DowntimeNotCounted) {
@@ -101,6 +121,36 @@ impl State {
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);
+        if let Some(first_index) = time.unsure_index.take() {
+            self.correct_dates(first_index);
+        }
+    }
+
+    /// Moves the messages from the entry `first_index` on into the time in which they can have arrived.
+    fn correct_dates(&mut self, first_index: u64) {
+        let (time, segment) = (self.streams.time, self.growing.first_index);
+        let [term, term_index, term_ms] = time.unsure_term;
+        let is_same_term = term == self.term();
+        for (name, _) in self.streams.iter() {
+            let written = self
+                .topics
+                .get(name)
+                .filter(|topic| topic.last_log_index >= first_index);
+            let Some(uncounted_ms) = written.and_then(Topic::uncounted_ms) else {
+                continue;
+            };
+            let ahead_ms = time.downtime_ms - uncounted_ms;
+            let correct = |log_index: u64, ms: u64| {
+                let earliest_ms = if is_same_term && log_index >= term_index {
+                    term_ms + ahead_ms
+                } else {
+                    0
+                };
+                ms.clamp(earliest_ms, self.clock_ms + ahead_ms)
+            };
+            self.topics
+                .edit(name, 0, |topic| topic.redate(first_index, segment, correct));
+        }
     }
 
     /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
@@ -135,6 +185,6 @@ impl State {
             .is_some_and(|ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms));
         self.topics
             .any_aging()
-            .filter(|_| !(is_known && time.is_synchronised))
+            .filter(|_| !(is_known && time.is_synchronised && time.unsure_index.is_none()))
     }
 }

@@ -74,7 +74,7 @@ impl Rows {
         (whole + end - first) as u64
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Row> {
+    pub(super) fn iter_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Row> {
         self.pages.iter_mut().flatten()
     }
 

@@ -51,7 +51,7 @@ impl Topic {
             push_tightly(&mut self.runs, run);
         }
         let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
-        if record.extras().is_tracked() {
+        if self.tracks(record) {
             self.add_row(record, bytes, now);
         } else {
             self.add_to_span(bytes, now);

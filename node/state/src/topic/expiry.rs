@@ -1,6 +1,6 @@
 //! Deletes the records of a topic by `max_age` and by their time to live.
 
-use wiber_protocol::stream_op::Life;
+use wiber_protocol::{record::Record, stream_op::Life};
 
 use super::Topic;
 use crate::{Row, Table};
@@ -18,6 +18,32 @@ impl Topic {
     /// Makes the records age by cluster time from now on. `downtime_ms` is the cluster's downtime so far.
     pub(crate) fn count_downtime(&mut self, downtime_ms: u64) {
         self.rare_mut().uncounted_ms.get_or_insert(downtime_ms);
+    }
+
+    /// Changes the times of the records from the entry `first_index` on. `correct` gets the entry and the time.
+    pub(crate) fn redate(
+        &mut self,
+        first_index: u64,
+        growing_segment: u64,
+        correct: impl Fn(u64, u64) -> u64,
+    ) {
+        for span in self
+            .spans
+            .iter_mut()
+            .rev()
+            .take_while(|span| span.segment == growing_segment)
+        {
+            let runs = &self.runs[..self.runs.partition_point(|run| run.base_offset < span.end())];
+            span.clock_ms = correct(runs.last().map_or(0, |run| run.log_index), span.clock_ms);
+        }
+        if let Some(table) = self.table_mut() {
+            table.redate(first_index, correct);
+        }
+    }
+
+    /// Returns whether `record` would be a row. Behind a message that never expires, only rows can be deleted.
+    pub(crate) fn tracks(&self, record: &Record) -> bool {
+        record.extras().is_tracked() || self.table().is_some_and(Table::has_lasting)
     }
 
     /// Returns the time of the topic's clock at which the next record expires.

@@ -104,7 +104,7 @@ fn downtime_ages_only_earlier_messages_and_only_after_opting_in() {
         );
         case.at(2, 50, true, tick());
         assert_eq!(
-            case.at(3, 51, true, tick()).is_empty(),
+            case.at(3, 52, true, tick()).is_empty(),
             opts_in,
             "downtime counts again after the time was set back"
         );
@@ -134,6 +134,7 @@ fn max_age_passes_a_message_that_never_expires() {
             })
             .into(),
     );
+    case.apply(vec![record("S", Extras::default())]);
     assert_eq!((case.after(100), case.state.due_ms()), (vec![2, 4], None));
 }
 
@@ -202,4 +203,29 @@ fn interest_ends_with_an_expired_consumer_but_not_with_a_last_attempt() {
     case.change("S", StreamOp::Consumer("c".to_owned(), reset));
     assert_eq!(case.offsets()[..2], [1, 5]);
     assert_eq!(case.after(50), [0; 0]);
+}
+
+#[test]
+fn a_wrong_clock_after_a_start_neither_prolongs_nor_shortens_a_life() {
+    let tick = || Extras {
+        stream_op: Some(Box::new(StreamOp::Tick)),
+        ..Extras::default()
+    };
+    for (wrong_hour, message) in [
+        (0, timed(Timing::default())),
+        (999, timed(Timing::default())),
+        (0, Extras::default()),
+        (999, Extras::default()),
+    ] {
+        let mut case = Case::switched(|stream, topic| {
+            (stream.rules.by_cluster_time, topic.max_age_ms) = (true, Some(2 * HOUR_MS));
+        });
+        case.at(1, 100, true, tick());
+        case.at(2, wrong_hour, false, message);
+        assert_eq!(
+            [110, 111, 112].map(|hour| case.at(2, hour, true, tick()).len()),
+            [1, 1, 0],
+            "{wrong_hour}"
+        );
+    }
 }

@@ -33,8 +33,7 @@ pub(super) struct Shop {
     given_up: BTreeSet<u64>,
     /// The subject and the body of the markers and scheduled messages that must still come.
     owed: BTreeSet<(String, String)>,
-    /// The markers that may come late, because an unsynchronised clock that is ahead prolongs a session.
-    prolonged: BTreeSet<(String, String)>,
+
     /// The earliest and the latest end of each session in the world's time, by sequence.
     sessions: BTreeMap<u64, (u64, u64)>,
     /// The log shows that the world's time has reached this.
@@ -104,9 +103,7 @@ impl Shop {
             (_, Some("plan")) => _ = self.owed.insert(("timed.due".to_owned(), body.clone())),
             (_, Some("session")) if !body.is_empty() => {
                 self.owed.insert((subject.clone(), String::new()));
-                if !has_true_clocks && !record.synchronised {
-                    self.prolonged.insert((subject.clone(), String::new()));
-                }
+
                 self.sessions.extend(sent_us.map(|us| {
                     (
                         offset,
@@ -209,12 +206,7 @@ impl Oracle {
                     .next()
                     .map(|offset| format!("order {offset} has no bill"))
             })
-            .or_else(|| {
-                shop.owed
-                    .difference(&shop.prolonged)
-                    .next()
-                    .map(|owed| format!("{owed:?} is not published"))
-            })
+            .or_else(|| shop.owed.first().map(|owed| format!("{owed:?} is not published")))
             .or_else(|| {
                 kept.find(|offset| !shop.given_up.contains(offset))
                     .map(|offset| format!("order {offset} stays without an advisory"))
