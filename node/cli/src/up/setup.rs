@@ -3,7 +3,7 @@
 use std::{
     fmt::Write as _,
     fs::{self, File, TryLockError},
-    net::{Ipv4Addr, TcpListener},
+    net::{IpAddr, Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
 };
 
@@ -124,7 +124,8 @@ fn first_nats_port(first: u16) -> u16 {
 /// Returns the lines that say where the nodes will take NATS clients.
 pub(super) fn nats_lines(config: &Path, data_root: &Path) -> anyhow::Result<String> {
     let (mut addresses, mut warnings) = (Vec::new(), String::new());
-    for node in &read_config(config)?.nodes {
+    let file = read_config(config)?;
+    for node in &file.nodes {
         let Some(port) = node.nats else { continue };
         if !is_running(data_root, node) && port_in_use(node, false) == Some(port) {
             writeln!(
@@ -136,7 +137,22 @@ pub(super) fn nats_lines(config: &Path, data_root: &Path) -> anyhow::Result<Stri
             addresses.push(node.address(port));
         }
     }
-    Ok(nats_line(addresses.into_iter()) + &warnings)
+    if !addresses.is_empty() && file.nodes.iter().all(|node| node.nats != Some(4222)) && !is_free(4222) {
+        warnings += "Another program has port 4222, so NATS clients need one of these addresses.\n";
+    }
+    let listen = std::env::var("WIBER_NATS_LISTEN")
+        .ok()
+        .and_then(|address| address.parse::<IpAddr>().ok());
+    if file.users.is_none() && !file.insecure && listen.is_some_and(|address| !address.is_loopback()) {
+        warnings += "Anybody who reaches the NATS ports may use them, because cluster.yaml has no `users`.\n";
+    }
+    let websocket = file.nodes.iter().find_map(|node| {
+        Some(format!(
+            "NATS over WebSocket: ws://{}\n",
+            node.address(node.nats_websocket?)
+        ))
+    });
+    Ok(nats_line(addresses.into_iter()) + &websocket.unwrap_or_default() + &warnings)
 }
 
 fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
