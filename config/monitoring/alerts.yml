@@ -82,13 +82,31 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, so the node takes no messages."
           description: "Free disk space, or delete records. The node continues by itself."
 
+      - alert: WiberDiskFilling
+        expr: wiber_disk_full_in_seconds < 86400 or wiber_disk_free_bytes < wiber_disk_size_bytes / 10
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 90% full, or will be full within a day."
+          description: "Add disk space, delete records, or set a retention."
+
+      - alert: WiberReloadFailed
+        expr: wiber_reload_failed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a changed file, and may not start with it."
+          description: "`wiber reload` names the file and the reason."
+
       - alert: WiberCertificateExpires
         expr: wiber_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days."
-          description: "Renew it, for example with `wiber certs`, and restart the node."
+          description: "Renew it, for example with `wiber certs`. No restart is needed."
 
       - alert: WiberLogDamaged
         expr: wiber_log_damaged == 1

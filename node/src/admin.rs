@@ -12,6 +12,8 @@
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /switch-format POST: switches the cluster to a newer log format
+//! /reload   POST: reads the configuration and the certificates again
+//! /clean    how far deleted records have left the disk; POST: makes them leave
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
 //! /faults/set    POST: likewise, a fault of a link or of the disk
 //! /faults/heal   POST: ends all injected faults
@@ -34,6 +36,7 @@ mod switch_format;
 #[cfg(test)]
 mod tests;
 mod topics;
+pub(crate) mod upkeep;
 
 use std::sync::Arc;
 
@@ -44,9 +47,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use tokio::{net::TcpListener, time::timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Broker, report::status::StatusSource};
+use wiber_net::listening::Listener;
 use wiber_protocol::status::NodeStatus;
 
 use self::events::Events;
@@ -64,11 +68,12 @@ struct Admin {
 /// connection. The `Host` header of a request must contain one of `host_names` (this node's names in the
 /// configuration), an IP address, or `localhost`.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: Listener,
     gate: Arc<Gate>,
     host_names: Vec<String>,
     source: Arc<dyn StatusSource>,
     broker: Arc<Broker>,
+    upkeep: Router,
     shutdown: CancellationToken,
 ) {
     let events = Arc::new(Events::new(Arc::clone(&source), shutdown.clone()));
@@ -79,6 +84,7 @@ pub(crate) async fn serve(
             events: Arc::clone(&events),
             gate: Arc::clone(&gate),
         },
+        upkeep,
         host_names,
     );
     tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
@@ -87,7 +93,7 @@ pub(crate) async fn serve(
 /// Serves other documents with the rights of the admin port. Tools reach them under the names of services, so names that no
 /// web site can have are accepted, too.
 pub(crate) async fn serve_beside(
-    listener: TcpListener,
+    listener: Listener,
     gate: Arc<Gate>,
     host_names: Vec<String>,
     documents: Router,
@@ -98,7 +104,7 @@ pub(crate) async fn serve_beside(
     http::serve(listener, gate, documents.layer(check), shutdown).await;
 }
 
-fn router(admin: Admin, host_names: Vec<String>) -> Router {
+fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
     Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
@@ -115,6 +121,7 @@ fn router(admin: Admin, host_names: Vec<String>) -> Router {
         .route("/faults/set", post(faults::set))
         .route("/faults/heal", post(faults::heal))
         .with_state(admin)
+        .merge(upkeep)
         .layer(axum::middleware::from_fn_with_state(
             Arc::<[String]>::from(host_names),
             access::check,

@@ -2,12 +2,14 @@
 //! [`wiber_broker::Broker`], and formats the answer.
 
 mod admin;
+mod free_space;
 pub mod line;
 pub mod logging;
 pub mod nats;
 mod node;
 mod peer;
 mod program;
+mod reload;
 mod security;
 pub mod socket;
 mod time;

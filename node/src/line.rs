@@ -12,10 +12,12 @@ mod tests;
 
 use std::sync::{Arc, atomic::AtomicUsize};
 
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Broker, read::render::Renderer};
-use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_net::{
+    accept::{Accepted, Acceptor, AtLimit},
+    listening::Listener,
+};
 
 use crate::security::Gate;
 
@@ -50,7 +52,7 @@ impl Clients {
 }
 
 /// Accepts the clients that `gate` admits, until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
+pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());

@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     sync::{Notify, watch},
 };
 use tokio_util::sync::CancellationToken;
@@ -33,6 +33,7 @@ use wiber_broker::{
 };
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
+    listening::Listener,
     tls::Stream,
 };
 use wiber_protocol::ids::RaftId;
@@ -142,7 +143,7 @@ impl Port {
     }
 
     /// Accepts clients until the lame duck mode begins, and serves them until the node stops.
-    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, gate: Arc<Gate>, transport: Transport) {
+    pub(crate) async fn serve(self: Arc<Self>, listener: Listener, gate: Arc<Gate>, transport: Transport) {
         let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone());
         while let Some(Some(Accepted { stream, peer, slot })) =
             self.info.lame_duck.run_until_cancelled(acceptor.next()).await

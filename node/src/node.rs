@@ -4,20 +4,20 @@ pub(crate) mod connection_limits;
 
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Start,
     platform::{faults::FaultyProbes, probe_socket::ProbeSocket, runtime},
 };
-use wiber_net::ports::Ports;
+use wiber_net::{listening::Listener, ports::Ports};
 
 use crate::{
-    admin,
+    admin, free_space,
     line::{self, Clients, LAG_RECORDS},
     nats,
     node::connection_limits::ConnectionLimits,
     peer,
+    reload::{Reloader, Settings},
     security::{Access, Gate, SignedProbes},
     time::{self, UdpProbes},
 };
@@ -25,10 +25,9 @@ use crate::{
 /// What the ports of a node need.
 pub(crate) struct Serving {
     pub ports: Ports,
-    pub access: Access,
-    pub nats_access: Access,
-    /// The names of this node's host. Its HTTP port refuses requests to other names.
-    pub host_names: Vec<String>,
+    pub settings: Settings,
+    /// The host on which the NATS ports listen.
+    pub nats_host: String,
     pub nats: nats::Info,
 }
 
@@ -42,23 +41,24 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let Serving {
         ports,
-        access,
-        nats_access,
-        host_names,
+        settings,
+        nats_host,
         nats,
     } = serving;
-    let mut probes: Arc<dyn ProbeSocket> = Arc::new(UdpProbes::new(ports.time)?);
-    if let Some(security) = access.security.clone() {
-        probes = Arc::new(SignedProbes::new(probes, security));
-    }
-    if let Some(faults) = start.machine.faults.clone() {
-        probes = Arc::new(FaultyProbes::new(probes, faults));
-    }
-    start.machine.probes = Some(probes);
+    let (access, host) = (settings.access.clone(), settings.own.listen_host().to_owned());
+    let host_names = [
+        &[settings.own.spec().host, settings.own.host.clone()],
+        &settings.file.aliases[..],
+    ]
+    .concat();
+    start.machine.probes = Some(guarded(UdpProbes::new(ports.time, &host)?, &access, &start));
+    let log_dir = start.log_dir.clone();
     let (clock, silence) = (start.clock.clone(), start.timings.silence);
     let broker = Arc::new(Broker::new(start));
     let ended = CancellationToken::new();
     let _ends_with_this = ended.clone().drop_guard();
+    let reloader = Reloader::start(settings, broker.clone())?;
+    runtime::spawn(free_space::watch(log_dir, broker.clone()));
     let gate = |limit| Gate::new(access.clone(), limit);
     let port = nats::Port::start(broker.clone(), nats, ended.clone());
     let hub = port.hub.clone();
@@ -75,10 +75,10 @@ pub(crate) async fn run(
     );
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
-            let gate = Gate::new(nats_access.clone(), limits.clients);
+            let gate = Gate::new(access.for_nats(), limits.clients);
             runtime::spawn(
                 port.clone()
-                    .serve(TcpListener::from_std(listener)?, gate, transport),
+                    .serve(Listener::of(listener, &nats_host)?, gate, transport),
             );
         }
     }
@@ -89,7 +89,7 @@ pub(crate) async fn run(
         );
         limits.admin = (limits.admin - limit).max(1);
         runtime::spawn(admin::serve_beside(
-            TcpListener::from_std(listener)?,
+            Listener::of(listener, &nats_host)?,
             gate(limit),
             host_names.clone(),
             documents,
@@ -100,7 +100,7 @@ pub(crate) async fn run(
     let side: peer::Side = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });
-    let listener = TcpListener::from_std(ports.rpc)?;
+    let listener = Listener::of(ports.rpc, &host)?;
     runtime::spawn(peer::serve(
         listener,
         gate(limits.peers),
@@ -110,7 +110,7 @@ pub(crate) async fn run(
     ));
 
     let (listener, clients) = (
-        TcpListener::from_std(ports.client)?,
+        Listener::of(ports.client, &host)?,
         Clients::new(broker.clone(), LAG_RECORDS),
     );
     runtime::spawn(line::serve(
@@ -119,16 +119,17 @@ pub(crate) async fn run(
         clients,
         ended.clone(),
     ));
-    let (listener, status) = (TcpListener::from_std(ports.admin)?, broker.status());
+    let (listener, status) = (Listener::of(ports.admin, &host)?, broker.status());
     runtime::spawn(admin::serve(
         listener,
         gate(limits.admin),
         host_names,
         status,
         broker.clone(),
+        admin::upkeep::routes(broker.clone(), reloader),
         ended.clone(),
     ));
-    let listener = TcpListener::from_std(ports.time_lines)?;
+    let listener = Listener::of(ports.time_lines, &host)?;
     runtime::spawn(time::serve_line_form(
         listener,
         gate(limits.time),
@@ -137,4 +138,13 @@ pub(crate) async fn run(
     ));
 
     broker.live(&stop, &ended).await
+}
+
+/// Adds signatures and injected faults to the time probes.
+fn guarded(socket: UdpProbes, access: &Access, start: &Start) -> Arc<dyn ProbeSocket> {
+    let probes = Arc::new(SignedProbes::new(Arc::new(socket), access.clone()));
+    match start.machine.faults.clone() {
+        Some(faults) => Arc::new(FaultyProbes::new(probes, faults)),
+        None => probes,
+    }
 }

@@ -3,13 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Peer,
     platform::transport::{Connection, over_stream},
 };
-use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_net::{
+    accept::{Accepted, Acceptor, AtLimit},
+    listening::Listener,
+};
 use wiber_protocol::ids::RaftId;
 
 use crate::security::Gate;
@@ -23,7 +26,7 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 
 /// Accepts the connections that `gate` admits, until `stop` is cancelled.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: Listener,
     gate: Arc<Gate>,
     broker: Arc<Broker>,
     side: Side,
@@ -59,12 +62,20 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Sid
     if let Err(error) = keep_alive(&stream) {
         return error.to_string();
     }
-    let Some(connection) = gate.admit_node(stream).await.map(over_stream) else {
+    let Some(stream) = gate.admit_node(stream).await else {
         return "not authenticated as a node".to_owned();
     };
-    match broker.serve_peer(connection).await {
-        Peer::Ended(reason) => reason,
-        Peer::Side(member, connection) => side(member, connection).await,
+    let (chain, connection) = (stream.certificates(), over_stream(stream));
+    let serve = async {
+        match broker.serve_peer(connection).await {
+            Peer::Ended(reason) => reason,
+            Peer::Side(member, connection) => side(member, connection).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        () = gate.node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
+        reason = serve => reason,
     }
 }
 
@@ -74,7 +85,9 @@ mod tests {
 
     #[tokio::test]
     async fn keepalive_is_turned_on() {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+        let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0))
+            .await
+            .expect("a free port");
         let address = listener.local_addr().expect("bound");
         let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         let (stream, _) = accepted.expect("a peer");

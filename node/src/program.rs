@@ -1,15 +1,16 @@
 //! The program `wiber-node`: prepares a node on the real machine, and runs it until a signal stops it.
 
 mod cli;
+mod own_name;
 mod rebuild;
+mod signals;
 
-use std::{os::unix::process::parent_id, process::ExitCode, sync::Arc, time::Duration};
+use std::{process::ExitCode, sync::Arc};
 
 use rand::Rng;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Start, Timings,
+    NotOpened, Start, Timings,
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
     new_cluster,
     platform::machine::{Machine, machine_id},
@@ -21,13 +22,10 @@ use wiber_folder::{
     origin,
 };
 use wiber_net::{
-    login, open_files,
+    open_files,
     ports::{Ports, unreachable_warning},
 };
-use wiber_protocol::{
-    config::{ConfigFile, NodeEntry},
-    lock::StartedBy,
-};
+use wiber_protocol::config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec};
 use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
@@ -36,8 +34,9 @@ use crate::{
     logging::{self, ConsoleGuard},
     nats,
     node::{self, Serving, connection_limits::ConnectionLimits},
-    program::cli::Args,
-    security::{Access, TlsTransport, open_warning},
+    program::{cli::Args, signals::Signals},
+    reload::Settings,
+    security::{Access, TlsTransport},
 };
 
 /// Runs the program, which was built from `commit`.
@@ -46,35 +45,58 @@ pub fn main(commit: &'static str) -> ExitCode {
         Ok(args) => args,
         Err(code) => return code,
     };
+    run(&args, commit).unwrap_or_else(cli::start_error)
+}
+
+/// Fails if the node does not start.
+fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let open_files = open_files::raise_limit();
-    let (start, serving, _folder, _console) = match prepare(&args, commit) {
-        Ok(prepared) => prepared,
-        Err(error) => return cli::start_error(error),
-    };
-    let limits = ConnectionLimits::new(open_files);
-    if let Some(warning) = limits.warning(open_files) {
-        tracing::warn!(target: "node", "{warning}");
-    }
+    let (file, own) = cli::read_config(args)?;
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(worker_threads());
     }
-    let runtime = match builder.enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return cli::start_error(error),
-    };
+    let runtime = builder.enable_all().build()?;
+    let mut signals = runtime.block_on(async { Signals::new(args.started_by) })?;
+    runtime.block_on(async {
+        tokio::select! {
+            name = signals.next() => anyhow::bail!("did not start, because of {name}"),
+            () = own_name::wait(own.listen_host()) => Ok(()),
+        }
+    })?;
+    let (start, serving, folder, _console) = prepare(args, commit, file, own)?;
+    if args.prepare {
+        data_dir::give_to_owner(folder.path())?;
+        tracing::info!(target: "node", "{} is prepared: start it as usual", args.id);
+        return Ok(ExitCode::SUCCESS);
+    }
+    let limits = ConnectionLimits::new(open_files);
+    if let Some(warning) = limits.warning(open_files) {
+        tracing::warn!(target: "node", "{warning}");
+    }
+
     let name = start.own.name.clone();
+    let stop = CancellationToken::new();
+    let (signalled, stopping) = (signals.await_stop(serving.nats.clone()), stop.clone());
+    runtime.spawn(async move {
+        signalled.await;
+        stopping.cancel();
+    });
     // `spawn` runs the node on a worker thread. On the main thread, the node would be slower, because every wake-up
     // would switch threads.
-    let ended = runtime.block_on(runtime.spawn(run(start, serving, limits, args.started_by)));
+    let ended = runtime.block_on(runtime.spawn(node::run(start, serving, limits, stop)));
     match ended.map_err(anyhow::Error::from).flatten() {
         Ok(()) => {
             tracing::info!(target: "node", "{name} stopped");
-            ExitCode::SUCCESS
+            Ok(ExitCode::SUCCESS)
         }
         Err(error) => {
             tracing::error!(target: "node", "{name} stopped with an error: {error:#}");
-            ExitCode::FAILURE
+            if error.is::<NotOpened>() {
+                Err(error)
+            } else {
+                Ok(ExitCode::FAILURE)
+            }
         }
     }
 }
@@ -89,10 +111,14 @@ fn worker_threads() -> usize {
 type Prepared = (Start, Serving, DataDir, ConsoleGuard);
 
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
-fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
-    let (file, own_entry) = cli::read_config(args)?;
-    let access = Access::load(&file, &args.config, &own_entry)?;
-
+fn prepare(
+    args: &Args,
+    commit: &'static str,
+    file: ConfigFile,
+    own_entry: NodeEntry,
+) -> anyhow::Result<Prepared> {
+    let access = Access::default();
+    access.load(&file, &args.config, &own_entry)?;
     let machine = machine(args, &access);
     let mut ports = Ports::bind(&own_entry)?;
     let nats_listen = args.nats_listen.as_deref().filter(|address| !address.is_empty());
@@ -103,20 +129,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         false_clock.inject(args.clock_fault());
     }
     let clock: Arc<dyn Clock> = false_clock.clone();
-    let now_us = clock.wall_us();
-    let aside = if args.rebuild {
-        rebuild::check(&args.data_root, &spec, &config)?;
-        data_dir::set_aside(&args.data_root, &args.id, now_us)?
-    } else {
-        None
-    };
-    let folder = DataDir::open(
-        &args.data_root,
-        &args.id,
-        args.started_by,
-        spec.admin_port(),
-        now_us,
-    )?;
+    let (folder, aside) = open_folder(args, &spec, &config, clock.wall_us())?;
     let mut rng = rand::rng();
     let mut identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
     let lamport = Arc::new(Lamport::open(&folder.lamport_path(), OsFiles)?);
@@ -134,7 +147,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         %commit,
         "starting node {} on {}:{}", args.id, spec.host, spec.port
     );
-    let warnings = warnings(&file, &own_entry, &ports, &taken)?;
+    let warnings = warnings(&file, &own_entry, &ports, &taken);
     for warning in warnings.iter().chain(&machine.transport.warnings()) {
         tracing::warn!(target: "node", "{warning}");
     }
@@ -156,13 +169,7 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         machine: machine_id(),
         run: rng.next_u64(),
     };
-    let serving = Serving {
-        nats: nats::Info::of(&file, &own_entry, &ports, identity.raft_id),
-        ports,
-        nats_access: access.for_nats(&file),
-        access,
-        host_names: vec![spec.host.clone(), own_entry.host],
-    };
+
     let start = Start {
         commit,
         machine,
@@ -185,14 +192,49 @@ fn prepare(args: &Args, commit: &'static str) -> anyhow::Result<Prepared> {
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
         run_seed: rng.next_u64(),
     };
+    let nats_host = nats_listen.unwrap_or(own_entry.listen_host()).to_owned();
+    let serving = Serving {
+        nats: nats::Info::of(&file, &own_entry, &ports, start.identity.raft_id),
+        settings: Settings {
+            path: args.config.clone(),
+            address: widest_address(&ports, &own_entry)?,
+            file,
+            own: own_entry,
+            access,
+        },
+        ports,
+        nats_host,
+    };
     Ok((start, serving, folder, console))
+}
+
+/// Locks the data folder. Also returns where `--rebuild` has put the old one.
+fn open_folder(
+    args: &Args,
+    spec: &NodeSpec,
+    config: &ClusterConfig,
+    now_us: i64,
+) -> anyhow::Result<(DataDir, Option<std::path::PathBuf>)> {
+    let aside = if args.rebuild {
+        rebuild::check(&args.data_root, spec, config)?;
+        data_dir::set_aside(&args.data_root, &args.id, now_us)?
+    } else {
+        None
+    };
+    let folder = DataDir::open(
+        &args.data_root,
+        &args.id,
+        args.started_by,
+        spec.admin_port(),
+        now_us,
+    )?;
+    Ok((folder, aside))
 }
 
 fn machine(args: &Args, access: &Access) -> Machine {
     let mut machine = Machine::real();
-    if let Some(security) = &access.security {
-        login::install(security.connector());
-        machine.transport = Arc::new(TlsTransport::new(security.clone()));
+    if access.security().is_some() {
+        machine.transport = Arc::new(TlsTransport::new(access.clone()));
     }
     if args.allow_faults {
         machine.allow_faults();
@@ -201,78 +243,24 @@ fn machine(args: &Args, access: &Access) -> Machine {
 }
 
 /// Returns what is doubtful about the addresses on which the node listens. Other programs have its `taken` ports.
-fn warnings(
-    file: &ConfigFile,
-    own: &NodeEntry,
-    ports: &Ports,
-    taken: &[u16],
-) -> std::io::Result<Vec<String>> {
+fn warnings(file: &ConfigFile, own: &NodeEntry, ports: &Ports, taken: &[u16]) -> Vec<String> {
     let unreachable = unreachable_warning(own, ports, &file.cluster().nodes);
-    let open = open_warning(file, &own.id, ports.client.local_addr()?.ip());
+
+    let taken = taken.iter().map(|port| format!("{} runs without its NATS port {port}, which another program has; stop that program and restart the node, or change the port in cluster.yaml", own.id));
+    unreachable.into_iter().chain(taken).collect()
+}
+
+/// See [`Settings::address`].
+fn widest_address(ports: &Ports, own: &NodeEntry) -> std::io::Result<std::net::IpAddr> {
     let nats = ports
         .nats
         .as_ref()
         .or(ports.nats_websocket.as_ref())
         .unwrap_or(&ports.client)
         .local_addr()?;
-    let open = open.or_else(|| open_warning(file, &own.id, nats.ip()));
-    let taken = taken.iter().map(|port| format!("{} runs without its NATS port {port}, which another program has; stop that program and restart the node, or change the port in cluster.yaml", own.id));
-    Ok(unreachable.into_iter().chain(open).chain(taken).collect())
-}
-
-/// After SIGUSR2, NATS clients have this long to move to another node.
-const DRAIN_TIME: Duration = Duration::from_secs(10);
-/// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
-const NOTICE_TIME: Duration = Duration::from_millis(50);
-
-async fn run(
-    start: Start,
-    serving: Serving,
-    limits: ConnectionLimits,
-    started_by: StartedBy,
-) -> anyhow::Result<()> {
-    let stop = CancellationToken::new();
-    let stopping = stop.clone();
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let mut hangup = wiber_net::hangup::Hangup::new()?;
-    let mut quit = signal(SignalKind::quit())?;
-    wiber_net::signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
-    let parent = parent_id();
-    let hung_up = async move {
-        hangup.recv().await;
-        // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
-        // process group. The node must outlive the gateway.
-        if started_by == StartedBy::Gateway && parent_id() != parent {
-            tracing::warn!(target: "node", "ignored one SIGHUP, because the gateway that started this node has ended");
-            hangup.recv().await;
-        }
-    };
-    let nats = serving.nats.clone();
-    let mut drain = signal(SignalKind::user_defined2())?;
-    tokio::spawn(async move {
-        let mut signalled = std::pin::pin!(async {
-            tokio::select! {
-                () = hung_up => {}
-                _ = terminate.recv() => {}
-                _ = quit.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-        });
-        let drains = tokio::select! {
-            () = &mut signalled => false,
-            _ = drain.recv() => true,
-        };
-        if nats.is_configured {
-            nats.lame_duck.cancel();
-            if drains {
-                tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
-                // SIGTERM, SIGINT or SIGHUP ends the wait early.
-                drop(tokio::time::timeout(DRAIN_TIME, signalled).await);
-            }
-            nats.last_call.cancel();
-            tokio::time::sleep(NOTICE_TIME).await;
-        }
-        stopping.cancel();
-    });
-    node::run(start, serving, limits, stop).await
+    let mut addresses = wiber_net::names::known(own.listen_host()).into_iter();
+    Ok(addresses
+        .find(|address| !address.ip().to_canonical().is_loopback())
+        .unwrap_or(nats)
+        .ip())
 }

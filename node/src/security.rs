@@ -9,14 +9,14 @@ mod transport;
 mod users;
 
 use std::{
-    net::{IpAddr, ToSocketAddrs as _},
-    path::Path,
+    net::IpAddr,
+    path::{Path, PathBuf},
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use anyhow::{anyhow, ensure};
-use wiber_broker::rights::Rights;
-
+use tokio::sync::watch;
 use wiber_net::tls::{Connector, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
@@ -29,71 +29,100 @@ pub(crate) use self::{
 
 const MIN_TIME_KEY_BYTES: usize = 32;
 
-/// What a port demands of its clients. The default demands nothing.
+/// After `time.key` has changed, the former key counts for this long, because the nodes get the file one by one.
+const FORMER_KEY_TIME: Duration = Duration::from_mins(10);
+
+/// The current [`Rules`] of a node's ports. Clones share them. The default demands nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
-    pub security: Option<Arc<Security>>,
-    /// `None` if every client that may connect has all rights.
-    users: Option<Arc<users::Users>>,
-    /// With users but without TLS, no certificate tells nodes and gateways from strangers. So this machine and those at these
-    /// addresses need no password.
-    machines: Option<Arc<[IpAddr]>>,
-    /// The rights of a client that sends no login.
-    guest: Option<Rights>,
+    rules: watch::Sender<Arc<Rules>>,
+    /// Neither nodes nor gateways use the NATS ports.
+    is_nats: bool,
 }
 
 impl Access {
-    /// See [`Security::load`].
-    pub(crate) fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Self> {
+    /// Reads and checks the files of the node `own`, and replaces the rules. `path` is that of the configuration `file`.
+    /// Changes nothing if it fails. Blocks the thread.
+    pub(crate) fn load(&self, file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<()> {
+        let before = self.rules();
         let users = file
             .users
             .as_deref()
-            .map(users::Users::new)
-            .transpose()?
-            .map(Arc::new);
+            .map(|entries| users::Users::new(entries, before.users.as_ref()))
+            .transpose()?;
         let hosts = file
             .nodes
             .iter()
             .flat_map(|node| [&node.host].into_iter().chain(&node.advertise));
-        // A machine whose name does not resolve yet needs a password.
-        let addresses = hosts
-            .filter_map(|host| (host.as_str(), 0).to_socket_addrs().ok())
-            .flatten();
-        let machines =
-            (users.is_some() && file.tls.is_none()).then(|| addresses.map(|address| address.ip()).collect());
-        Ok(Self {
-            security: Security::load(file, path, own)?,
+        let rules = Rules {
+            security: Security::load(file, path, own, before.security.as_deref())?,
+            machines: hosts.cloned().collect(),
+            guest: users
+                .as_ref()
+                .zip(file.nats.no_auth_user.as_ref())
+                .and_then(|(users, name)| users.account_of(name)),
             users,
-            machines,
-            guest: None,
-        })
+        };
+        if let Some(security) = &rules.security {
+            wiber_net::login::install(security.connector());
+        }
+        self.rules.send_replace(Arc::new(rules));
+        Ok(())
     }
 
-    /// Returns the demands of the NATS ports, which neither nodes nor gateways use.
-    pub(crate) fn for_nats(&self, file: &ConfigFile) -> Self {
-        let guest = self
-            .users
-            .as_ref()
-            .zip(file.nats.no_auth_user.as_ref())
-            .and_then(|(users, name)| users.rights_of(name));
+    pub(crate) fn for_nats(&self) -> Self {
         Self {
-            machines: None,
-            guest,
+            is_nats: true,
             ..self.clone()
         }
     }
 
+    /// Returns when the node's certificate expires, in Unix seconds.
+    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
+        Some(self.security()?.tls.expires_s())
+    }
+
+    fn rules(&self) -> Arc<Rules> {
+        self.rules.borrow().clone()
+    }
+
+    /// `None` without `tls:`. That does not change while the node runs.
+    pub(crate) fn security(&self) -> Option<Arc<Security>> {
+        self.rules.borrow().security.clone()
+    }
+}
+
+/// What the ports demand of their clients.
+#[derive(Default)]
+struct Rules {
+    security: Option<Arc<Security>>,
+    /// `None` if every client that may connect has all rights.
+    users: Option<users::Users>,
+    /// With users but without TLS, no certificate tells nodes and gateways from strangers. So this machine and these hosts
+    /// need no password.
+    machines: Vec<String>,
+    /// The user of a NATS client that sends no login.
+    guest: Option<Arc<users::Account>>,
+}
+
+impl Rules {
     fn is_open(&self) -> bool {
         self.security.is_none() && self.users.is_none()
     }
 
     /// Returns whether a client at this address needs neither TLS nor a password.
-    fn trusts(&self, client: IpAddr) -> bool {
+    fn trusts(&self, client: IpAddr, is_nats: bool) -> bool {
         let client = client.to_canonical();
-        match (&self.security, &self.machines) {
+        match (&self.security, &self.users) {
             (Some(security), _) => security.is_optional || (security.trusts_loopback && client.is_loopback()),
-            (None, Some(machines)) => client.is_loopback() || machines.contains(&client),
-            (None, None) => self.users.is_none(),
+            (None, Some(_)) => {
+                let mut machines = self
+                    .machines
+                    .iter()
+                    .flat_map(|host| wiber_net::names::known(host));
+                !is_nats && (client.is_loopback() || machines.any(|machine| machine.ip() == client))
+            }
+            (None, None) => true,
         }
     }
 }
@@ -101,26 +130,31 @@ impl Access {
 /// The certificate and the switches of a node with `tls:`.
 pub(crate) struct Security {
     tls: NodeTls,
-
     is_optional: bool,
     trusts_loopback: bool,
     time_key: [u8; 32],
+    /// The key before it, and when that was replaced.
+    former_time_key: Option<([u8; 32], Instant)>,
+}
+
+/// Returns the files that the node `id` needs for TLS.
+pub(crate) fn tls_files(dir: &TlsDir, id: &str) -> [PathBuf; 4] {
+    [dir.ca(), dir.node_cert(id), dir.node_key(id), dir.time_key()]
 }
 
 impl Security {
-    /// Reads and checks the files of the node `own`. `path` is that of the configuration `file`. Returns `None` without
-    /// `tls:`. Blocks the thread.
-    fn load(file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<Option<Arc<Self>>> {
+    /// See [`Access::load`]. Returns `None` without `tls:`.
+    fn load(
+        file: &ConfigFile,
+        path: &Path,
+        own: &NodeEntry,
+        before: Option<&Self>,
+    ) -> anyhow::Result<Option<Arc<Self>>> {
         let Some(entry) = &file.tls else {
             return Ok(None);
         };
         let dir = TlsDir::beside(path, &entry.dir);
-        let (ca, cert, key, time_key) = (
-            dir.ca(),
-            dir.node_cert(&own.id),
-            dir.node_key(&own.id),
-            dir.time_key(),
-        );
+        let [ca, cert, key, time_key] = tls_files(&dir, &own.id);
         for needed in [&ca, &cert, &key, &time_key] {
             ensure!(
                 !matches!(needed.try_exists(), Ok(false)),
@@ -136,19 +170,34 @@ impl Security {
             time_key.display()
         );
         // An editor may have added a line end.
-        let secret = secret.trim_ascii();
+        let time_key = blake3::derive_key("wiber time probes 1", secret.trim_ascii());
+        let former_time_key = before.and_then(|before| {
+            if before.time_key == time_key {
+                before.former_time_key
+            } else {
+                Some((before.time_key, Instant::now()))
+            }
+        });
 
         Ok(Some(Arc::new(Self {
             tls: NodeTls::load(&ca, &cert, &key, &own.spec().host)?,
 
             is_optional: entry.optional,
             trusts_loopback: entry.trust_loopback,
-            time_key: blake3::derive_key("wiber time probes 1", secret),
+            time_key,
+            former_time_key,
         })))
     }
 
+    fn time_keys(&self) -> impl Iterator<Item = [u8; 32]> {
+        let former = self
+            .former_time_key
+            .filter(|(_, at)| at.elapsed() < FORMER_KEY_TIME);
+        [self.time_key].into_iter().chain(former.map(|(key, _)| key))
+    }
+
     /// Returns the connector for the ports of other nodes.
-    pub(crate) fn connector(&self) -> Connector {
+    fn connector(&self) -> Connector {
         self.tls.connector().tls_optional(self.is_optional)
     }
 }

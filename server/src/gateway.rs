@@ -7,7 +7,6 @@
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use tokio::{net::TcpListener, sync::oneshot};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile, NodeSpec};
@@ -21,7 +20,7 @@ use crate::{
     messages::Messages,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
-    reach::{Keyring, ReachOptions, TokenError},
+    reach::{Https, Keyring, ReachOptions, TokenError},
     request,
     service::Service,
     supervisor::{Launcher, Supervisor, is_this_machine},
@@ -51,6 +50,8 @@ pub struct GatewayOptions {
     pub log_format: LogFormat,
     /// Whether nodes are started with `--allow-faults`.
     pub allow_faults: bool,
+    /// Whether a node that fails is started again.
+    pub restart_nodes: bool,
     /// How many files and connections this process may open.
     pub open_files: usize,
 }
@@ -69,7 +70,7 @@ pub enum StartError {
     #[error("cannot listen on port {port}: {source}{}", port_hint(source))]
     Listen { port: u16, source: io::Error },
     #[error("cannot serve HTTPS: {0}")]
-    Https(wiber_net::tls::TlsError),
+    Https(io::Error),
     #[error(transparent)]
     Token(#[from] TokenError),
 }
@@ -89,7 +90,7 @@ pub struct Gateway {
     commit: &'static str,
     listener: TcpListener,
     address: SocketAddr,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Https>,
     access: http::Access,
     new_login_links: Option<String>,
     config: ClusterConfig,
@@ -109,6 +110,7 @@ impl Gateway {
             node_binary,
             log_format,
             allow_faults,
+            restart_nodes,
             open_files,
         } = options;
         let bytes = std::fs::read(&path).map_err(|source| StartError::Read {
@@ -128,6 +130,7 @@ impl Gateway {
             data_root: absolute(data_root)?,
             log_format,
             allow_faults,
+            restart_nodes,
         };
         let tls = reach.tls().map_err(StartError::Https)?;
         let wanted = reach.listen_address(port);
@@ -224,7 +227,7 @@ impl Gateway {
         };
         let reloading = Arc::clone(&self.access.keyring).follow_files();
         tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
-        let router = http::router(state, sockets.clone(), self.access);
+        let router = http::router(state, sockets.clone(), self.access, self.tls.clone());
         let serving = tokio::spawn(http::serve(
             self.listener,
             self.tls,

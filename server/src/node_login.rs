@@ -16,6 +16,8 @@ pub enum NodeLoginError {
     Login(#[from] LoginError),
     #[error("the nodes require one of the `users` of cluster.yaml; set WIBER_USER and WIBER_PASSWORD_FILE")]
     NoUser,
+    #[error("cannot follow the files of the login: {0}")]
+    Follow(#[from] std::io::Error),
 }
 
 /// Reads the CA and the password for the configuration `file` at `path`, and uses them for all connections to nodes.
@@ -28,6 +30,7 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
         return Err(NodeLoginError::NoUser);
     }
     login::install(connector);
+    Login::default().follow(tls.map(|tls| (path, tls)), |text| tracing::warn!("{text}"))?;
     Ok(())
 }
 

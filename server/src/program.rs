@@ -53,6 +53,9 @@ struct Args {
     /// Start the nodes with --allow-faults, so that the Faults page can cut links, slow disks and make clocks wrong
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
+    /// Start a node again, after a growing pause, if this gateway had started it and it fails
+    #[arg(long, env = "WIBER_RESTART_NODES", value_parser = clap::builder::FalseyValueParser::new())]
+    restart_nodes: bool,
     #[command(flatten)]
     lifetime: LifetimeOptions,
 }
@@ -106,8 +109,10 @@ async fn run(args: Args, commit: &'static str) -> anyhow::Result<ExitCode> {
         node_binary: args.node_binary,
         log_format: args.log_format,
         allow_faults: args.allow_faults,
+        restart_nodes: args.restart_nodes,
         open_files: open_files::raise_limit(),
     };
+    let lifetime = Lifetime::new()?;
     let gateway = match Gateway::bind(options).await {
         Ok(gateway) => gateway,
         Err(error) => {
@@ -115,7 +120,7 @@ async fn run(args: Args, commit: &'static str) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(STARTUP_ERROR));
         }
     };
-    let lifetime = Lifetime::new()?;
+
     let (url, links) = (gateway.local_url(), gateway.new_login_links().map(str::to_owned));
     let first_line = format!("Wiber: {url}");
     crate::logging::print(move || {

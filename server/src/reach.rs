@@ -2,8 +2,10 @@
 //! `http/access/` applies these settings to requests.
 
 mod address;
+mod https;
 mod keyring;
 mod links;
+mod sessions;
 mod token_file;
 
 use std::{
@@ -11,13 +13,12 @@ use std::{
     path::PathBuf,
 };
 
-use tokio_rustls::TlsAcceptor;
-use wiber_net::tls::{TlsError, server_config};
-
 use self::address::Bind;
 pub(crate) use self::{
     address::PublicUrl,
+    https::Https,
     keyring::{Grant, Keyring},
+    sessions::SESSION_TIME,
 };
 pub use self::{
     links::{TokenCommand, announce_tokens},
@@ -51,10 +52,10 @@ impl ReachOptions {
     }
 
     /// Reads the certificate and its key. Returns `None` for plain HTTP.
-    pub(crate) fn tls(&self) -> Result<Option<TlsAcceptor>, TlsError> {
+    pub(crate) fn tls(&self) -> std::io::Result<Option<Https>> {
         let files = self.tls_cert.as_ref().zip(self.tls_key.as_ref());
         files
-            .map(|(cert, key)| server_config(cert, key).map(TlsAcceptor::from))
+            .map(|(cert, key)| Https::load(cert.clone(), key.clone()))
             .transpose()
     }
 

@@ -18,6 +18,7 @@ mod identify;
 mod launch;
 mod lock;
 mod process;
+mod restart;
 mod slot;
 
 use std::{
@@ -286,6 +287,7 @@ impl Supervisor {
                 is_frozen: false,
             };
         }
+        slot.restarts.lock().is_planned = false;
         self.set_state(index, ProcessState::Starting { pid });
         let supervisor = self.clone();
         tokio::spawn(async move {
@@ -315,6 +317,11 @@ impl Supervisor {
             }
         };
         self.inner.cluster.record_action(index, &action);
+        // A node ends with 0 only if somebody has told it to.
+        if ended.by_gateway && !expected && !matches!(exit, process::Exit::Status(status) if status.success())
+        {
+            self.restart_later(index);
+        }
         self.set_state(
             index,
             ProcessState::Exited {

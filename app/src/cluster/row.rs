@@ -5,7 +5,7 @@ use wiber_api::{
     injected,
     node_state::NodeState,
     view::{NodeView, ProcessState},
-    words::{address, counted, duration, list},
+    words::{address, bytes, counted, duration, list},
 };
 use wiber_protocol::status::{FaultKind, Formation, Standing};
 
@@ -128,6 +128,9 @@ fn coarse(ms: u64) -> String {
     }
 }
 
+/// A disk that lasts longer than this gets no forecast.
+const FORECAST_S: u64 = 86_400;
+
 /// Returns the list of values beside a node's name.
 fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
     let mut details = Vec::new();
@@ -170,6 +173,11 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
     }
     if node.live {
         details.push(("up", coarse(status.uptime_ms)));
+        if let Some(disk) = status.storage.disk {
+            details.push(("disk", format!("{} free", bytes(disk.free_bytes))));
+            let soon = disk.full_in_s.filter(|seconds| *seconds < FORECAST_S);
+            details.extend(soon.map(|seconds| ("full", format!("in {}", coarse(seconds * 1_000)))));
+        }
     }
     details
 }

@@ -13,7 +13,14 @@ mod start;
 mod start_replica;
 mod submit;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -21,7 +28,12 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_protocol::{config::Retention, membership::Member, status::Formation, upkeep::ClusterLimits};
+use wiber_protocol::{
+    config::{LimitsEntry, Retention},
+    membership::Member,
+    status::{DiskStatus, Formation},
+    upkeep::ClusterLimits,
+};
 use wiber_state::StateLimits;
 use wiber_storage::LogOptions;
 
@@ -40,6 +52,7 @@ use crate::{
 pub use self::{
     grants::{GrantError, Granted, Grants},
     groups::{GroupRefusal, Groups, Joined, Joining},
+    life::NotOpened,
     peers::Peer,
     start::Start,
     submit::{Pending, Route, Write},
@@ -59,7 +72,7 @@ pub struct Broker {
     index_dir: PathBuf,
     state_limits: StateLimits,
     retention: Retention,
-    cluster_limits: ClusterLimits,
+    cluster_limits: Arc<Mutex<ClusterLimits>>,
     first_log_format: u32,
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
@@ -80,7 +93,7 @@ pub struct Broker {
     pull_turns: Turns,
     input: MemoryBudget,
     output: Arc<OutputBudget>,
-    max_message_bytes: usize,
+    max_message_bytes: AtomicUsize,
     server: Arc<Server>,
     operator: Arc<Operator>,
     stop_links: CancellationToken,
@@ -156,7 +169,32 @@ impl Broker {
 
     /// Returns the maximum size of a message body.
     pub fn max_message_bytes(&self) -> usize {
-        self.max_message_bytes
+        self.max_message_bytes.load(Relaxed)
+    }
+
+    /// Replaces the limits of `cluster.yaml`.
+    pub fn set_limits(&self, limits: LimitsEntry) {
+        self.max_message_bytes.store(limits.max_message_bytes, Relaxed);
+        *self.cluster_limits.lock() = limits.of_cluster();
+    }
+
+    /// Sets or removes a warning in the node's status.
+    pub fn show_warning(&self, name: &'static str, text: Option<String>) {
+        self.board.shown_warnings.lock().insert(name, text);
+        self.board.touch();
+    }
+
+    pub fn has_warning(&self, name: &str) -> bool {
+        self.board
+            .shown_warnings
+            .lock()
+            .get(name)
+            .is_some_and(Option::is_some)
+    }
+
+    /// Puts the free space into the node's status.
+    pub fn show_disk(&self, disk: Option<DiskStatus>) {
+        *self.board.disk.lock() = disk;
     }
 
     pub fn counters(&self) -> &Arc<Counters> {
@@ -184,9 +222,7 @@ impl Broker {
 
     /// Notes that the node is about to stop. It is not ready from now on.
     pub fn begin_lame_duck(&self) {
-        self.board
-            .is_lame_duck
-            .store(true, std::sync::atomic::Ordering::Relaxed);
+        self.board.is_lame_duck.store(true, Relaxed);
         self.show_nats(None);
     }
 

@@ -30,7 +30,7 @@ pub use self::{
     applied::deliveries::Deliveries,
     broker::{
         Broker, GrantError, Granted, Grants, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED,
-        Peer, Pending, Route, Start, Write,
+        NotOpened, Peer, Pending, Route, Start, Write,
     },
     cluster::{
         membership::operator::{ChangeError, Operator},

@@ -28,6 +28,8 @@ use crate::{
 };
 
 pub struct Replica {
+    /// Taken from the reading of a chunk until its commit. An erasure in between would leave copies of deleted records behind it.
+    pub(crate) copy_turn: tokio::sync::Semaphore,
     pub(crate) own: RaftId,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,

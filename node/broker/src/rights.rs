@@ -42,7 +42,7 @@ pub enum TopicRight {
 /// A user of `cluster.yaml`.
 pub struct User {
     pub name: String,
-    pub password_hash: String,
+
     publish: Topics,
     subscribe: Topics,
     manage: Topics,
@@ -91,7 +91,7 @@ impl User {
     pub fn new(entry: &UserEntry) -> Result<Self, MisplacedRest> {
         Ok(Self {
             name: entry.name.clone(),
-            password_hash: entry.password_hash.clone(),
+
             publish: Topics::new(&entry.publish)?,
             subscribe: Topics::new(&entry.subscribe)?,
             manage: Topics::new(&entry.manage)?,

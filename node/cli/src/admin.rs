@@ -1,4 +1,4 @@
-//! Blocking requests to a node's admin port, for threads without an async runtime.
+//! Requests to a node's admin port. The public ones block, and are for threads without an async runtime.
 
 use std::time::Duration;
 
@@ -25,5 +25,36 @@ pub fn status(node: &NodeSpec) -> Option<NodeStatus> {
     match get(node, "/status")? {
         (200, body) => serde_json::from_slice(&body).ok(),
         _ => None,
+    }
+}
+
+/// Why a request had no result.
+pub(crate) struct Refusal {
+    pub reason: String,
+    /// Whether the same request may succeed later.
+    pub may_pass: bool,
+}
+
+/// Sends a request that may wait for a commit, and reads the JSON of its answer.
+pub(crate) async fn ask<T: serde::de::DeserializeOwned>(
+    node: &NodeSpec,
+    request: admin::AdminRequest,
+) -> Result<T, Refusal> {
+    let refusal = |reason: &str, may_pass| Refusal {
+        reason: format!("{}: {}", node.id, reason.trim()),
+        may_pass,
+    };
+    let answer = admin::fetch(node, request, 5 * TIMEOUT).await;
+    let (status, body) = answer.map_err(|error| refusal(&error.to_string(), !error.is_denied()))?;
+    match status.as_u16() {
+        200 => serde_json::from_slice(&body).map_err(|error| refusal(&error.to_string(), false)),
+        404 => Err(refusal("it runs an older version: upgrade it", false)),
+        code => {
+            let (document, text) = (
+                serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default(),
+                String::from_utf8_lossy(&body),
+            );
+            Err(refusal(document["detail"].as_str().unwrap_or(&text), code == 503))
+        }
     }
 }

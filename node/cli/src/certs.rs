@@ -40,6 +40,9 @@ pub(crate) struct CertsOptions {
     /// Read the user's password or token from stdin, and print a slow hash of it. No file is written
     #[arg(long, requires = "user")]
     password_stdin: bool,
+    /// Replace valid certificates, too. With --user: make the next password, and print its line for cluster.yaml
+    #[arg(long)]
+    renew: bool,
     /// How long new certificates of nodes are valid
     #[arg(long, value_name = "N", default_value_t = 825, conflicts_with = "user",
         value_parser = clap::value_parser!(u64).range(1..=authority::CA_DAYS))]
@@ -54,7 +57,7 @@ fn user_name(text: &str) -> Result<String, CredentialsError> {
 
 pub(crate) fn run(options: &CertsOptions) -> ExitCode {
     if let Some(user) = options.user.as_ref().filter(|_| options.password_stdin) {
-        return hash_chosen_password(user)
+        return hash_chosen_password(user, options.renew)
             .map_or_else(|error| exit::fail(format!("{error:#}")), |()| ExitCode::SUCCESS);
     }
     let mut nodes = NodesOptions::default();
@@ -68,8 +71,8 @@ pub(crate) fn run(options: &CertsOptions) -> ExitCode {
     };
     let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
     let made = files::create_dir(&dir.0).and_then(|()| match &options.user {
-        Some(user) => make_password(&dir, user),
-        None => make_certificates(&dir, &config, path, options.days),
+        Some(user) => make_password(&dir, user, options.renew),
+        None => make_certificates(&dir, &config, path, options),
     });
     match made {
         Ok(()) => ExitCode::SUCCESS,
@@ -78,10 +81,16 @@ pub(crate) fn run(options: &CertsOptions) -> ExitCode {
 }
 
 /// Makes a password unless the user has one. Prints only YAML, which can be appended to the list `users`.
-fn make_password(dir: &TlsDir, user: &str) -> anyhow::Result<()> {
-    let path = dir.password(user);
+fn make_password(dir: &TlsDir, user: &str, is_next: bool) -> anyhow::Result<()> {
+    let current = dir.password(user);
+    let path = if is_next {
+        current.with_extension("next.password")
+    } else {
+        current.clone()
+    };
     if !path.exists() {
         files::write_random(&path)?;
+        files::inherit(&path, &current)?;
     }
     let password = files::read(&path)?;
     let credentials = Credentials::new(user, &password).with_context(|| path.display().to_string())?;
@@ -91,10 +100,15 @@ fn make_password(dir: &TlsDir, user: &str) -> anyhow::Result<()> {
     } else {
         credentials.slow_password_hash(rand::random())
     };
-    print_user(user, &format!(" # the password is in {}", path.display()), &hash)
+    print_user(
+        user,
+        is_next,
+        &format!(" # the password is in {}", path.display()),
+        &hash,
+    )
 }
 
-fn hash_chosen_password(user: &str) -> anyhow::Result<()> {
+fn hash_chosen_password(user: &str, is_next: bool) -> anyhow::Result<()> {
     let mut password = String::new();
     std::io::stdin()
         .lock()
@@ -103,19 +117,28 @@ fn hash_chosen_password(user: &str) -> anyhow::Result<()> {
         .context("cannot read the password")?;
     print_user(
         user,
+        is_next,
         "",
         &Credentials::new(user, &password)?.slow_password_hash(rand::random()),
     )
 }
 
-fn print_user(user: &str, comment: &str, hash: &str) -> anyhow::Result<()> {
+fn print_user(user: &str, is_next: bool, comment: &str, hash: &str) -> anyhow::Result<()> {
+    if is_next {
+        return print(&format!("    next_password_hash: {hash}{comment}\n")).map(drop);
+    }
     print(&format!(
         "  - name: \"{user}\"{comment}\n    password_hash: {hash}\n    publish: []\n    subscribe: []\n"
     ))?;
     Ok(())
 }
 
-fn make_certificates(dir: &TlsDir, config: &ConfigFile, path: &Path, days: u64) -> anyhow::Result<()> {
+fn make_certificates(
+    dir: &TlsDir,
+    config: &ConfigFile,
+    path: &Path,
+    options: &CertsOptions,
+) -> anyhow::Result<()> {
     let report = |verb: &str, file: PathBuf| print(&format!("{verb} {}\n", file.display()));
     if !dir.ca().exists() {
         // A new CA would not be trusted by the nodes that have the old one.
@@ -128,10 +151,15 @@ fn make_certificates(dir: &TlsDir, config: &ConfigFile, path: &Path, days: u64) 
         report("made", dir.ca())?;
     }
     for node in &config.nodes {
-        if is_usable(dir, node) {
+        let hosts = [&node.host]
+            .into_iter()
+            .chain(&node.advertise)
+            .chain(&config.aliases);
+        let hosts: Vec<&str> = hosts.map(|host| wiber_net::names::bare(host)).collect();
+        if !options.renew && is_usable(dir, node, &hosts) {
             report("kept", dir.node_cert(&node.id))?;
         } else {
-            Authority::open(dir)?.issue(node, days)?;
+            Authority::open(dir)?.issue(node, hosts, options.days)?;
             report("made", dir.node_cert(&node.id))?;
         }
     }
@@ -152,10 +180,10 @@ fn make_certificates(dir: &TlsDir, config: &ConfigFile, path: &Path, days: u64) 
 }
 
 /// Returns whether the node's certificate names its hosts and does not expire soon.
-fn is_usable(dir: &TlsDir, node: &NodeEntry) -> bool {
+fn is_usable(dir: &TlsDir, node: &NodeEntry, hosts: &[&str]) -> bool {
     let (cert, key) = (dir.node_cert(&node.id), dir.node_key(&node.id));
-    let is_valid_for = |host: &String| {
+    let is_valid_for = |host: &&str| {
         NodeTls::load(&dir.ca(), &cert, &key, host).is_ok_and(|tls| tls.expires_soon().is_none())
     };
-    is_valid_for(&node.host) && node.advertise.iter().all(is_valid_for)
+    hosts.iter().all(is_valid_for)
 }

@@ -11,6 +11,7 @@ use crate::{
     bench::BenchOptions,
     bench_suite::SuiteOptions,
     certs::CertsOptions,
+    clean::CleanOptions,
     clock::ClockOptions,
     completions::CompletionsOptions,
     exit::{fail, refuse},
@@ -18,6 +19,7 @@ use crate::{
     history::HistoryOptions,
     members::MembersOptions,
     publish::{PubOptions, batch::BatchOptions},
+    reload::ReloadOptions,
     reply::ReplyOptions,
     request::RequestOptions,
     restore::RestoreOptions,
@@ -77,6 +79,10 @@ pub(crate) enum Command {
     Restore(RestoreOptions),
     /// Switch the cluster to the newest log format, after an upgrade
     SwitchFormat(SwitchFormatOptions),
+    /// Make everything that was deleted leave every node's disk
+    Clean(CleanOptions),
+    /// Make every node read its certificates, users and limits again
+    Reload(ReloadOptions),
     /// Make certificates for the nodes, or a password for a user
     Certs(CertsOptions),
     /// Measure how fast the cluster stores messages

@@ -12,6 +12,7 @@ pub mod bench;
 mod bench_suite;
 mod board;
 mod certs;
+mod clean;
 mod cli;
 mod clock;
 mod completions;
@@ -28,6 +29,7 @@ mod members;
 mod nodes;
 mod output;
 mod publish;
+mod reload;
 mod reply;
 mod request;
 mod restore;
@@ -71,6 +73,8 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Work(options) => work::run(&options),
         cli::Command::Backup(options) => backup::run(&options),
         cli::Command::Restore(options) => restore::run(&options),
+        cli::Command::Clean(options) => clean::run(&options),
+        cli::Command::Reload(options) => reload::run(&options),
         cli::Command::Certs(options) => certs::run(&options),
         cli::Command::Bench(options) => bench::run(&options),
         cli::Command::Clock(options) => clock::run(&options),

@@ -164,6 +164,11 @@ pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     node.with_context(|| format!("the leader {leader} is not among the given nodes: add its address"))
 }
 
+/// Fails if no node tells this user the members.
+pub(crate) async fn check_access(nodes: &[NodeSpec]) -> anyhow::Result<()> {
+    request::list(nodes, LIST_TIMEOUT).await.map(drop)
+}
+
 fn show(members: &Members, json: bool) -> anyhow::Result<()> {
     let text = if json {
         escaped(&serde_json::to_string(members)?) + "\n"

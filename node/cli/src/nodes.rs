@@ -23,7 +23,7 @@ use wiber_protocol::{
 
 use self::running::RunningCluster;
 pub(crate) use self::{
-    find::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder},
+    find::{DEFAULT_CONFIG, SYSTEM_CONFIG, config_from_environment, config_in_current_folder},
     own_cluster::OwnCluster,
 };
 use crate::admin;
@@ -86,15 +86,17 @@ impl NodesOptions {
     ///
     /// The first call also [installs](login::install) the TLS settings and the credentials of this process.
     pub(crate) fn resolve(&self) -> anyhow::Result<Vec<NodeSpec>> {
+        let nodes = match self.source()? {
+            Source::Addresses(nodes) => nodes.clone(),
+            Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
+                read_config(config)?.cluster().nodes
+            }
+        };
         if !login::is_installed() {
             self.install_login()?;
+            wiber_net::names::Lookups::of(nodes.iter().map(|node| &*node.host)).block();
         }
-        match self.source()? {
-            Source::Addresses(nodes) => Ok(nodes.clone()),
-            Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
-                Ok(read_config(config)?.cluster().nodes)
-            }
-        }
+        Ok(nodes)
     }
 
     /// Returns the cluster's configuration file. `None` if the nodes are given by address, or if no cluster was found.
@@ -119,6 +121,7 @@ impl NodesOptions {
             password_file: self.password_file.clone(),
         };
         login::install(given.read(path.zip(tls.as_ref()))?);
+        given.follow(path.zip(tls.as_ref()), crate::output::warn)?;
         Ok(())
     }
 

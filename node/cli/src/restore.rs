@@ -15,6 +15,9 @@ use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
 use crate::{exit, exit_codes, nodes, output::print};
 
+/// The data root of the Debian package and of the container.
+const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
+
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Run it on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
@@ -24,12 +27,12 @@ use crate::{exit, exit_codes, nodes, output::print};
 pub(crate) struct RestoreOptions {
     /// A file that `wiber backup` wrote; `-` reads from stdin
     file: PathBuf,
-    /// The new cluster's configuration file [default: `WIBER_CONFIG`, else config/cluster.yaml]
+    /// The new cluster's configuration file [default: `WIBER_CONFIG`, config/cluster.yaml, cluster.yaml or /etc/wiber/cluster.yaml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Folder that contains the nodes' data folders
-    #[arg(long, value_name = "FOLDER", default_value = nodes::DEFAULT_DATA_ROOT)]
-    data_root: PathBuf,
+    /// Folder that contains the nodes' data folders [default: ./.data, or /var/lib/wiber with /etc/wiber/cluster.yaml]
+    #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER")]
+    data_root: Option<PathBuf>,
     /// The node that gets the data; the others copy it [default: the first node of the configuration]
     #[arg(long)]
     id: Option<String>,
@@ -38,7 +41,20 @@ pub(crate) struct RestoreOptions {
 impl RestoreOptions {
     fn config(&self) -> PathBuf {
         let named = self.config.clone().or_else(nodes::config_from_environment);
-        named.unwrap_or_else(|| nodes::DEFAULT_CONFIG.into())
+        let of_package = || Some(PathBuf::from(nodes::SYSTEM_CONFIG)).filter(|path| path.exists());
+        named
+            .or_else(nodes::config_in_current_folder)
+            .or_else(of_package)
+            .unwrap_or_else(|| nodes::DEFAULT_CONFIG.into())
+    }
+
+    fn data_root(&self) -> PathBuf {
+        let default = if self.config().as_os_str() == nodes::SYSTEM_CONFIG {
+            SYSTEM_DATA_ROOT
+        } else {
+            nodes::DEFAULT_DATA_ROOT
+        };
+        self.data_root.clone().unwrap_or(default.into())
     }
 }
 
@@ -72,16 +88,22 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
 fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
-    let restored = restore::restore(&options.file, own, config, &options.data_root, now_us)?;
-    let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root);
+    let restored = restore::restore(&options.file, own, config, &options.data_root(), now_us)?;
+    let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root());
     let made_at = DateTime::from_timestamp_micros(restored.header.made_at_us).unwrap_or_default();
     let mut text = format!(
-        "restored the backup of {} to {}, as the new cluster {}\nstart this node first:\n  {}\n",
+        "restored the backup of {} to {}, as the new cluster {}\n",
         made_at.format("%Y-%m-%d %H:%M:%S UTC"),
         restored.folder.display(),
         restored.cluster_id,
-        start(own),
     );
+    if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
+        return print(
+            &(text + "start the services or the containers as usual; the other nodes copy the data\n"),
+        )
+        .map(drop);
+    }
+    text = format!("{text}start this node first:\n  {}\n", start(own));
     let others: Vec<String> = config
         .nodes
         .iter()

@@ -60,7 +60,7 @@ impl Client {
         addresses: impl AsRef<str>,
         options: ClientOptions,
     ) -> Result<Self, ConnectError> {
-        let client = Self::new(&config_of(addresses.as_ref())?, options);
+        let client = Self::new(&config_of(addresses.as_ref()).await?, options);
         client.discover().await?;
         Ok(client)
     }
@@ -82,10 +82,13 @@ impl Client {
     }
 }
 
-/// Returns a configuration with the nodes at `addresses`.
-pub(crate) fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
+/// Returns a configuration with the nodes at `addresses`, when their names are looked up.
+pub(crate) async fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
+    let nodes = address::parse_list(addresses)?;
+    let lookups = wiber_names::Lookups::of(nodes.iter().map(|node| &*node.host));
+    lookups.wait().await;
     Ok(ClusterConfig {
-        nodes: address::parse_list(addresses)?,
+        nodes,
         retention: Retention::default(),
         limits: Limits::default(),
     })

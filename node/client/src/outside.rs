@@ -7,7 +7,6 @@ use std::{fmt, io, pin::Pin, time::Duration};
 
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     time::timeout,
 };
 use wiber_protocol::{config::NodeSpec, denial};
@@ -44,7 +43,7 @@ pub(crate) struct Machine;
 impl Outside for Machine {
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a> {
         Box::pin(async move {
-            let stream = TcpStream::connect((node.host.as_str(), node.port)).await?;
+            let stream = wiber_names::connect(&node.host, node.port).await?;
             // Send small commands at once, because a caller waits for each answer.
             stream.set_nodelay(true)?;
             let (incoming, outgoing) = stream.into_split();

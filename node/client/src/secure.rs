@@ -29,7 +29,7 @@ impl Client {
         connector: Connector,
     ) -> Result<Self, ConnectError> {
         let client = Self::new_secure(
-            &config_of(addresses.as_ref())?,
+            &config_of(addresses.as_ref()).await?,
             ClientOptions::default(),
             connector,
         );

@@ -146,6 +146,30 @@ pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathB
     Ok(Some(in_place::set_aside(&path, now_us)?))
 }
 
+/// Gives a node's folder in which root has written to the service: the owner of the folder, or else of the data root.
+pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
+    use std::os::unix::fs::{MetadataExt as _, lchown};
+    fn give(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {
+        let found = path.symlink_metadata()?;
+        if found.is_dir() {
+            for name in in_place::data(path)? {
+                give(&path.join(name), owner)?;
+            }
+        }
+        lchown(path, Some(owner.uid()), Some(owner.gid()))
+            .map_err(|e| at(path, "cannot change the owner of", &e))
+    }
+    let owner = folder
+        .ancestors()
+        .take(2)
+        .find_map(|path| path.metadata().ok().filter(|found| found.uid() != 0));
+    let Some(owner) = owner.filter(|_| rustix::process::geteuid().is_root()) else {
+        return Ok(());
+    };
+    give(&folder.join(LOCK_FILE), &owner)?;
+    give(&folder.canonicalize()?, &owner)
+}
+
 /// Keeps nodes out of a folder until the result is dropped.
 pub(crate) fn lock_by_hand(folder: &Path, now_us: i64) -> Result<File, DataDirError> {
     let holder = LockHolder {

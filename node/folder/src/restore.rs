@@ -20,7 +20,7 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
     backup::{self, BackupError, Header},
-    data_dir::{CUT, DataDir, lock_by_hand},
+    data_dir::{CUT, DataDir, give_to_owner, lock_by_hand},
     identity::{ContinuedLog, Identity, member, random_cluster_id},
     in_place,
     log_version::raise_version_for,
@@ -107,6 +107,7 @@ pub fn restore(
     })?;
     sync_folder(parent)?;
     in_place::complete(&target, now_us)?;
+    give_to_owner(&target)?;
     Ok(Restored {
         header,
         folder: target,

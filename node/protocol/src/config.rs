@@ -51,6 +51,9 @@ pub struct ClusterConfig {
 #[serde(deny_unknown_fields, expecting = "a mapping with the list `nodes`")]
 pub struct ConfigFile {
     pub nodes: Vec<NodeEntry>,
+    /// Names that lead to any of the nodes, such as that of a load balancer.
+    #[serde(default)]
+    pub aliases: Vec<String>,
     #[serde(default)]
     pub retention: Retention,
     #[serde(default)]

@@ -322,4 +322,16 @@ pub struct StorageStatus {
     /// this, the node helps to elect only leaders that have these entries. The text says whom it waits for.
     #[serde(default)]
     pub lost_tail: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
+}
+
+/// The file system with a node's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskStatus {
+    pub size_bytes: u64,
+    pub free_bytes: u64,
+    /// The time until the free space is gone, if it has been shrinking steadily.
+    pub full_in_s: Option<u64>,
 }

@@ -6,6 +6,7 @@
 //!          limits, format 3
 //!                          topics: varint · tracked_records: varint · delayed_records: varint
 //!          expire, cut     last_index: varint
+//!          erase           nothing
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
 //! place  = log_index - first_index: varint · ordinal: varint · term: varint · offset: varint
 //! ```
@@ -23,6 +24,7 @@ const EXPIRE: u8 = 1;
 const CHUNK: u8 = 2;
 const CUT: u8 = 3;
 const FORMAT_3: u8 = 4;
+const ERASE: u8 = 5;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = 3;
@@ -49,6 +51,8 @@ pub enum Upkeep {
         last_index: u64,
     },
     Chunk(Chunk),
+    /// Ends an index segment and begins a file of the log. Cleaning then deletes the log up to here at any cost. Needs format 3.
+    Erase,
     /// Deletes the log up to this entry, which is the end of an index segment. Later chunks contain all of its live
     /// records.
     Cut {
@@ -125,6 +129,7 @@ impl Upkeep {
                 out.put_u8(EXPIRE);
                 put_varint(&mut out, last_index);
             }
+            Self::Erase => out.put_u8(ERASE),
             Self::Chunk(chunk) => {
                 out.put_u8(CHUNK);
                 chunk.put(&mut out);
@@ -146,6 +151,7 @@ impl Upkeep {
                 last_index: reader.varint("expiry index")?,
             },
             CHUNK => return Chunk::read(reader).map(Self::Chunk),
+            ERASE => Self::Erase,
             CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
@@ -157,7 +163,15 @@ impl Upkeep {
 
     /// Returns the oldest log format that has this encoded decision.
     pub fn log_format(payload: &[u8]) -> u32 {
-        if payload.first() == Some(&FORMAT_3) { 3 } else { 2 }
+        if matches!(payload, [FORMAT_3 | ERASE, ..]) {
+            3
+        } else {
+            2
+        }
+    }
+
+    pub fn is_erase(payload: &[u8]) -> bool {
+        payload == [ERASE]
     }
 
     /// Returns whether an encoded decision is a [`Chunk`], without decoding it.

@@ -12,14 +12,16 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use wiber_net::names::bare;
 
 pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {
-        Some(name) if is_own(name, &host_names) => next.run(request).await,
+        // Probes come under the names of services and load balancers, and their answers are public.
+Some(name) if is_own(name, &host_names) || matches!(request.uri().path(), "/healthz" | "/readyz") => next.run(request).await,
         Some(_) => (
             StatusCode::FORBIDDEN,
-            "this node has another host name; use its IP address, localhost or its host in cluster.yaml\n",
+            "this node has another host name; use its IP address, localhost or its host in cluster.yaml, or add this name to `aliases` there\n",
         )
             .into_response(),
         None => (StatusCode::BAD_REQUEST, "send exactly one valid Host header\n").into_response(),
@@ -60,9 +62,12 @@ fn is_own(asked: &str, host_names: &[String]) -> bool {
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
         .unwrap_or(name);
-    literal.parse::<IpAddr>().is_ok()
+    let name = bare(literal);
+    name.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")
-        || host_names.iter().any(|host| name.eq_ignore_ascii_case(host))
+        || host_names
+            .iter()
+            .any(|host| name.eq_ignore_ascii_case(bare(host)))
 }
 
 fn without_port(asked: &str) -> &str {

@@ -5,11 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Router, middleware::from_fn_with_state};
 use hyper_util::service::TowerToHyperService;
-use tokio::{net::TcpListener, task::JoinSet, time::timeout};
+use tokio::{task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     http::{self, HeadLimits},
+    listening::Listener,
 };
 
 use super::login;
@@ -23,12 +24,7 @@ const HEAD_LIMITS: HeadLimits = HeadLimits {
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when the last one has ended.
-pub(super) async fn serve(
-    listener: TcpListener,
-    gate: Arc<Gate>,
-    router: Router,
-    shutdown: CancellationToken,
-) {
+pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, shutdown: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Http, shutdown.clone());
     let mut connections = JoinSet::new();
     loop {

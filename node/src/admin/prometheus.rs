@@ -5,7 +5,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use wiber_telemetry::metrics::{CONTENT_TYPE, render_process};
+use wiber_telemetry::metrics::{CONTENT_TYPE, Kind, render_process};
 
 use super::Admin;
 use crate::admin::metrics;
@@ -44,6 +44,13 @@ pub(super) async fn handle(
         if let Some(expires_s) = admin.gate.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }
+        let has_failed = admin.broker.has_warning(crate::reload::WARNING);
+        page.single(
+            Kind::Gauge,
+            "wiber_reload_failed",
+            "1 while a changed configuration or certificate cannot be used.",
+            u8::from(has_failed),
+        );
         render_process(&mut page);
         page.text
     });

@@ -116,16 +116,17 @@ impl Served {
             clock: false_clock(faults_allowed),
             _folder: folder,
         });
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
         let source = Arc::clone(&node) as Arc<dyn StatusSource>;
         let task = tokio::spawn(serve(
-            listener,
+            listener.into(),
             Gate::new(crate::security::Access::default(), 2 * events::MAX_LISTENERS),
             vec!["box7".into()],
             source,
             Broker::blank(),
+            Router::new(),
             shutdown.clone(),
         ));
         Self {
@@ -476,7 +477,7 @@ async fn a_request_to_change_the_members_is_checked_before_anything_else() {
 /// Regression: the request was repeated for ever.
 #[tokio::test]
 async fn a_change_fails_if_the_leader_does_not_answer_on_its_admin_port() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let leader = NodeSpec {
         id: "n2".into(),
         host: "127.0.0.1".into(),

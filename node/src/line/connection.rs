@@ -60,8 +60,12 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.broker).await;
     }
-    if let Some((read, write, rights)) = gate.admit_lines(stream).await {
-        run_with(rights, address, read, write, clients).await;
+    if let Some((read, write, rights, caller)) = gate.admit_lines(stream).await {
+        tokio::select! {
+            biased;
+            () = caller.revoked() => {}
+            () = run_with(rights, address, read, write, clients) => {}
+        }
     }
 }
 

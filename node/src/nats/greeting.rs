@@ -59,7 +59,6 @@ impl Info {
             "port": node.nats.or(node.nats_websocket).unwrap_or(0),
             "headers": true,
             "jetstream": true,
-            "max_payload": file.cluster().limits.max_message_bytes,
             "cluster": "wiber",
         });
         if let Some(domain) = &file.nats.domain {
@@ -91,6 +90,13 @@ pub(super) struct Greeted<'a> {
 }
 
 impl Port {
+    /// Returns what `INFO` tells all clients now.
+    pub(super) fn fields(&self) -> Value {
+        let mut fields = self.info.fields.clone();
+        fields["max_payload"] = json!(self.broker.max_message_bytes());
+        fields
+    }
+
     /// Returns the addresses of the other nodes.
     pub(super) fn connect_urls(&self, transport: Transport) -> Value {
         let of = |other: &Presence| match transport {
@@ -127,7 +133,7 @@ impl Port {
                 labels: Vec::new(),
             }));
         }
-        let mut info = self.info.fields.clone();
+        let mut info = self.fields();
         info["connect_urls"] = self.connect_urls(transport);
         info["client_id"] = json!(id);
         info["client_ip"] = json!(address.ip().to_canonical());

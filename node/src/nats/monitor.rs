@@ -152,7 +152,7 @@ async fn varz(State(monitor): Shared) -> Json<Value> {
         "jetstream": { "config": usage["config"], "meta": usage["meta_cluster"], "stats": usage },
     });
     let parts = [figures, json!(traffic), monitor.age(monitor.start_us)];
-    Json(monitor.document(parts.into_iter().fold(port.info.fields.clone(), merged)))
+    Json(monitor.document(parts.into_iter().fold(port.fields(), merged)))
 }
 
 async fn connz(State(monitor): Shared, options: Options) -> Result<Json<Value>, (StatusCode, String)> {

@@ -59,7 +59,7 @@ impl Pipes {
             else {
                 return;
             };
-            let caller = self.gate.trusted(address.ip());
+            let caller = self.gate.caller(address.ip());
             tokio::select! {
                 biased;
                 () = port.broker.await_end_of_service() => {}

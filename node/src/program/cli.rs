@@ -30,10 +30,19 @@ pub(crate) const REFUSED: u8 = 2;
 /// One node of a Wiber cluster.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "wiber-node")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     /// The node to run: an id from the configuration file
-    #[arg(long)]
+    #[arg(
+        long,
+        required = false,
+        required_unless_present = "id_from_host",
+        default_value_if("id_from_host", "true", "")
+    )]
     pub id: String,
+    /// Take the id from this machine's host name, up to its first dot
+    #[arg(long, conflicts_with = "id")]
+    id_from_host: bool,
     /// Cluster configuration file
     #[arg(long, value_name = "FILE", default_value = "config/cluster.yaml")]
     pub config: PathBuf,
@@ -44,12 +53,15 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ID")]
     pub form_without: Vec<String>,
     /// Rename this node's data folder (nothing is deleted) and rejoin with a copy of the other nodes' data
-    #[arg(long, conflicts_with = "form_without")]
+    #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub rebuild: bool,
     /// Make this node the only member of a new cluster that keeps its data, because most nodes of the old cluster are
     /// lost for good. Other nodes can join it with --rebuild
-    #[arg(long, conflicts_with_all = ["form_without", "rebuild"])]
+    #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub force_new_cluster: bool,
+    /// With --rebuild or --force-new-cluster: only change the data folder and exit, so that a service can start the node
+    #[arg(long, requires = "repair")]
+    pub prepare: bool,
     /// Go on without this log entry and all later ones, because they are damaged and no other node will send them.
     /// Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is needed,
     /// too; any other index has no effect
@@ -93,12 +105,10 @@ pub(crate) struct Args {
 }
 
 fn without_port(text: &str) -> Result<String, &'static str> {
-    if text.contains(':') && text.parse::<std::net::Ipv6Addr>().is_err() {
-        return Err(
-            "WIBER_NATS_LISTEN takes an address without a port, such as 0.0.0.0; the ports are in cluster.yaml",
-        );
-    }
-    Ok(text.to_owned())
+    let host = wiber_protocol::address::host(text).or(text.is_empty().then_some(""));
+    host.map(str::to_owned).ok_or(
+        "WIBER_NATS_LISTEN takes an address without a port, such as 0.0.0.0; the ports are in cluster.yaml",
+    )
 }
 
 fn started_by() -> impl TypedValueParser<Value = StartedBy> {
@@ -154,13 +164,23 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     let parsed = command
         .try_get_matches()
         .and_then(|matches| Args::from_arg_matches(&matches));
-    parsed.map_err(|error| match error.kind() {
+    let mut args = parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         },
         _ => start_error(usage_line(&error)),
-    })
+    })?;
+    if args.id_from_host {
+        let system = rustix::system::uname();
+        args.id = system
+            .nodename()
+            .to_string_lossy()
+            .chars()
+            .take_while(|sign| *sign != '.')
+            .collect();
+    }
+    Ok(args)
 }
 
 /// Prints the reason for a failed start in exactly one line to stderr, and returns the exit code.
@@ -182,7 +202,17 @@ pub(crate) fn read_config(args: &Args) -> Result<(ConfigFile, NodeEntry), StartE
         source,
     })?;
     let config = ConfigFile::parse_bytes(&bytes, &path.display().to_string())?;
-    let own = find(&config, path, "--id", &args.id)?.clone();
+    let own = find(
+        &config,
+        path,
+        if args.id_from_host {
+            "--id-from-host"
+        } else {
+            "--id"
+        },
+        &args.id,
+    )?
+    .clone();
     for id in &args.form_without {
         find(&config, path, "--form-without", id)?;
         if *id == args.id {

@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -20,10 +21,10 @@ use wiber_broker::rights::Rights;
 use wiber_net::{
     accept::LogInterval,
     pending::{LOGIN_TIMEOUT, Pending},
-    tls::{Credentials, Stream},
+    tls::{Chain, Credentials, Stream},
 };
 
-use super::{Access, Login, transport::ACCEPTED};
+use super::{Access, Login, Rules, transport::ACCEPTED, users::Account};
 use crate::socket::{Input, Output};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
@@ -59,11 +60,20 @@ pub struct Gate {
 pub(crate) struct Caller {
     gate: Arc<Gate>,
     address: IpAddr,
-    /// Why the caller is refused without a password. `None` if the caller needs no password.
-    refusal: Option<&'static str>,
-    is_password_accepted: bool,
+    is_tls: bool,
+    /// The certificates of a node.
+    chain: Option<Arc<Chain>>,
+    /// What has given the caller its last rights.
+    ground: Arc<Mutex<Option<Ground>>>,
     /// Cancelled when the caller has got rights for the first time.
     authenticated: CancellationToken,
+}
+
+enum Ground {
+    /// The caller needed no login.
+    Trust,
+    Guest(Arc<Account>),
+    Login(Arc<Account>),
 }
 
 /// What a port offers to a client and requires of it, for a protocol that announces this first.
@@ -77,23 +87,79 @@ pub(crate) struct Demands {
 impl Caller {
     /// Returns the caller's rights, or the text of the refusal.
     pub(crate) async fn rights(&self, login: Login) -> Result<Rights, &'static str> {
-        let rights = match &self.gate.access.users {
-            Some(users) if self.is_password_accepted && !matches!(login, Login::None) => {
-                users.log_in(&login).await.ok_or(WRONG_LOGIN)
+        let rules = self.gate.access.rules();
+        let ground = match (&rules.users, self.refusal(&rules)) {
+            (_, Some(NEEDS_TLS)) => Err(NEEDS_TLS),
+            (Some(users), _) if !matches!(login, Login::None) => {
+                users.log_in(&login).await.map(Ground::Login).ok_or(WRONG_LOGIN)
             }
-            _ if self.refusal == Some(NEEDS_LOGIN) => self.gate.access.guest.clone().ok_or(NEEDS_LOGIN),
-            _ => self.refusal.map_or(Ok(Rights::All), Err),
+            (_, Some(reason)) => rules
+                .guest
+                .clone()
+                .filter(|_| self.gate.access.is_nats)
+                .map(Ground::Guest)
+                .ok_or(reason),
+            (_, None) => Ok(Ground::Trust),
         };
-        match rights {
-            Ok(_) => self.authenticated.cancel(),
-            Err(reason) => self.gate.log_refusal(self.address, reason),
+        let ground = ground.inspect_err(|reason| self.gate.log_refusal(self.address, reason))?;
+        let rights = match &ground {
+            Ground::Trust => Rights::All,
+            Ground::Guest(account) | Ground::Login(account) => account.rights(),
+        };
+        *self.ground.lock() = Some(ground);
+        // The rules can change during a slow hash.
+        if self.is_revoked() {
+            return Err(WRONG_LOGIN);
         }
-        rights
+        self.authenticated.cancel();
+        Ok(rights)
+    }
+
+    /// Returns why the caller is refused without a password. `None` if it needs none.
+    fn refusal(&self, rules: &Rules) -> Option<&'static str> {
+        if rules.trusts(self.address, self.gate.access.is_nats) {
+            None
+        } else if rules.security.is_some() && !self.is_tls {
+            Some(NEEDS_TLS)
+        } else {
+            (rules.users.is_some() && !is_node(rules, self.chain.as_deref())).then_some(NEEDS_LOGIN)
+        }
+    }
+
+    fn is_revoked(&self) -> bool {
+        let rules = self.gate.access.rules();
+        match (&*self.ground.lock(), self.refusal(&rules)) {
+            (None, _) => false,
+            (_, Some(NEEDS_TLS)) => true,
+            (Some(Ground::Trust), refusal) => refusal.is_some(),
+            (Some(Ground::Guest(account)), _) => rules
+                .guest
+                .as_ref()
+                .is_none_or(|guest| !Arc::ptr_eq(guest, account)),
+            (Some(Ground::Login(account)), _) => rules.users.as_ref().is_none_or(|users| !users.has(account)),
+        }
+    }
+
+    /// Waits until the rules would no longer give the caller the rights that it has. Its connection must end then.
+    pub(crate) async fn revoked(&self) {
+        self.gate.await_rules(|| self.is_revoked()).await;
+        self.gate.log_refusal(
+            self.address,
+            "its user, password or rights have changed in cluster.yaml",
+        );
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.refusal.is_none() || self.authenticated.is_cancelled()
+        self.authenticated.is_cancelled()
     }
+}
+
+fn is_node(rules: &Rules, chain: Option<&Chain>) -> bool {
+    rules
+        .security
+        .as_ref()
+        .zip(chain)
+        .is_some_and(|(security, chain)| security.tls.accepts(chain))
 }
 
 impl Gate {
@@ -110,12 +176,34 @@ impl Gate {
 
     /// Returns when the node's certificate expires, in Unix seconds.
     pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
-        Some(self.access.security.as_ref()?.tls.expires_s())
+        self.access.certificate_expires_s()
     }
 
     /// Returns whether everybody has all rights.
     pub(crate) fn is_open(&self) -> bool {
-        self.access.is_open()
+        self.access.rules().is_open()
+    }
+
+    async fn await_rules(&self, is_reached: impl Fn() -> bool) {
+        let mut rules = self.access.rules.subscribe();
+        while !is_reached() && rules.changed().await.is_ok() {}
+    }
+
+    /// Waits until a node that has shown these certificates would be refused.
+    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
+        self.await_rules(|| {
+            let rules = self.access.rules();
+            rules
+                .security
+                .as_ref()
+                .is_some_and(|security| !security.is_optional)
+                && !is_node(&rules, chain.as_ref())
+        })
+        .await;
+    }
+
+    fn trusts(&self, address: IpAddr) -> bool {
+        self.access.rules().trusts(address, self.access.is_nats)
     }
 
     pub(crate) fn limit(&self) -> usize {
@@ -123,66 +211,70 @@ impl Gate {
     }
 
     pub(crate) fn demands(&self, address: IpAddr) -> Demands {
-        let (offers_tls, is_stranger) = (self.access.security.is_some(), !self.access.trusts(address));
+        let (offers_tls, is_stranger) = (self.access.security().is_some(), !self.trusts(address));
         Demands {
             offers_tls,
             needs_tls: is_stranger && offers_tls,
-            needs_login: is_stranger && self.access.users.is_some(),
+            needs_login: is_stranger && self.access.rules().users.is_some(),
         }
     }
 
-    /// Returns a caller that needs no password.
-    pub(crate) fn trusted(self: &Arc<Self>, address: IpAddr) -> Caller {
+    /// Returns a caller without TLS.
+    pub(crate) fn caller(self: &Arc<Self>, address: IpAddr) -> Caller {
         Caller {
             gate: self.clone(),
             address,
-            refusal: None,
-            is_password_accepted: true,
+            is_tls: false,
+            chain: None,
+            ground: Arc::default(),
             authenticated: CancellationToken::new(),
         }
     }
 
     /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, or if
-    /// the caller does not get [rights](Caller::rights) in time.
+    /// the caller does not get [rights](Caller::rights) in time, or loses them.
     pub(crate) async fn admit<F: Future>(
         self: &Arc<Self>,
         socket: TcpStream,
         serve: impl FnOnce(Stream, Caller) -> F,
     ) -> Option<F::Output> {
         let address = socket.peer_addr().ok()?.ip();
-        let mut caller = self.trusted(address);
-        let demands = self.demands(address);
-        if self.access.trusts(address) {
-            let stream = timeout(LOGIN_TIMEOUT, self.handshake(socket, address))
+        let slot = (!self.trusts(address)).then(|| self.pending.add(address));
+        let stream = match &slot {
+            Some(slot) => slot.run(self.handshake(socket, address)).await??,
+            None => timeout(LOGIN_TIMEOUT, self.handshake(socket, address))
                 .await
-                .ok()??;
-            return Some(serve(stream, caller).await);
-        }
-        let slot = self.pending.add(address);
-        let stream = slot.run(self.handshake(socket, address)).await??;
-        if demands.needs_tls && !stream.is_tls() {
-            (caller.refusal, caller.is_password_accepted) = (Some(NEEDS_TLS), false);
-        } else if demands.needs_login && !stream.is_with_node() {
-            caller.refusal = Some(NEEDS_LOGIN);
-        } else {
+                .ok()??,
+        };
+        let caller = Caller {
+            is_tls: stream.is_tls(),
+            chain: stream.certificates().map(Arc::new),
+            ..self.caller(address)
+        };
+        if caller.refusal(&self.access.rules()).is_none() {
             caller.authenticated.cancel();
         }
-        let authenticated = caller.authenticated.clone();
+        let expiry = OptionFuture::from(slot.map(|slot| slot.await_expiry(caller.authenticated.clone())));
         tokio::select! {
             biased;
-            output = serve(stream, caller) => Some(output),
-            () = slot.await_expiry(authenticated) => None,
+            () = caller.revoked() => None,
+            output = serve(stream, caller.clone()) => Some(output),
+            Some(()) = expiry => None,
         }
     }
 
     /// Admits a client that sends lines. Its first line may be `AUTH`.
-    pub(crate) async fn admit_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Rights)> {
-        if self.access.is_open() {
+    pub(crate) async fn admit_lines(
+        self: &Arc<Self>,
+        socket: TcpStream,
+    ) -> Option<(Input, Output, Rights, Caller)> {
+        if self.is_open() {
+            let caller = self.caller(socket.peer_addr().ok()?.ip());
             let (input, output) = Stream::Plain(socket).into_split();
-            return Some((input, output, Rights::All));
+            return Some((input, output, caller.rights(Login::None).await.ok()?, caller));
         }
         // A client that needs no login may be idle before its first command.
-        if self.access.trusts(socket.peer_addr().ok()?.ip()) {
+        if self.trusts(socket.peer_addr().ok()?.ip()) {
             socket.peek(&mut [0]).await.ok()?;
         }
         // The box is freed after the login, so that an open connection does not keep this memory.
@@ -191,7 +283,7 @@ impl Gate {
 
     /// Admits another node. With `tls:` it needs a certificate, even on this machine.
     pub(crate) async fn admit_node(&self, socket: TcpStream) -> Option<Stream> {
-        let Some(security) = &self.access.security else {
+        let Some(security) = self.access.security() else {
             return Some(Stream::Plain(socket));
         };
         let address = socket.peer_addr().ok()?.ip();
@@ -215,7 +307,7 @@ impl Gate {
     }
 
     async fn handshake(&self, socket: TcpStream, address: IpAddr) -> Option<Stream> {
-        let Some(security) = &self.access.security else {
+        let Some(security) = self.access.security() else {
             return Some(Stream::Plain(socket));
         };
         let mut first = [0];
@@ -242,7 +334,7 @@ impl Gate {
 }
 
 /// Answers the `AUTH` line if the connection begins with one. Returns `None` if the client is refused or gone.
-async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Rights)> {
+async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Rights, Caller)> {
     let mut start = Vec::new();
     let may_be_auth = |start: &[u8]| AUTH.starts_with(start) || start.starts_with(AUTH);
     while may_be_auth(&start) && !start.ends_with(b"\n") && start.len() < MAX_AUTH_BYTES {
@@ -259,7 +351,7 @@ async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Ri
                 send(&mut stream, b"OK authenticated\n").await.ok()?;
             }
             let (input, output) = stream.into_split();
-            Some((Box::new(Cursor::new(start).chain(input)), output, rights))
+            Some((Box::new(Cursor::new(start).chain(input)), output, rights, caller))
         }
         Err(reason) => {
             send(&mut stream, format!("ERR {reason}\n").as_bytes())

@@ -12,31 +12,42 @@ use wiber_broker::platform::probe_socket::{ProbeSocket, Received};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
 
-use super::Security;
+use super::Access;
 
 pub(crate) const SIGNATURE_BYTES: usize = blake3::OUT_LEN;
 
 /// A socket that signs the probes that it sends, and drops those without a valid signature.
 pub(crate) struct SignedProbes {
     socket: Arc<dyn ProbeSocket>,
-    security: Arc<Security>,
+    access: Access,
     drop_logged: Mutex<LogInterval>,
 }
 
 impl SignedProbes {
-    pub(crate) fn new(socket: Arc<dyn ProbeSocket>, security: Arc<Security>) -> Self {
+    pub(crate) fn new(socket: Arc<dyn ProbeSocket>, access: Access) -> Self {
         Self {
             socket,
-            security,
+            access,
             drop_logged: Mutex::default(),
         }
     }
 
     /// Returns the datagrams to send for a probe. While TLS is optional, the receiver may know only one of the two forms.
     fn datagrams(&self, probe: Bytes) -> impl Iterator<Item = Bytes> {
-        let signature = blake3::keyed_hash(&self.security.time_key, &probe);
-        let signed = [&probe[..], signature.as_bytes()].concat();
-        std::iter::once(signed.into()).chain(self.security.is_optional.then_some(probe))
+        let security = self.access.security();
+        let keys = security.iter().flat_map(|security| security.time_keys());
+        let signed: Vec<Bytes> = keys
+            .map(|key| {
+                [&probe[..], blake3::keyed_hash(&key, &probe).as_bytes()]
+                    .concat()
+                    .into()
+            })
+            .collect();
+        signed.into_iter().chain(
+            security
+                .is_none_or(|security| security.is_optional)
+                .then_some(probe),
+        )
     }
 }
 
@@ -55,10 +66,15 @@ impl ProbeSocket for SignedProbes {
         Box::pin(async move {
             loop {
                 let mut received = self.socket.receive().await;
+                let Some(security) = self.access.security() else {
+                    return received;
+                };
                 let signature = received.bytes.split_off(PROBE_BYTES.min(received.bytes.len()));
                 // `blake3::Hash` compares in constant time.
-                let is_signed = blake3::keyed_hash(&self.security.time_key, &received.bytes) == signature[..];
-                if is_signed || (signature.is_empty() && self.security.is_optional) {
+                let is_signed = security
+                    .time_keys()
+                    .any(|key| blake3::keyed_hash(&key, &received.bytes) == signature[..]);
+                if is_signed || (signature.is_empty() && security.is_optional) {
                     return received;
                 }
                 if !signature.is_empty() && self.drop_logged.lock().has_passed(Instant::now()) {

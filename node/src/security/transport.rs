@@ -1,6 +1,6 @@
 //! Connects to other nodes with mutual TLS, and reports problems with certificates.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{io::AsyncReadExt as _, time::Instant};
@@ -8,7 +8,7 @@ use wiber_broker::platform::transport::{Connecting, Transport, over_stream};
 use wiber_net::tls::{self, Stream};
 use wiber_protocol::{config::RPC_PORT_OFFSET, membership::Member};
 
-use super::Security;
+use super::Access;
 
 /// The byte that a node sends when it has accepted the other node's certificate. In TLS 1.3, the client's handshake ends
 /// before the server has checked the client.
@@ -18,23 +18,21 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Frames over TLS.
 pub(crate) struct TlsTransport {
-    security: Arc<Security>,
+    access: Access,
     /// The last refusal of a certificate and its time, by the other node's name.
     failures: Mutex<BTreeMap<String, (String, Instant)>>,
 }
 
 impl TlsTransport {
-    pub(crate) fn new(security: Arc<Security>) -> Self {
+    pub(crate) fn new(access: Access) -> Self {
         Self {
-            security,
+            access,
             failures: Mutex::default(),
         }
     }
 
     async fn open(&self, member: &Member) -> io::Result<Stream> {
-        let mut stream = self
-            .security
-            .connector()
+        let mut stream = wiber_net::login::connector()
             .open(&member.host, member.port + RPC_PORT_OFFSET)
             .await?;
         if stream.is_tls() {
@@ -69,14 +67,18 @@ impl Transport for TlsTransport {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let expiry = self.security.tls.expires_soon().map(|left| {
-            let when = match left.as_secs().div_ceil(86_400) {
-                0 => "has expired".to_owned(),
-                1 => "expires within a day".to_owned(),
-                days => format!("expires within {days} days"),
-            };
-            format!("this node's certificate {when}; renew it, for example with `wiber certs`, and restart the node")
-        });
+        let expiry = self
+            .access
+            .security()
+            .and_then(|security| security.tls.expires_soon())
+            .map(|left| {
+                let when = match left.as_secs().div_ceil(86_400) {
+                    0 => "has expired".to_owned(),
+                    1 => "expires within a day".to_owned(),
+                    days => format!("expires within {days} days"),
+                };
+                format!("this node's certificate {when}; renew it, for example with `wiber certs`")
+            });
         let mut failures = self.failures.lock();
         failures.retain(|_, (_, at)| at.elapsed() < FAILURE_LIFETIME);
         failures

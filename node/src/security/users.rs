@@ -35,9 +35,10 @@ pub(super) struct Users {
     turn: Arc<Semaphore>,
 }
 
-struct Account {
+/// One password of a user. A reload keeps the account if neither the password nor the rights have changed.
+pub(super) struct Account {
     user: Arc<User>,
-    takes_token: bool,
+    entry: UserEntry,
     /// Quick hashes of the right password, and of the last wrong one. They are compared in constant time.
     right: OnceLock<blake3::Hash>,
     wrong: Mutex<Option<blake3::Hash>>,
@@ -46,14 +47,18 @@ struct Account {
 }
 
 impl Account {
+    pub(super) fn rights(&self) -> Rights {
+        Rights::Of(self.user.clone())
+    }
+
     fn is_slow(&self) -> bool {
-        !self.user.password_hash.starts_with("sha256:")
+        !self.entry.password_hash.starts_with("sha256:")
     }
 
     /// Returns whether the password is right, if that is known without a slow hash.
     fn recall(&self, credentials: &Credentials) -> Option<bool> {
         if !self.is_slow() {
-            return Some(credentials.has_hash(&self.user.password_hash));
+            return Some(credentials.has_hash(&self.entry.password_hash));
         }
         let hash = quick_hash(credentials);
         self.right
@@ -64,7 +69,7 @@ impl Account {
 
     /// Computes the slow hash. Blocks.
     fn verify(&self, credentials: &Credentials) -> bool {
-        let is_right = credentials.has_hash(&self.user.password_hash);
+        let is_right = credentials.has_hash(&self.entry.password_hash);
         if is_right {
             self.right.get_or_init(|| quick_hash(credentials));
         } else {
@@ -79,20 +84,35 @@ fn quick_hash(credentials: &Credentials) -> blake3::Hash {
 }
 
 impl Users {
-    pub(super) fn new(entries: &[UserEntry]) -> anyhow::Result<Self> {
-        let account = |entry: &UserEntry| {
+    pub(super) fn new(entries: &[UserEntry], before: Option<&Self>) -> anyhow::Result<Self> {
+        let account = |entry: UserEntry| {
+            if let Some(kept) =
+                before.and_then(|before| before.accounts.iter().find(|account| account.entry == entry))
+            {
+                return Ok(kept.clone());
+            }
             Ok(Arc::new(Account {
-                user: User::new(entry)?.into(),
-                takes_token: entry.token,
+                user: User::new(&entry)?.into(),
+                entry,
                 right: OnceLock::new(),
                 wrong: Mutex::default(),
                 turn: Semaphore::new(1),
             }))
         };
-        let accounts = entries.iter().map(account).collect::<anyhow::Result<Vec<_>>>()?;
+        let passwords = entries.iter().flat_map(|entry| {
+            let hashes = [&entry.password_hash]
+                .into_iter()
+                .chain(&entry.next_password_hash);
+            hashes.map(|hash| UserEntry {
+                password_hash: hash.clone(),
+                next_password_hash: None,
+                ..entry.clone()
+            })
+        });
+        let accounts = passwords.map(account).collect::<anyhow::Result<Vec<_>>>()?;
         let slow_tokens = accounts
             .iter()
-            .filter(|account| account.takes_token && account.is_slow());
+            .filter(|account| account.entry.token && account.is_slow());
         anyhow::ensure!(
             slow_tokens.count() <= MAX_SLOW_TOKENS,
             "at most {MAX_SLOW_TOKENS} users with `token: true` can have a password of your own choice; make the others with \
@@ -100,23 +120,29 @@ impl Users {
         );
         Ok(Self {
             accounts,
-            turn: Arc::new(Semaphore::new(1)),
+            turn: before.map_or_else(|| Arc::new(Semaphore::new(1)), |before| before.turn.clone()),
         })
     }
 
-    pub(super) fn rights_of(&self, name: &str) -> Option<Rights> {
-        let account = self.accounts.iter().find(|account| account.user.name == name)?;
-        Some(Rights::Of(account.user.clone()))
+    pub(super) fn account_of(&self, name: &str) -> Option<Arc<Account>> {
+        self.accounts
+            .iter()
+            .find(|account| account.user.name == name)
+            .cloned()
     }
 
-    /// Returns the rights of a user, or `None` if the login is wrong.
-    pub(super) async fn log_in(&self, login: &Login) -> Option<Rights> {
+    pub(super) fn has(&self, account: &Arc<Account>) -> bool {
+        self.accounts.iter().any(|known| Arc::ptr_eq(known, account))
+    }
+
+    /// Returns `None` if the login is wrong.
+    pub(super) async fn log_in(&self, login: &Login) -> Option<Arc<Account>> {
         let refusal = sleep(REFUSAL_TIME);
         let attempts = self.accounts.iter().filter_map(|account| match login {
             Login::Password(Some(credentials)) if credentials.user() == account.user.name => {
                 Some((account, credentials.clone()))
             }
-            Login::Token(token) if account.takes_token => {
+            Login::Token(token) if account.entry.token => {
                 Some((account, Credentials::new(&account.user.name, token).ok()?))
             }
             _ => None,
@@ -125,7 +151,7 @@ impl Users {
         attempts.sort_by_cached_key(|(account, credentials)| account.recall(credentials).is_none());
         for (account, credentials) in attempts {
             if self.is_right(account, credentials).await? {
-                return Some(Rights::Of(account.user.clone()));
+                return Some(account.clone());
             }
         }
         if self.accounts.iter().any(|account| account.is_slow()) {

@@ -9,15 +9,21 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{clock::ClusterClock, platform::runtime};
-use wiber_net::accept::{Accepted, Acceptor, AtLimit};
+use wiber_net::{
+    accept::{Accepted, Acceptor, AtLimit},
+    listening::Listener,
+};
 use wiber_protocol::line::{Line, LineSplitter, looks_like_http};
 
-use crate::security::Gate;
+use crate::{
+    security::Gate,
+    socket::{Input, Output},
+};
 
 /// Maximum length of a line. A longer line ends the connection.
 const MAX_PROBE_BYTES: usize = 256;
@@ -28,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Accepts the connections that `gate` admits, until `ended` is cancelled.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: Listener,
     gate: Arc<Gate>,
     clock: Arc<ClusterClock>,
     ended: CancellationToken,
@@ -46,10 +52,18 @@ pub(crate) async fn serve(
 /// Answers the requests of one client, one a line. Returns when the client disconnects, exceeds a timeout, or sends a
 /// line that is too long or an HTTP request.
 async fn answer(stream: TcpStream, gate: &Arc<Gate>, clock: &ClusterClock) {
-    let Ok(Some((mut input, mut output, _))) = timeout(FIRST_REQUEST_TIMEOUT, gate.admit_lines(stream)).await
-    else {
-        return;
-    };
+    if let Ok(Some((input, output, _, caller))) =
+        timeout(FIRST_REQUEST_TIMEOUT, gate.admit_lines(stream)).await
+    {
+        tokio::select! {
+            biased;
+            () = caller.revoked() => {}
+            () = answer_lines(input, output, clock) => {}
+        }
+    }
+}
+
+async fn answer_lines(mut input: Input, mut output: Output, clock: &ClusterClock) {
     let mut lines = LineSplitter::new(MAX_PROBE_BYTES);
     let mut is_first = true;
     loop {

@@ -7,11 +7,13 @@
 //! make the measurement wrong.
 
 use std::{
-    collections::HashMap,
+    future::poll_fn,
     io,
     net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::Arc,
+    task::Poll,
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -21,100 +23,113 @@ use wiber_broker::{
     clock::{Clock, SystemClock},
     platform::probe_socket::{ProbeSocket, Received},
 };
-use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
+use wiber_net::{
+    listening::{FOLLOW_PERIOD, Sockets, receive_on},
+    names,
+};
+use wiber_protocol::{config::TIME_PORT_OFFSET, membership::Member, probe::PROBE_BYTES};
 
 use crate::security::SIGNATURE_BYTES;
 
-/// The time after which the address of a host is looked up again.
-const LOOKUP_NS: i64 = 30 * wiber_time::SECOND;
-/// Maximum number of hosts whose addresses are remembered. At this limit, all of them are forgotten.
-const MAX_NAMES: usize = 64;
+/// A probe goes to at most this many addresses of a name. The first answer counts.
+const MAX_ADDRESSES: usize = 8;
 
-/// The UDP socket for the time probes of one node.
+/// The UDP sockets for the time probes of one node.
 pub(crate) struct UdpProbes {
-    socket: UdpSocket,
+    sockets: Mutex<Sockets<Arc<UdpSocket>>>,
+    /// The host and the port on which the node listens.
+    host: String,
+    port: u16,
+    followed: Mutex<Option<Instant>>,
     clock: SystemClock,
-    names: Arc<Mutex<HashMap<String, Lookup>>>,
     arrivals: Mutex<arrival::Arrivals>,
 }
 
-#[derive(Clone, Copy)]
-struct Lookup {
-    address: Option<IpAddr>,
-    asked_ns: i64,
+fn prepared(socket: std::net::UdpSocket) -> io::Result<Arc<UdpSocket>> {
+    let socket = UdpSocket::from_std(socket)?;
+    arrival::prepare(&socket);
+    Ok(Arc::new(socket))
 }
 
 impl UdpProbes {
-    /// Creates the probe socket. Must be called inside the Tokio runtime.
-    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
-        let socket = UdpSocket::from_std(socket)?;
-        arrival::prepare(&socket);
+    /// `first` is bound to an address of `host`. Must be called inside the Tokio runtime.
+    pub(crate) fn new(first: std::net::UdpSocket, host: &str) -> io::Result<Self> {
+        let address = first.local_addr()?;
         Ok(Self {
-            socket,
+            sockets: Mutex::new(Sockets(vec![(address, prepared(first)?)])),
+            host: host.to_owned(),
+            port: address.port(),
+            followed: Mutex::default(),
             clock: SystemClock::new(),
-            names: Arc::default(),
             arrivals: Mutex::default(),
         })
     }
 
-    /// Returns the address of a member's time port. A host name is looked up in the background, so the first call
-    /// returns `None`. An empty host stands for an unknown address.
-    fn address(&self, member: &Member) -> Option<SocketAddr> {
-        if member.host.is_empty() {
-            return None;
+    /// The caller of `receive` calls it again for each round of probes, and so notices new sockets.
+    fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
+        let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
+        if followed.is_none_or(|at| at.elapsed() >= FOLLOW_PERIOD) {
+            *followed = Some(Instant::now());
+            sockets.follow(&self.host, self.port, |address| prepared(receive_on(address)?));
         }
-        let port = member
-            .port
-            .checked_add(wiber_protocol::config::TIME_PORT_OFFSET)?;
-        if let Ok(address) = member.host.parse::<IpAddr>() {
-            return Some(SocketAddr::new(address, port));
-        }
-        let now_ns = self.clock.monotonic_ns();
-        let mut names = self.names.lock();
-        let known = names.get(&member.host).copied();
-        if known.is_none_or(|known| now_ns - known.asked_ns > LOOKUP_NS) {
-            if names.len() >= MAX_NAMES {
-                names.clear();
-            }
-            let address = known.and_then(|known| known.address);
-            names.insert(
-                member.host.clone(),
-                Lookup {
-                    address,
-                    asked_ns: now_ns,
-                },
-            );
-            let (names, host, own) = (self.names.clone(), member.host.clone(), self.socket.local_addr());
-            tokio::spawn(async move {
-                let is_v4 = own.is_ok_and(|own| own.is_ipv4());
-                let Ok(found) = tokio::net::lookup_host((host.as_str(), 0)).await else {
-                    return;
-                };
-                let address = found.map(|found| found.ip()).find(|ip| ip.is_ipv4() == is_v4);
-                names.lock().insert(
-                    host,
-                    Lookup {
-                        address,
-                        asked_ns: now_ns,
-                    },
-                );
-            });
-        }
-        Some(SocketAddr::new(known?.address?, port))
+        sockets.0.clone()
     }
 
+    /// Sends from the newest socket that can reach `to`. Otherwise the datagram is lost, as it may be on the network.
     fn send(&self, datagram: &Bytes, to: SocketAddr) {
-        // The datagram is lost if the socket's buffer is full or the host is unreachable. Time probes tolerate that,
-        // because the network may also lose them.
-        if let Err(error) = self.socket.try_send_to(datagram, to) {
-            tracing::trace!(target: "clock", "could not send a datagram to {to}: {error}");
+        for (own, socket) in self.sockets.lock().0.iter().rev() {
+            match destination(*own, to).map(|to| socket.try_send_to(datagram, to)) {
+                Some(Ok(_)) => return,
+                Some(Err(error)) => {
+                    tracing::trace!(target: "clock", "could not send a datagram to {to}: {error}");
+                }
+                None => {}
+            }
         }
+    }
+
+    /// Adds a socket on any port if another node has only addresses of the other IP family.
+    fn reach_family(&self, addresses: &[SocketAddr]) -> io::Result<()> {
+        let sockets = &mut self.sockets.lock().0;
+        let is_reached = |to: &SocketAddr| sockets.iter().any(|(own, _)| destination(*own, *to).is_some());
+        if let Some(to) = addresses.first().filter(|_| !addresses.iter().any(is_reached)) {
+            let any = if to.is_ipv4() {
+                ([0_u8; 4], 0).into()
+            } else {
+                ([0_u8; 16], 0).into()
+            };
+            sockets.insert(0, (any, prepared(receive_on(any)?)?));
+        }
+        Ok(())
+    }
+}
+
+/// Returns `to` as a socket at `own` must write it, or `None` if that has another IP family.
+fn destination(own: SocketAddr, to: SocketAddr) -> Option<SocketAddr> {
+    match (own.ip(), to.ip()) {
+        (IpAddr::V6(own), IpAddr::V4(ip)) if own.is_unspecified() => {
+            Some((ip.to_ipv6_mapped(), to.port()).into())
+        }
+        _ => (own.is_ipv4() == to.is_ipv4()).then_some(to),
     }
 }
 
 impl ProbeSocket for UdpProbes {
     fn ask(&self, member: &Member, datagram: Bytes) {
-        if let Some(to) = self.address(member) {
+        // An empty host stands for an unknown address.
+        let Some(port) = member
+            .port
+            .checked_add(TIME_PORT_OFFSET)
+            .filter(|_| !member.host.is_empty())
+        else {
+            return;
+        };
+        let addresses = names::known(&member.host);
+        if let Err(error) = self.reach_family(&addresses) {
+            tracing::debug!(target: "clock", "cannot open a socket that reaches {}: {error}", member.host);
+        }
+        for mut to in addresses.into_iter().take(MAX_ADDRESSES) {
+            to.set_port(port);
             self.send(&datagram, to);
         }
     }
@@ -129,7 +144,16 @@ impl ProbeSocket for UdpProbes {
             // refused instead of being cut.
             let mut buffer = [0; PROBE_BYTES + SIGNATURE_BYTES + 1];
             loop {
-                match arrival::receive(&self.socket, &mut buffer).await {
+                let sockets = self.current_sockets();
+                let any = poll_fn(|context| {
+                    sockets
+                        .iter()
+                        .find(|(_, socket)| socket.poll_recv_ready(context).is_ready())
+                        .map_or(Poll::Pending, Poll::Ready)
+                });
+                match arrival::receive(&any.await.1, &mut buffer) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+
                     Ok((len, from, arrived_wall_ns)) => {
                         let age_ns = self.arrivals.lock().age_ns(arrived_wall_ns, &self.clock.now());
                         return Received {
@@ -206,31 +230,29 @@ mod arrival {
     }
 
     /// Receives a datagram. Returns its length, its sender, and its arrival time by the machine's wall clock.
-    pub(super) async fn receive(
+    pub(super) fn receive(
         socket: &UdpSocket,
         buffer: &mut [u8],
     ) -> io::Result<(usize, SocketAddr, Option<i64>)> {
-        socket
-            .async_io(Interest::READABLE, || {
-                let mut space = nix::cmsg_space!(nix::sys::time::TimeSpec);
-                let mut parts = [IoSliceMut::new(buffer)];
-                let message = recvmsg::<SockaddrStorage>(
-                    socket.as_raw_fd(),
-                    &mut parts,
-                    Some(&mut space),
-                    MsgFlags::MSG_DONTWAIT,
-                )?;
-                let mut arrived_ns = None;
-                for control in message.cmsgs()? {
-                    if let ControlMessageOwned::ScmTimestampns(at) = control {
-                        arrived_ns = Some(at.tv_sec() * 1_000_000_000 + at.tv_nsec());
-                    }
+        socket.try_io(Interest::READABLE, || {
+            let mut space = nix::cmsg_space!(nix::sys::time::TimeSpec);
+            let mut parts = [IoSliceMut::new(buffer)];
+            let message = recvmsg::<SockaddrStorage>(
+                socket.as_raw_fd(),
+                &mut parts,
+                Some(&mut space),
+                MsgFlags::MSG_DONTWAIT,
+            )?;
+            let mut arrived_ns = None;
+            for control in message.cmsgs()? {
+                if let ControlMessageOwned::ScmTimestampns(at) = control {
+                    arrived_ns = Some(at.tv_sec() * 1_000_000_000 + at.tv_nsec());
                 }
-                let from = message.address.as_ref().and_then(address);
-                let from = from.ok_or_else(|| io::Error::other("a datagram without a sender"))?;
-                Ok((message.bytes, from, arrived_ns))
-            })
-            .await
+            }
+            let from = message.address.as_ref().and_then(address);
+            let from = from.ok_or_else(|| io::Error::other("a datagram without a sender"))?;
+            Ok((message.bytes, from, arrived_ns))
+        })
     }
 
     fn address(storage: &SockaddrStorage) -> Option<SocketAddr> {
@@ -238,7 +260,7 @@ mod arrival {
             return Some(SocketAddr::new(IpAddr::V4(v4.ip()), v4.port()));
         }
         let v6 = storage.as_sockaddr_in6()?;
-        Some(SocketAddr::new(IpAddr::V6(v6.ip()), v6.port()))
+        Some(SocketAddr::V6((*v6).into()))
     }
 
     #[cfg(test)]
@@ -306,11 +328,11 @@ mod arrival {
 
     pub(super) fn prepare(_socket: &UdpSocket) {}
 
-    pub(super) async fn receive(
+    pub(super) fn receive(
         socket: &UdpSocket,
         buffer: &mut [u8],
     ) -> io::Result<(usize, SocketAddr, Option<i64>)> {
-        let (len, from) = socket.recv_from(buffer).await?;
+        let (len, from) = socket.try_recv_from(buffer)?;
         Ok((len, from, None))
     }
 }

@@ -33,6 +33,7 @@ pub struct Checkpoint {
     pub clock_ms: u64,
     pub record_count: u64,
     pub cut_entry: Option<u64>,
+    pub erase_index: Option<u64>,
     pub format_2: Option<ClusterLimits>,
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
@@ -94,6 +95,7 @@ impl Checkpoint {
         if let Some(sweeps) = &self.sweeps {
             sweeps.put(out);
             self.streams.put_rest(out);
+            put_option(out, self.erase_index);
         }
     }
 
@@ -156,6 +158,7 @@ impl Checkpoint {
         if version == VERSION_WITH_SWEEPS {
             checkpoint.sweeps = Some(Sweeps::read(reader)?);
             checkpoint.streams.read_rest(reader)?;
+            checkpoint.erase_index = reader.option("erased entry")?;
         }
         Ok((checkpoint, ends))
     }

@@ -155,6 +155,8 @@ pub struct State {
     /// The cluster's limits, once the log has format 2.
     format_2: Option<ClusterLimits>,
     is_format_3: bool,
+    /// The index of the last [`Upkeep::Erase`].
+    pub erase_index: Option<u64>,
     /// The size of all chunks that cleaning has written since the log began.
     pub copied_bytes: u64,
     /// The Lamport time of the newest record.
@@ -219,6 +221,7 @@ impl State {
             membership: checkpoint.membership,
             cut: checkpoint.cut,
             cut_entry: checkpoint.cut_entry,
+            erase_index: checkpoint.erase_index,
             format_2: checkpoint.format_2,
             is_format_3,
             consumers: Consumers::new(consumers),
@@ -316,7 +319,9 @@ impl State {
         } else {
             topics + delayed
         };
-        self.growing.is_full(self.limits) || changes >= CHANGES_PER_SEGMENT
+        self.growing.is_full(self.limits)
+            || changes >= CHANGES_PER_SEGMENT
+            || self.erase_index >= Some(self.growing.first_index)
     }
 
     pub fn is_walking(&self) -> bool {
@@ -390,6 +395,7 @@ impl State {
             clock_ms: self.clock_ms,
             record_count: self.record_count,
             cut_entry: self.cut_entry,
+            erase_index: self.erase_index,
             format_2: self.format_2,
             uncleaned: self.chunks.uncleaned,
             copied_bytes: self.copied_bytes,

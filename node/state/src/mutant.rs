@@ -47,6 +47,8 @@ pub enum Mutant {
     SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
+    /// An erasure begins no new file, so deleted records stay in the old one.
+    EraseKeepsFile,
     /// The records of an atomic batch are stored or refused one by one.
     BatchNotAtomic,
     /// A group with order by key delivers the records of locked keys.

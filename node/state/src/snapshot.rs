@@ -78,7 +78,8 @@ impl Snapshot {
         if self.is_format_2() {
             self.checkpoint.put(&mut out, None);
             match &*self.deltas {
-                [only] => only.put(&mut out),
+                // A delta also names what was deleted.
+                [only] if self.checkpoint.erase_index.is_none() => only.put(&mut out),
                 _ => sum()?.into_delta()?.put(&mut out),
             }
         } else {

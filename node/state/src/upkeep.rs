@@ -41,6 +41,12 @@ impl State {
             .min()
     }
 
+    /// Returns the entry up to which cleaning must still delete the log, see [`Upkeep::Erase`].
+    pub fn unerased(&self) -> Option<u64> {
+        self.erase_index
+            .filter(|index| self.cut.is_none_or(|cut| cut.index < *index))
+    }
+
     pub(super) fn apply_upkeep(&mut self, log_index: u64, entry_bytes: u64, step: &Upkeep) {
         match step {
             Upkeep::Limits(limits) => self.format_2 = Some(*limits),
@@ -53,6 +59,7 @@ impl State {
             Upkeep::Expire { last_index } => {
                 self.expire(*last_index);
             }
+            Upkeep::Erase => self.erase_index = Some(log_index),
             Upkeep::Chunk(chunk) => {
                 self.copied_bytes += entry_bytes;
                 self.add_chunk(log_index, chunk);

@@ -208,6 +208,21 @@ impl Log {
         });
     }
 
+    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. A full disk delays this.
+    pub fn roll(&self) {
+        self.command(Box::new(drop), |_, _| Task::Roll);
+    }
+
+    /// Returns the index of the oldest entry that is still in a file, even if it is purged. Blocks.
+    pub fn first_in_files(&self) -> io::Result<u64> {
+        let names = self.inner.disk.list(&self.inner.dir)?;
+        Ok(names
+            .iter()
+            .filter_map(|name| crate::segment::parse_name(name))
+            .min()
+            .unwrap_or(0))
+    }
+
     /// Forgets [`Recovered::lost`], after all earlier appends are on disk.
     pub fn settle_lost_tail(&self, done: Done) {
         self.command(done, |_, done| Task::SettleLostTail { done });

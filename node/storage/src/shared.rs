@@ -69,6 +69,8 @@ pub(crate) enum Task {
     SettleLostTail {
         done: Done,
     },
+    /// Begins a new segment.
+    Roll,
     /// Checks that the disk accepts writes, by saving the log's start position again.
     Probe {
         done: Done,
@@ -95,7 +97,7 @@ impl Task {
             | Self::SettleLostTail { done }
             | Self::Probe { done }
             | Self::Barrier { done } => Some(done),
-            Self::Committed { .. } => None,
+            Self::Committed { .. } | Self::Roll => None,
         }
     }
 }

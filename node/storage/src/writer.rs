@@ -150,6 +150,10 @@ impl Writer {
                 self.lost = None;
                 self.save_start(self.start)
             }
+            Task::Roll => {
+                self.must_roll |= self.tail.end_index > self.tail.header.base_index;
+                self.reserve_disk_space()
+            }
             Task::Probe { .. } => self.save_start(self.start),
             Task::Committed { term, index } => self.save_committed(*term, *index),
             Task::Append { .. } | Task::Barrier { .. } => Ok(()),

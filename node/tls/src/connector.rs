@@ -2,6 +2,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
+use parking_lot::RwLock;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, client::WantsClientCert, pki_types::ServerName};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -24,6 +25,8 @@ pub struct Connector {
     tls: Option<Arc<ClientConfig>>,
     is_tls_optional: bool,
     credentials: Option<Credentials>,
+    /// See [`Self::replace`].
+    successor: Arc<RwLock<Option<Connector>>>,
 }
 
 impl Connector {
@@ -43,17 +46,37 @@ impl Connector {
 
     /// Logs in on every connection. Without TLS, the password is sent only to a loopback address.
     #[must_use]
-    pub fn login(mut self, credentials: Credentials) -> Self {
-        self.credentials = Some(credentials);
-        self
+    pub fn login(self, credentials: Credentials) -> Self {
+        Self {
+            credentials: Some(credentials),
+            ..self.current()
+        }
     }
 
     /// Sets whether a node that offers no TLS is used without TLS and without a login. This is only for the time in
     /// which a cluster turns TLS on.
     #[must_use]
-    pub fn tls_optional(mut self, is_optional: bool) -> Self {
-        self.is_tls_optional = is_optional;
-        self
+    pub fn tls_optional(self, is_optional: bool) -> Self {
+        Self {
+            is_tls_optional: is_optional,
+            ..self.current()
+        }
+    }
+
+    /// Makes this connector and its clones open further connections like `newer`, for example with a new CA or a new
+    /// password. The user must stay the same.
+    pub fn replace(&self, newer: &Self) {
+        let newer = newer.current();
+        *self.successor.write() = Some(newer);
+    }
+
+    /// Returns a copy with the newest settings, which [`Self::replace`] on this connector does not change.
+    #[must_use]
+    pub fn current(&self) -> Self {
+        Self {
+            successor: Arc::default(),
+            ..self.successor.read().as_ref().unwrap_or(self).clone()
+        }
     }
 
     /// Returns whether connections begin with a TLS handshake.
@@ -74,13 +97,14 @@ impl Connector {
     /// Connects to any port of a node, without a login and without a timeout.
     pub async fn open(&self, host: &str, port: u16) -> io::Result<Stream> {
         let socket = tcp(host, port).await?;
-        let Some(config) = &self.tls else {
+        let current = self.current();
+        let Some(config) = &current.tls else {
             return Ok(Stream::Plain(socket));
         };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let name = ServerName::try_from(wiber_names::bare(host).to_owned()).map_err(io::Error::other)?;
         match Box::pin(TlsConnector::from(config.clone()).connect(name, socket)).await {
             Ok(tls) => Ok(Stream::Tls(Box::new(tls.into()))),
-            Err(error) if self.is_tls_optional && is_plain_port(&error) => {
+            Err(error) if current.is_tls_optional && is_plain_port(&error) => {
                 tcp(host, port).await.map(Stream::Plain)
             }
             Err(error) => Err(explain(error)),
@@ -103,8 +127,9 @@ impl Connector {
 
     /// Connects to the client port of a node and logs in, without a timeout.
     pub async fn open_and_log_in(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let mut stream = self.open(host, port).await?;
-        let Some(credentials) = self.credentials_for(&stream)? else {
+        let current = self.current();
+        let mut stream = current.open(host, port).await?;
+        let Some(credentials) = current.credentials_for(&stream)? else {
             return Ok(stream);
         };
         stream.write_all(credentials.to_line().as_bytes()).await?;
@@ -132,7 +157,7 @@ pub(crate) fn client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, W
 }
 
 async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let socket = crate::names::connect(host, port).await?;
+    let socket = wiber_names::connect(host, port).await?;
     // Send small requests at once, because a caller waits for each answer.
     socket.set_nodelay(true)?;
     Ok(socket)

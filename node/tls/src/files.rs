@@ -7,10 +7,11 @@ use std::{
 };
 
 use rustls::{
-    RootCertStore, ServerConfig,
+    CertificateError, RootCertStore, ServerConfig,
+    client::verify_server_cert_signed_by_trust_anchor,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
-    server::{NoClientAuth, danger::ClientCertVerifier},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
+    server::{NoClientAuth, ParsedCertificate, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
@@ -32,9 +33,27 @@ impl TlsError {
 }
 
 /// Returns the configuration of a server that asks its clients for no certificate. The file `cert` contains the
-/// server's certificate, followed by any intermediate certificates.
-pub fn server_config(cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, TlsError> {
-    Ok(server(certified_key(cert, key)?, Arc::new(NoClientAuth)))
+/// server's certificate, followed by any intermediate certificates. Also returns when it expires, in Unix seconds.
+pub fn server_config(cert: &Path, key: &Path) -> Result<(Arc<ServerConfig>, u64), TlsError> {
+    let own = certified_key(cert, key)?;
+    Ok((
+        server(own.clone(), Arc::new(NoClientAuth)),
+        expires_s(&own.cert[0]),
+    ))
+}
+
+/// Returns the end of the validity, in Unix seconds.
+pub(crate) fn expires_s(leaf: &CertificateDer<'_>) -> u64 {
+    let end = UnixTime::since_unix_epoch(std::time::Duration::MAX);
+    // rustls reveals the end of the validity only in this error.
+    match ParsedCertificate::try_from(leaf).and_then(|leaf| {
+        verify_server_cert_signed_by_trust_anchor(&leaf, &RootCertStore::empty(), &[], end, &[])
+    }) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            not_after.as_secs()
+        }
+        _ => u64::MAX,
+    }
 }
 
 pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
@@ -79,7 +98,9 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>
         )),
         Err(error) => Err(TlsError::new(
             key,
-            format!("expected an ECDSA, Ed25519 or RSA key: {error}"),
+            format!(
+                "this kind of key is not supported; use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits ({error})"
+            ),
         )),
     }
 }

@@ -5,7 +5,7 @@ mod connector;
 mod credentials;
 mod failure;
 mod files;
-pub mod names;
+
 mod node;
 mod stream;
 
@@ -15,5 +15,5 @@ pub use crate::{
     failure::{explain, is_denied},
     files::{TlsError, server_config},
     node::NodeTls,
-    stream::Stream,
+    stream::{Chain, Stream},
 };

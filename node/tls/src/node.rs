@@ -3,16 +3,16 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use rustls::{
-    CertificateError, Error, ServerConfig,
+    ServerConfig,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
     pki_types::{ServerName, UnixTime},
-    server::WebPkiClientVerifier,
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{Connector, Stream, TlsError, connector, failure, files};
+use crate::{Chain, Connector, Stream, TlsError, connector, failure, files};
 
 /// A certificate that expires within this time should be renewed.
 const RENEW_WITHIN: Duration = Duration::from_hours(30 * 24);
@@ -21,6 +21,7 @@ const RENEW_WITHIN: Duration = Duration::from_hours(30 * 24);
 #[derive(Clone, Debug)]
 pub struct NodeTls {
     server: Arc<ServerConfig>,
+    of_clients: Arc<dyn ClientCertVerifier>,
     connector: Connector,
     /// The end of the certificate's validity, in Unix seconds.
     expires_s: u64,
@@ -37,25 +38,29 @@ impl NodeTls {
             .allow_unauthenticated()
             .build()
             .map_err(|error| TlsError::new(ca, error))?;
-        let name = ServerName::try_from(host)
+        let name = ServerName::try_from(wiber_names::bare(host))
             .map_err(|_| TlsError::new(cert, format!("no certificate can name the host `{host}`")))?;
         let (leaf, intermediates) = (&own.cert[0], &own.cert[1..]);
-        let verify_at = |time| of_servers.verify_server_cert(leaf, intermediates, &name, &[], time);
-        verify_at(UnixTime::now())
+        of_servers
+            .verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now())
             .and_then(|_| of_clients.verify_client_cert(leaf, intermediates, UnixTime::now()))
             .map_err(|error| TlsError::new(cert, failure::in_words(&error)))?;
-        // rustls reveals the end of the validity only in this error.
-        let expires_s = match verify_at(UnixTime::since_unix_epoch(Duration::MAX)) {
-            Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-                not_after.as_secs()
-            }
-            _ => u64::MAX,
-        };
+        let expires_s = files::expires_s(leaf);
         let resolver = Arc::new(SingleCertAndKey::from(own.clone()));
         Ok(Self {
-            server: files::server(own, of_clients),
+            server: files::server(own, of_clients.clone()),
+            of_clients,
             connector: Connector::with_config(connector::client(roots).with_client_cert_resolver(resolver)),
             expires_s,
+        })
+    }
+
+    /// Returns whether a node that has shown these certificates would be accepted now.
+    pub fn accepts(&self, chain: &Chain) -> bool {
+        chain.0.split_first().is_some_and(|(leaf, rest)| {
+            self.of_clients
+                .verify_client_cert(leaf, rest, UnixTime::now())
+                .is_ok()
         })
     }
 

@@ -24,7 +24,16 @@ pub enum Stream {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
+/// The certificates that the other side of a connection has shown.
+#[derive(Debug)]
+pub struct Chain(pub(crate) Vec<rustls::pki_types::CertificateDer<'static>>);
+
 impl Stream {
+    pub fn certificates(&self) -> Option<Chain> {
+        let Self::Tls(tls) = self else { return None };
+        Some(Chain(tls.get_ref().1.peer_certificates()?.to_vec()))
+    }
+
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Tls(_))
     }

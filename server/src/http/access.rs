@@ -37,7 +37,8 @@ use crate::{
 
 pub(super) use self::restricted::provide_service;
 
-const INVALID_TOKEN: &str = "This token is not valid. It may be incomplete, or it was replaced.";
+const INVALID_TOKEN: &str =
+    "This token is not valid. It may be incomplete, or it was replaced, or its session has ended.";
 
 /// An extension of each request. It is cancelled when a request on the same connection has a valid token.
 #[derive(Clone)]
@@ -94,22 +95,30 @@ pub(super) async fn check(
     let cookie = Cookie::new(&access.reach, source.visible_port());
     let tokens = credentials::tokens(request.headers(), &cookie);
     let has_token = !tokens.is_empty();
-    let grant = tokens.into_iter().find_map(|token| access.keyring.grant(token));
+    let grant = tokens.iter().find_map(|token| {
+        access
+            .keyring
+            .grant(token)
+            .or_else(|| access.keyring.session(token))
+    });
     if let (Some(_), Some(Authenticated(connection))) = (&grant, request.extensions().get()) {
         connection.cancel();
     }
     let login = Login {
         access: &access,
+        sent: tokens.into_iter().map(str::to_owned).collect(),
         cookie,
         role: grant.as_ref().map(|grant| grant.role),
     };
-    if let Some(redirect) = login.follow_link(&request) {
+    if let Some((token, next)) = Login::link(&request)
+        && let Some(redirect) = login.log_in(&token, &next).await
+    {
         return redirect;
     }
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/login") => return login.page(StatusCode::OK, None, "/"),
         (&Method::POST, "/login") => return login.submit(request).await,
-        (&Method::POST, "/logout") => return login.log_out(),
+        (&Method::POST, "/logout") => return login.log_out().await,
         (_, "/login") => return only("GET,POST").await,
         (_, "/logout") => return only("POST").await,
         _ => {}
@@ -120,7 +129,21 @@ pub(super) async fn check(
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }
-            next.run(request).await
+            // An earlier version has stored the token itself in the browser.
+            let is_browser = accepts_html(&request) && !request.headers().contains_key(header::AUTHORIZATION);
+            let old = login
+                .sent
+                .iter()
+                .find(|sent| is_browser && access.keyring.grant(sent).is_some());
+            let cookie = match old {
+                Some(token) => login.change_session(token).await,
+                None => None,
+            };
+            (
+                cookie.map(|cookie| [(header::SET_COOKIE, cookie)]),
+                next.run(request).await,
+            )
+                .into_response()
         }
         Err((status, reason)) if accepts_html(&request) => login.refuse(&request, status, &reason, has_token),
         Err((status, reason)) => {

@@ -18,6 +18,7 @@ use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_proce
 use crate::{
     cluster::Cluster,
     openapi::{Route, Routes, Section},
+    reach::Https,
     request::ApiError,
     ws::Sockets,
 };
@@ -29,6 +30,7 @@ const OTHER: &str = "other";
 pub(super) struct Metrics {
     cluster: Cluster,
     sockets: Sockets,
+    https: Option<Https>,
     /// The answered requests by route and method.
     requests: Mutex<BTreeMap<(String, &'static str), Requests>>,
 }
@@ -100,10 +102,11 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
 }
 
 impl Metrics {
-    pub(super) fn new(cluster: Cluster, sockets: Sockets) -> Arc<Self> {
+    pub(super) fn new(cluster: Cluster, sockets: Sockets, https: Option<Https>) -> Arc<Self> {
         Arc::new(Self {
             cluster,
             sockets,
+            https,
             requests: Mutex::default(),
         })
     }
@@ -112,6 +115,11 @@ impl Metrics {
         let mut page = Page::default();
         page.gauge("wiber_gateway_info", "Always 1. The label names the version.");
         page.sample("wiber_gateway_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
+        if let Some(https) = &self.https {
+            let name = "wiber_certificate_expiry_timestamp_seconds";
+            page.gauge(name, "When the gateway's certificate expires.");
+            page.sample(name, &[], https.expires_s());
+        }
         let view = self.cluster.view();
         page.gauge(
             "wiber_gateway_node_up",

@@ -29,7 +29,7 @@ use wiber_net::{
 };
 
 use super::{access::Authenticated, error_codes, unread_body::discard_on_drop};
-use crate::request::ApiError;
+use crate::{reach::Https, request::ApiError};
 
 /// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
 const MAX_TLS_REFUSALS: usize = 32;
@@ -46,7 +46,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// requests in progress. Requests that take longer are aborted.
 pub(crate) async fn serve(
     listener: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Https>,
     limit: usize,
     router: Router,
     closing: CancellationToken,
@@ -80,7 +80,7 @@ pub(crate) async fn serve(
             router: if permit.is_ok() { &router } else { &too_many }.clone(),
             closing: closing.clone(),
         };
-        let tls = tls.clone();
+        let tls = tls.as_ref().map(Https::acceptor);
         connections.spawn(async move {
             let serving = async {
                 match tls {

@@ -8,7 +8,10 @@ use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use wiber_api::role::UserRole;
 
-use super::token_file::{TokenError, TokenFile};
+use super::{
+    sessions::{Sessions, name_of},
+    token_file::{TokenError, TokenFile},
+};
 
 /// The interval at which the token files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +20,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Grant {
     pub(crate) role: UserRole,
-    /// Cancelled when the token is replaced or deleted.
+    /// Cancelled when the token is replaced or deleted, or the session ends.
     pub(crate) revoked: CancellationToken,
 }
 
@@ -30,12 +33,14 @@ struct Key {
 pub(crate) struct Keyring {
     data_root: PathBuf,
     keys: RwLock<BTreeMap<UserRole, Key>>,
+    sessions: Sessions,
 }
 
 impl Keyring {
     /// Creates a keyring without tokens.
     pub(crate) fn new(data_root: PathBuf) -> Self {
         Self {
+            sessions: Sessions::new(&data_root),
             data_root,
             keys: RwLock::default(),
         }
@@ -64,6 +69,30 @@ impl Keyring {
         Some(key.grant.clone())
     }
 
+    /// Returns what the cookie of a session permits.
+    pub(crate) fn session(&self, cookie: &str) -> Option<Grant> {
+        self.keys.read().iter().find_map(|(&role, key)| {
+            let revoked = self
+                .sessions
+                .find(&name_of(cookie, role, &key.token), &key.grant.revoked)?;
+            Some(Grant { role, revoked })
+        })
+    }
+
+    /// Ends the sessions with these cookies. Returns the cookie of a new one if `token` is valid. Blocks the thread.
+    pub(crate) fn change_session(&self, cookies: &[String], token: &str) -> Option<String> {
+        let names: Vec<_> = self
+            .keys
+            .read()
+            .iter()
+            .flat_map(|(role, key)| cookies.iter().map(|cookie| name_of(cookie, *role, &key.token)))
+            .collect();
+        for name in names {
+            self.sessions.end(&name);
+        }
+        Some(self.sessions.begin(self.grant(token)?.role, token))
+    }
+
     /// Applies changes of the token files. Never returns.
     pub(crate) async fn follow_files(self: Arc<Self>) {
         loop {
@@ -77,6 +106,7 @@ impl Keyring {
 
     /// Reads the files again. A role whose file is missing or invalid has no token.
     fn reload(&self) {
+        self.sessions.review();
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
             // A file that the gateway may no longer read was probably replaced. Other errors may pass by themselves.

@@ -28,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a successful start.
-enum StartOutcome {
+pub(super) enum StartOutcome {
     Started,
     AlreadyRunning,
 }
@@ -144,6 +144,9 @@ impl Supervisor {
     async fn act_locked(&self, index: usize, action: NodeAction) -> Result<ActionDone, ServiceError> {
         let slot = &*self.slot(index);
         let id = &slot.spec.id;
+        if self.hold_down(slot, action) {
+            return Ok(ActionDone::Stopped);
+        }
         match action {
             NodeAction::Start => match self.start_locked(index).await {
                 Ok(StartOutcome::Started) => Ok(ActionDone::Started),
@@ -209,7 +212,7 @@ impl Supervisor {
     }
 
     /// Starts a node and waits until its admin port answers.
-    async fn start_locked(&self, index: usize) -> Result<StartOutcome, String> {
+    pub(super) async fn start_locked(&self, index: usize) -> Result<StartOutcome, String> {
         let slot = &*self.slot(index);
         self.adopt_by_lock(index);
         let mut state = slot.state.subscribe();

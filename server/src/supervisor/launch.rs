@@ -31,6 +31,7 @@ pub(crate) struct Launcher {
     pub(crate) log_format: LogFormat,
     /// Whether nodes are started with `--allow-faults`.
     pub(crate) allow_faults: bool,
+    pub(crate) restart_nodes: bool,
 }
 
 impl Launcher {

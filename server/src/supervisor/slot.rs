@@ -61,6 +61,14 @@ pub(super) struct Current {
     pub(super) is_frozen: bool,
 }
 
+/// The automatic starts of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Restarts {
+    /// The time of the last one, and the pause before it.
+    pub(super) last: Option<(tokio::time::Instant, std::time::Duration)>,
+    pub(super) is_planned: bool,
+}
+
 /// A node and its process.
 #[derive(Debug)]
 pub(super) struct Slot {
@@ -74,6 +82,7 @@ pub(super) struct Slot {
     /// Each action on the node holds this lock, so that only one action runs at a time.
     pub(super) action: tokio::sync::Mutex<()>,
     pub(super) current: Mutex<Current>,
+    pub(super) restarts: Mutex<Restarts>,
     pub(super) state: watch::Sender<ProcessState>,
 }
 
@@ -87,6 +96,7 @@ impl Slot {
             lock,
             action: tokio::sync::Mutex::default(),
             current: Mutex::default(),
+            restarts: Mutex::default(),
             state: watch::channel(ProcessState::default()).0,
         }
     }

@@ -267,3 +267,27 @@ fn a_gateway_serves_and_stops_although_nobody_reads_its_log() {
     assert_eq!(home.post("/cluster/start", "").json()["status"], "ok");
     assert!(home.end_gateway(Signal::QUIT).success());
 }
+
+#[test]
+fn only_a_node_that_fails_by_itself_is_started_again() {
+    let mut home = Home::without_gateway(3);
+    home.start_gateway_with(&["--restart-nodes"]);
+    home.post("/cluster/start", "");
+    home.post("/api/nodes/n2/kill", "");
+    send(Signal::TERM, home.pid_of("n3"));
+    for pause in [1, 2, 4] {
+        home.wait_for_state("n1", "running");
+        let pid = home.pid_of("n1");
+        send(Signal::KILL, pid);
+        wait_for("a planned start", TIMEOUT, || {
+            home.log()
+                .find(&format!("n1 has failed; starting it again in {pause} s"))
+                .filter(|_| home.process("n1")["pid"] != pid)
+        });
+    }
+    assert_eq!(home.post("/api/nodes/n1/stop", "").json()["action"], "stopped");
+    assert_eq!(
+        ["n1", "n2", "n3"].map(|id| home.process(id)["state"].clone()),
+        ["exited"; 3]
+    );
+}

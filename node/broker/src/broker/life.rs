@@ -27,6 +27,11 @@ use crate::{
     upkeep::retention,
 };
 
+/// The error of a node that cannot open its log or its index.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub struct NotOpened(anyhow::Error);
+
 impl Broker {
     /// Runs the node until `stop` is cancelled. Returns an error if the node can no longer guarantee durability or
     /// correct Lamport times.
@@ -99,7 +104,10 @@ impl Broker {
         };
         let board = self.board.clone();
         discovery.run(move || board.touch()).await?;
-        let replica = self.start_replica(fatal.clone(), ended).await?;
+        let replica = self
+            .start_replica(fatal.clone(), ended)
+            .await
+            .map_err(NotOpened)?;
         runtime::spawn(raft_events::run(
             replica.clone(),
             self.board.clone(),

@@ -107,7 +107,7 @@ impl Broker {
             raft: raft.clone(),
             state: state.clone(),
             local: self.local.clone(),
-            configured: self.cluster_limits,
+            configured: self.cluster_limits.clone(),
             first: self.first_log_format,
             members_lock: tokio::sync::Mutex::default(),
         })
@@ -143,16 +143,16 @@ impl Broker {
             work: Arc::default(),
             done: Arc::default(),
         };
-        let cut = watch::Sender::new(None);
-        let cuts = cut.subscribe();
+
         let writer = IndexWriter {
             state: state.clone(),
             index: index.clone(),
             work: machine.work.clone(),
             done: machine.done.clone(),
             flushed: flushed.clone(),
-            cut,
+            cut: watch::Sender::new(unpurged(&state.read(), &store)),
         };
+        let cuts = writer.cut.subscribe();
         // Start the index writer before the engine, because the engine may wait for the index writer.
         runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
         store.note_applied(state.read().applied);
@@ -197,6 +197,7 @@ impl Broker {
             deliveries,
             seats,
             summary: Mutex::default(),
+            copy_turn: tokio::sync::Semaphore::new(1),
             rates,
             publisher,
             links: self.links.clone(),
@@ -259,4 +260,11 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     if let Err(error) = writer.run(ended).await {
         drop(fatal.send(format!("cannot write the index: {error}")).await);
     }
+}
+
+/// Returns the cut if a crash has come between its snapshot and the deletion of the log.
+fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
+    state
+        .cut
+        .filter(|cut| store.log().purged().is_none_or(|(_, index)| index < cut.index))
 }

@@ -24,10 +24,11 @@ use tokio::sync::oneshot;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    entry::Entry,
+    entry::{Entry, EntryKind},
     event::EventKind,
     ids,
     status::{EntryMark, TAIL_ENTRIES},
+    upkeep::Upkeep,
 };
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{Done, Log, Recovered, StoredEntry};
@@ -322,14 +323,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().map(LogEntry::encoded).collect();
-        for entry in &entries {
-            raise_version_for(&self.log, &entry.encode());
+        let mut waiting = Vec::with_capacity(entries.len());
+        for entry in entries.iter().map(LogEntry::encode) {
+            raise_version_for(&self.log, &entry);
+            if entry.kind == EntryKind::Upkeep
+                && Upkeep::is_erase(&entry.payload())
+                && !mutant::is_broken(Mutant::EraseKeepsFile)
+            {
+                // If this write fails, the one below fails, too.
+                self.log.append(std::mem::take(&mut waiting), Box::new(drop))?;
+                self.log.roll();
+            }
+            waiting.push(stored(&entry));
         }
-        let stored = entries.iter().map(|entry| stored(&entry.encode())).collect();
         self.mark(&entries);
         log_trace::appended(&self.trace, &entries);
         self.log
-            .append(stored, Box::new(move |result| callback.io_completed(result)))
+            .append(waiting, Box::new(move |result| callback.io_completed(result)))
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {

@@ -120,6 +120,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Some(format!("copies the live records of entries {first} to {last}")),
                 )
             }
+            Upkeep::Erase => (
+                "cut",
+                Some("asks cleaning to delete the log up to here".to_owned()),
+            ),
             Upkeep::Cut { last_index } => cut(last_index),
         },
     };

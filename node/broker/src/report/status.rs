@@ -25,8 +25,8 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        Audit, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus,
-        PeerStatus, Role, STATUS_GROUPS, StorageStatus,
+        Audit, CleaningStatus, ClockFault, ClockStatus, DiskStatus, Fault, Formation, InjectedFault,
+        NodeStatus, PeerStatus, Role, STATUS_GROUPS, StorageStatus,
     },
 };
 use wiber_state::State;
@@ -52,6 +52,9 @@ pub(crate) struct StatusBoard {
     pub commit: &'static str,
     /// Warnings from the start of the process.
     pub warnings: Vec<String>,
+    /// Warnings that come and go, by name.
+    pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
+    pub disk: Mutex<Option<DiskStatus>>,
     pub faults: Option<Faults>,
     /// The address of the node's NATS port.
     pub nats: Mutex<Option<String>>,
@@ -284,6 +287,10 @@ impl StatusSource for StatusBoard {
             status.peers = self.configured_peers();
             status.warnings.extend(self.refused.lock().clone());
         }
+        status.storage.disk = *self.disk.lock();
+        status
+            .warnings
+            .extend(self.shown_warnings.lock().values().flatten().cloned());
         let StorageStatus {
             damage, lost_tail, ..
         } = &status.storage;

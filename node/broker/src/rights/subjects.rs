@@ -203,7 +203,7 @@ mod tests {
         };
         let rights = Rights::Of(Arc::new(User {
             name: "shop".into(),
-            password_hash: String::new(),
+
             publish: Topics(patterns(granted)),
             subscribe: Topics(Vec::new()),
             manage: Topics(Vec::new()),

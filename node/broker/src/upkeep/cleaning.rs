@@ -30,6 +30,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. A chunk
 /// delays several publishes, and these must be far fewer than the 1 % that decide a p99.
 const PAUSE_PER_WORK: u32 = 256;
+/// Somebody waits for an erasure. This makes the pause as long as the work.
+const ERASING_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -49,6 +51,7 @@ enum Interrupted {
 struct Situation {
     segments: usize,
     expired: Option<u64>,
+    unerased: Option<u64>,
     /// The dead bytes, in eighths of a segment.
     dead: u64,
 }
@@ -58,13 +61,15 @@ impl Situation {
     fn of(state: &State) -> Option<Self> {
         let situation = Self {
             segments: state.segments().count(),
+            unerased: state.unerased(),
             expired: state.ages.expired.map(|age| age.last_index),
             dead: state
                 .usage()
                 .dead_bytes
                 .div_ceil((state.limits.segment_bytes / 8).max(1)),
         };
-        (state.is_format_2() && state.is_complete() && situation.dead > 0).then_some(situation)
+        (state.is_format_2() && state.is_complete() && (situation.dead > 0 || situation.unerased.is_some()))
+            .then_some(situation)
     }
 }
 
@@ -93,10 +98,50 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
+impl Replica {
+    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::erased_before`] has reached the returned
+    /// index on every member. Needs log format 3.
+    pub async fn erase(&self) -> Result<u64, &'static str> {
+        const NOT_LEADING: &str =
+            "this node does not lead with a majority: ask the leader that /members names";
+        let Leader::Own { term } = self.leader() else {
+            return Err(NOT_LEADING);
+        };
+        if !self.log_format.has_applied(term) || self.log_format.current() < 3 {
+            return Err(NOT_LEADING);
+        }
+        if self.disk_space.is_full() {
+            return Err("the disk has no space for copies; free some");
+        }
+        if self.state.read().due_ms() == Some(0) {
+            return Err("a large deletion is still in progress; try again");
+        }
+        let attempt = async {
+            let _turn = self.copy_turn.acquire().await;
+            commit(self, term, Upkeep::Erase.into()).await.ok()?;
+            self.state.read().erase_index
+        };
+        tokio::time::timeout(crate::timings::COMMIT_TIMEOUT, attempt)
+            .await
+            .ok()
+            .flatten()
+            .ok_or(NOT_LEADING)
+    }
+
+    /// Returns the index of the first entry of which this node's files may have something.
+    pub async fn erased_before(&self) -> std::io::Result<u64> {
+        let log = self.log.log().clone();
+        // The log is purged after the index.
+        let purged = log.purged().map_or(0, |(_, index)| index);
+        Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
+    }
+}
+
 /// Cleans until nothing more is worth it.
 async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     loop {
         let began = Instant::now();
+        let unerased = replica.state.read().unerased();
         let mut survey = Survey::new(&replica.state.read());
         while survey.step(&replica.state.read()) {
             tokio::task::yield_now().await;
@@ -105,7 +150,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let segments = survey.finish();
         // Surveys without a result must take only a small part of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
-        match decide(&segments, snapshot_bytes) {
+        let forced = unerased.and_then(|last_index| plan::force(&segments, snapshot_bytes, last_index));
+        match forced.or_else(|| decide(&segments, snapshot_bytes)) {
             None => {
                 sleep(pause).await;
                 return Ok(());
@@ -148,6 +194,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             return Err(Interrupted::DiskFull);
         }
         let began = Instant::now();
+        let turn = replica.copy_turn.acquire().await;
         let read = runtime::blocking(move || {
             let proposal = round.next_chunk()?.map(|chunk| Upkeep::Chunk(chunk).into());
             Ok::<_, Interrupted>((round, proposal))
@@ -160,6 +207,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             // The state changed after the survey. The caller waits before it tries again.
             None => return Err(Interrupted::NotCommitted),
         }
+        drop(turn);
         has_copied = true;
         let (record_count, usage) = {
             let state = replica.state.read();
@@ -170,6 +218,11 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
                 .min(15);
+            let urgency = if replica.state.read().unerased().is_some() {
+                urgency.max(ERASING_URGENCY)
+            } else {
+                urgency
+            };
             sleep((began.elapsed() * (PAUSE_PER_WORK >> (2 * urgency))).min(LONGEST_PAUSE)).await;
         }
     }

@@ -39,18 +39,18 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             continue;
         }
         let limits = replica.state.read().cluster_limits();
-        let wanted = format.standing_demand();
+        let (wanted, configured) = (format.standing_demand(), format.configured());
         if format.current() < wanted {
             format.switch(term, wanted).await;
         } else if format.is_format_2()
-            && limits != format.configured
-            && format.commit(Upkeep::Limits(format.configured), term).await
+            && limits != configured
+            && format.commit(Upkeep::Limits(configured), term).await
         {
             let ClusterLimits {
                 topics,
                 tracked_records,
                 delayed_records,
-            } = format.configured;
+            } = configured;
             tracing::info!(
                 target: "node",
                 "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \

@@ -33,7 +33,7 @@ pub(crate) struct LogFormat {
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) local: Arc<Local>,
     /// The limits in this node's `cluster.yaml`.
-    pub(crate) configured: ClusterLimits,
+    pub(crate) configured: Arc<parking_lot::Mutex<ClusterLimits>>,
     /// The format to which a log without any record is switched.
     pub(crate) first: u32,
     /// Held during the switch and while a learner is added, so that an older node cannot join after the members were
@@ -52,6 +52,10 @@ pub(crate) enum Switch {
 }
 
 impl LogFormat {
+    pub(crate) fn configured(&self) -> ClusterLimits {
+        *self.configured.lock()
+    }
+
     pub(crate) fn is_format_2(&self) -> bool {
         self.state.read().is_format_2()
     }
@@ -77,7 +81,7 @@ impl LogFormat {
     pub(crate) fn standing_demand(&self) -> u32 {
         if self.is_new() && self.obstacle(self.first).is_none() {
             self.first
-        } else if self.configured == ClusterLimits::default() {
+        } else if self.configured() == ClusterLimits::default() {
             1
         } else {
             // Limits of its own in `cluster.yaml` take effect only from format 2 on.
@@ -145,7 +149,7 @@ impl LogFormat {
             } else {
                 Upkeep::Limits
             };
-            if !self.commit(step(self.configured), term).await {
+            if !self.commit(step(self.configured()), term).await {
                 return Switch::Undecided;
             }
             tracing::info!(target: "storage", "switched to log format {format}: older versions can no longer open this cluster's data");

@@ -46,12 +46,14 @@ impl<'a> Authority<'a> {
     }
 
     /// Writes a new key and a new certificate for `node`.
-    pub(super) fn issue(&self, node: &NodeEntry, days: u64) -> anyhow::Result<()> {
+    pub(super) fn issue(&self, node: &NodeEntry, hosts: Vec<&str>, days: u64) -> anyhow::Result<()> {
         let (id, host) = (&node.id, node.spec().host);
         // The loopback names are for forwarded ports.
-        let mut hosts = [&host, &node.host, "localhost", "127.0.0.1", "::1"]
+        let mut hosts: Vec<_> = hosts
+            .into_iter()
+            .chain(["localhost", "127.0.0.1", "::1"])
             .map(str::to_owned)
-            .to_vec();
+            .collect();
         hosts.sort();
         hosts.dedup();
         let mut params = params(&format!("Wiber node {id}"), hosts, days)?;

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, OpenOptions},
     io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown},
     path::{Path, PathBuf},
 };
 
@@ -39,6 +39,7 @@ impl Draft {
 
     /// Replaces the target by this file.
     pub(super) fn commit(self) -> anyhow::Result<()> {
+        inherit(&self.path, &self.target)?;
         fs::rename(&self.path, &self.target)
             .with_context(|| format!("cannot write {}", self.target.display()))
     }
@@ -68,4 +69,17 @@ pub(super) fn write_random(path: &Path) -> anyhow::Result<()> {
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Gives a file the owner and the mode of the one that it replaces, so that the service can still read it.
+pub(super) fn inherit(new: &Path, old: &Path) -> anyhow::Result<()> {
+    let Ok(before) = old.metadata() else { return Ok(()) };
+    chown(new, Some(before.uid()), Some(before.gid()))
+        .and_then(|()| fs::set_permissions(new, before.permissions()))
+        .with_context(|| {
+            format!(
+                "cannot keep the owner of {}; run this command as that user, or as root",
+                old.display()
+            )
+        })
 }

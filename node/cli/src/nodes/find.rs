@@ -17,7 +17,7 @@ use super::{
 /// The configuration file in the current folder. It is also the default of the node and of the gateway.
 pub(crate) const DEFAULT_CONFIG: &str = "config/cluster.yaml";
 /// The configuration file of the Debian package.
-const SYSTEM_CONFIG: &str = "/etc/wiber/cluster.yaml";
+pub(crate) const SYSTEM_CONFIG: &str = "/etc/wiber/cluster.yaml";
 
 /// Returns the file that `WIBER_CONFIG` names. An empty variable counts as not set.
 pub(crate) fn config_from_environment() -> Option<PathBuf> {

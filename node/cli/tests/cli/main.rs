@@ -2,6 +2,7 @@
 
 mod backup;
 mod bench;
+mod clean;
 mod clock;
 mod cluster;
 mod clusters;

@@ -3,6 +3,7 @@
 mod certificates;
 mod clients;
 mod nats;
+mod reload;
 mod subjects;
 mod table;
 

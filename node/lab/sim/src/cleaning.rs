@@ -58,6 +58,39 @@ pub(crate) async fn interrupt(cluster: Cluster) {
     }
 }
 
+/// Asks the leader for an erasure, as `wiber clean` does. Returns its entry.
+pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
+    let host = cluster.hosts.iter().find(|host| host.leads())?;
+    let replica = host
+        .replica()
+        .filter(|replica| replica.state().log_format() == 3)?;
+    tokio::time::timeout(Duration::from_secs(1), replica.erase())
+        .await
+        .ok()?
+        .ok()
+}
+
+/// Checks that an erasure makes all earlier entries leave the disks of a healed cluster.
+pub(crate) async fn check_erasure(cluster: &Cluster) {
+    let Some(index) = erase(cluster).await else { return };
+    let is_done = || {
+        let mut serving = cluster
+            .hosts
+            .iter()
+            .filter_map(|host| host.replica())
+            .filter(|replica| replica.out_of_service().is_none());
+        serving.all(|replica| replica.log().first_in_files().is_ok_and(|first| first >= index))
+    };
+    if tokio::time::timeout(Duration::from_mins(2), until(is_done))
+        .await
+        .is_err()
+    {
+        cluster.world.fail(format!(
+            "a disk still has entries from before the erasure in entry {index}"
+        ));
+    }
+}
+
 /// How far a node has come with cleaning.
 #[derive(Clone, Copy)]
 struct Progress {

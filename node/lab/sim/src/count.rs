@@ -147,6 +147,7 @@ counts! {
     Chunk "cleaning: chunk written",
     ChunkCopiedAgain "cleaning: chunk copied again",
     Cleaned "cleaning: log cut",
+    Erase "cleaning: erasure requested",
     CleanedSnapshot "cleaning: snapshot of a cleaned log sent",
     AnswerAsModel "oracle: answer to a publish, batch or change follows from the log",
     TopicState "oracle: a node's topics follow from the log",

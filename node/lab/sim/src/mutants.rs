@@ -56,6 +56,8 @@ pub enum Broken {
     GapsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
+    /// An erasure begins no new file, so deleted records stay in the old one.
+    EraseKeepsFile,
     /// The records of an atomic batch are stored or refused one by one.
     BatchNotAtomic,
     /// A group with order by key delivers the records of locked keys.
@@ -111,9 +113,11 @@ impl Broken {
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
-            Self::DedupOff | Self::BoundTooSmall | Self::CleaningSkipsRecord | Self::BatchNotAtomic => {
-                (&[Fault::Noise], 1_500)
-            }
+            Self::DedupOff
+            | Self::BoundTooSmall
+            | Self::CleaningSkipsRecord
+            | Self::EraseKeepsFile
+            | Self::BatchNotAtomic => (&[Fault::Noise], 1_500),
             Self::InterestIgnoresPending
             | Self::DutiesNotInCheckpoint
             | Self::DutyRepeated
@@ -123,7 +127,10 @@ impl Broken {
         };
         let needs_format_2 = matches!(
             self,
-            Self::GapsNotInCheckpoint | Self::CleaningSkipsRecord | Self::BatchNotAtomic
+            Self::GapsNotInCheckpoint
+                | Self::CleaningSkipsRecord
+                | Self::EraseKeepsFile
+                | Self::BatchNotAtomic
         );
         *settings = Settings {
             nats: None,
@@ -187,6 +194,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),
         Some(Broken::GapsNotInCheckpoint) => Some(Mutant::GapsNotInCheckpoint),
         Some(Broken::CleaningSkipsRecord) => Some(Mutant::CleaningSkipsRecord),
+        Some(Broken::EraseKeepsFile) => Some(Mutant::EraseKeepsFile),
         Some(Broken::BatchNotAtomic) => Some(Mutant::BatchNotAtomic),
         Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),
         Some(Broken::KeyOvertaken) => Some(Mutant::KeyOvertaken),

@@ -255,13 +255,23 @@ async fn whole(world: &World) {
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };
     let faults = tokio::spawn(Faults::new(&clients).run());
+    let erases = world.seed().is_multiple_of(3);
+    let erasure = async {
+        sleep(FAULTS / 2).await;
+        cleaning::erase(&cluster).await;
+        std::future::pending().await;
+    };
     tokio::select! {
         biased;
         () = sleep(FAULTS) => {}
+        () = erasure, if erases => {}
         () = cleaning::interrupt(cluster.clone()), if world.settings().interrupts_cleaning => {}
     }
     faults.abort();
     heal(&cluster, &clients, &dice).await;
+    if erases {
+        cleaning::check_erasure(&cluster).await;
+    }
 }
 
 /// Ends the faults and runs the final checks. Sometimes one node stays down at first, to check that the others make

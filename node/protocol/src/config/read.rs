@@ -132,7 +132,7 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
         for (place, expected) in EXPECTED {
             let path = place.replace("[]", &format!("[{at}]"));
             if let Some(value) = value_at(&tree, &path).filter(|value| !allows(place, value)) {
-                if place == "users[].password_hash" {
+                if place.ends_with("password_hash") {
                     // The value may be the password itself, which must not reach a log.
                     return fault(&path, &format!("expected {expected}"));
                 }

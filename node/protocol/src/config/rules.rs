@@ -12,7 +12,7 @@ const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orde
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 38] = [
+pub(super) const EXPECTED: [(&str, &str); 40] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -45,12 +45,14 @@ pub(super) const EXPECTED: [(&str, &str); 38] = [
     ("users[]", "a user `{ name, password_hash }`, with any of `publish`, `subscribe`, `manage`, `monitor` and `token`"),
     ("users[].name", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
     ("users[].password_hash", "`sha256:` and 64 digits 0-9 a-f, as `wiber certs --user NAME` prints it, or the hash that it prints with `--password-stdin`"),
+    ("users[].next_password_hash", "a hash as in `password_hash`; `wiber certs --user NAME --renew` prints one"),
     ("users[].publish", PATTERNS),
     ("users[].subscribe", PATTERNS),
     ("users[].manage", PATTERNS),
     ("users[].monitor", SWITCH),
     ("users[].token", SWITCH),
     ("insecure", SWITCH),
+    ("aliases", "a list of host names or addresses without a port"),
 ];
 
 /// Returns whether `value` is accepted for the key `place`, which must be one of [`EXPECTED`].
@@ -80,7 +82,13 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "users[].token" | "nats.optional"
         | "insecure" => value.is_bool(),
         "users" => value.is_sequence(),
-        "users[].password_hash" => is_password_hash(text),
+        "aliases" => value.as_sequence().is_some_and(|items| {
+            items.iter().all(|item| {
+                item.as_str()
+                    .is_some_and(|text| address::host(text) == Some(text))
+            })
+        }),
+        "users[].password_hash" | "users[].next_password_hash" => is_password_hash(text),
         "users[].publish" | "users[].subscribe" | "users[].manage" => {
             let is_pattern = |item: &Value| item.as_str().is_some_and(|text| check_pattern(text).is_ok());
             value

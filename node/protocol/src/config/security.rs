@@ -30,6 +30,8 @@ pub struct UserEntry {
     pub name: String,
     /// `sha256:HASH` or `pbkdf2-sha256:ROUNDS:SALT:HASH`, with hexadecimal digits in lower case.
     pub password_hash: String,
+    /// A second password that is valid, too, while the programs change to it.
+    pub next_password_hash: Option<String>,
     /// Whether a NATS client may send the password alone, as its token.
     #[serde(default)]
     pub token: bool,

@@ -21,6 +21,29 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             cleaning.copied_bytes,
         );
     }
+    if let Some(disk) = status.storage.disk {
+        page.single(
+            Kind::Gauge,
+            "wiber_disk_size_bytes",
+            "The size of the file system with the log.",
+            disk.size_bytes,
+        );
+        page.single(
+            Kind::Gauge,
+            "wiber_disk_free_bytes",
+            "The free space of the file system with the log.",
+            disk.free_bytes,
+        );
+        let seconds = disk
+            .full_in_s
+            .map_or("+Inf".to_owned(), |seconds| seconds.to_string());
+        page.single(
+            Kind::Gauge,
+            "wiber_disk_full_in_seconds",
+            "The time until the free space is gone, at the pace of the last hour.",
+            seconds,
+        );
+    }
     if let Some(limits) = status.limits {
         page.gauge(
             "wiber_limit_used",

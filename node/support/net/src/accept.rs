@@ -3,14 +3,14 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::refusal::Refuser;
 pub use crate::refusal::{AtLimit, MAX_REFUSALS};
+use crate::{listening::Listener, refusal::Refuser};
 
 /// The pause after `accept` has failed, before the next attempt. The usual reason for a failure is that no file
 /// descriptor is free.
@@ -20,7 +20,7 @@ const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Accepts the connections of one port, up to a maximum number of open connections.
 pub struct Acceptor {
-    listener: TcpListener,
+    listener: Listener,
     limit: usize,
     slots: Arc<Semaphore>,
     refuser: Refuser,
@@ -42,9 +42,14 @@ pub struct Slot(#[expect(dead_code, reason = "dropping it frees the slot")] Owne
 
 impl Acceptor {
     /// Creates an acceptor that allows `limit` open connections and stops when `stop` is cancelled.
-    pub fn new(listener: TcpListener, limit: usize, at_limit: AtLimit, stop: CancellationToken) -> Self {
+    pub fn new(
+        listener: impl Into<Listener>,
+        limit: usize,
+        at_limit: AtLimit,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
-            listener,
+            listener: listener.into(),
             limit,
             slots: Arc::new(Semaphore::new(limit)),
             refuser: Refuser::new(at_limit),
@@ -74,7 +79,7 @@ impl Acceptor {
                 },
                 Err(error) => {
                     if self.error_logged.has_passed(Instant::now()) {
-                        let port = self.port();
+                        let port = self.listener.port();
                         tracing::warn!(target: "net", "cannot accept connections on port {port}, trying again: {error}");
                     }
                     sleep(RETRY_DELAY).await;
@@ -83,14 +88,10 @@ impl Acceptor {
         }
     }
 
-    fn port(&self) -> u16 {
-        self.listener.local_addr().map_or(0, |address| address.port())
-    }
-
     fn refuse(&mut self, stream: TcpStream) {
         let limit = self.limit;
         if self.refusal_logged.has_passed(Instant::now()) {
-            let port = self.port();
+            let port = self.listener.port();
             tracing::warn!(target: "net", "refusing new connections on port {port}: {limit} are open, which is the maximum");
         }
         self.refuser.refuse(stream, limit);
@@ -114,7 +115,10 @@ impl LogInterval {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
 
     use super::*;
 

@@ -101,11 +101,11 @@ pub async fn send(
 ) -> Result<AdminResponse, AdminError> {
     let timeout = with_handshake(timeout);
     let deadline = Instant::now() + timeout;
-    let connector = crate::login::connector();
+    let connector = crate::login::connector().current();
     let socket = timeout_at(deadline, connector.open(host, port))
         .await
         .map_err(|_| {
-            if wiber_tls::names::is_awaited(host) {
+            if wiber_names::is_awaited(host) {
                 AdminError::LookupTimeout(timeout)
             } else {
                 AdminError::ConnectTimeout(timeout)
@@ -181,6 +181,8 @@ pub fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    // A node must not count as lost because DNS is slow.
+    wiber_names::Lookups::of(nodes.iter().map(|node| &*node.host)).block_for_all();
     let answers = runtime.block_on(join_all(nodes.iter().map(async |node| {
         match fetch(node, get("/status"), Duration::from_secs(2)).await {
             Ok((_, body)) => Ok(serde_json::from_slice(&body).ok()),

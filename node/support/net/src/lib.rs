@@ -3,8 +3,10 @@
 
 pub mod accept;
 pub mod admin;
+pub mod files;
 pub mod hangup;
 pub mod http;
+pub mod listening;
 pub mod login;
 pub mod open_files;
 pub mod pending;
@@ -12,4 +14,5 @@ pub mod ports;
 mod refusal;
 pub mod signals;
 
+pub use wiber_names as names;
 pub use wiber_tls as tls;

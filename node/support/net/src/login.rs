@@ -17,9 +17,11 @@ pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 
-/// Sets the connector of this process. Only the first call has an effect.
+/// Sets the connector of this process. A later call changes it, also for those who have it already.
 pub fn install(connector: Connector) {
-    CONNECTOR.get_or_init(|| connector);
+    if let Err(newer) = CONNECTOR.set(connector) {
+        self::connector().replace(&newer);
+    }
 }
 
 pub fn is_installed() -> bool {
@@ -56,14 +58,11 @@ pub enum LoginError {
 
 impl Login {
     /// Reads the files. `tls` is the path of the configuration file and its key `tls`. Blocks the thread.
-    pub fn read(self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {
+    pub fn read(&self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {
         let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
         let credentials = self.credentials(dir.as_ref())?;
-        let ca = self
-            .ca
-            .or_else(|| variable("WIBER_TLS_CA"))
-            .or_else(|| Some(dir?.ca()));
-        let connector = ca
+        let connector = self
+            .ca(dir.as_ref())
             .map(Connector::tls)
             .transpose()
             .map_err(LoginError::Ca)?
@@ -75,18 +74,48 @@ impl Login {
         })
     }
 
+    /// Installs the connector again whenever the CA or the password changes in its file.
+    pub fn follow(self, tls: Option<(&Path, &TlsEntry)>, report: fn(&str)) -> io::Result<()> {
+        let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
+        let password = self
+            .password_file()
+            .or_else(|| Some(dir.as_ref()?.password(&self.user()?)));
+        let paths: Vec<_> = self.ca(dir.as_ref()).into_iter().chain(password).collect();
+        let tls = tls.map(|(config, entry)| (config.to_owned(), entry.clone()));
+        let apply = move || {
+            self.read(tls.as_ref().map(|(config, entry)| (&**config, entry)))
+                .map(install)
+                .map_err(|error| error.to_string())
+        };
+        crate::files::follow(move || paths.clone(), apply, report)
+    }
+
+    fn ca(&self, dir: Option<&TlsDir>) -> Option<PathBuf> {
+        self.ca
+            .clone()
+            .or_else(|| variable("WIBER_TLS_CA"))
+            .or_else(|| Some(dir?.ca()))
+    }
+
+    fn user(&self) -> Option<String> {
+        self.user.clone().or_else(|| variable("WIBER_USER"))
+    }
+
+    fn password_file(&self) -> Option<PathBuf> {
+        self.password_file
+            .clone()
+            .or_else(|| variable("WIBER_PASSWORD_FILE"))
+    }
+
     fn credentials(&self, dir: Option<&TlsDir>) -> Result<Option<Credentials>, LoginError> {
         let read =
             |path: PathBuf| fs::read_to_string(&path).map_err(|error| LoginError::Password { path, error });
-        let file = self
-            .password_file
-            .clone()
-            .or_else(|| variable("WIBER_PASSWORD_FILE"));
-        let password = file
+        let password = self
+            .password_file()
             .map(read)
             .transpose()?
             .or_else(|| variable(PASSWORD_VARIABLE));
-        let (user, password) = match (self.user.clone().or_else(|| variable("WIBER_USER")), password) {
+        let (user, password) = match (self.user(), password) {
             (None, None) => return Ok(None),
             (None, Some(_)) => return Err(LoginError::NoUser),
             (Some(user), Some(password)) => (user, password),

@@ -2,13 +2,12 @@
 
 use std::{
     io,
-    net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, TcpListener, UdpSocket},
 };
 
 use wiber_protocol::config::{NodeEntry, NodeSpec};
 
-/// Maximum number of new connections that wait in the kernel until the node accepts them.
-const BACKLOG: i32 = 1_024;
+use crate::listening::{listen_on, receive_on};
 
 /// A port that could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -108,6 +107,12 @@ fn bind(spec: &NodeSpec, port: u16, purpose: &'static str) -> Result<TcpListener
     bind_with(spec, port, purpose, listen_on)
 }
 
+/// Blocks only until the first lookup of `host` has ended.
+fn addresses(host: &str) -> Vec<std::net::SocketAddr> {
+    wiber_names::Lookups::of([host]).block();
+    wiber_names::known(host)
+}
+
 /// Binds to the first of the host's addresses that can be bound.
 fn bind_with<T>(
     spec: &NodeSpec,
@@ -117,9 +122,12 @@ fn bind_with<T>(
 ) -> Result<T, PortError> {
     let listen = || {
         let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, "the host name has no address");
-        for address in (spec.host.as_str(), port).to_socket_addrs()? {
+        for mut address in addresses(&spec.host) {
+            address.set_port(port);
             match bind_one(address) {
                 Ok(listener) => return Ok(listener),
+                // A second process of this node must not take another address of the name.
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
                 Err(error) => last = error,
             }
         }
@@ -143,6 +151,14 @@ pub fn unreachable_warning(node: &NodeEntry, ports: &Ports, others: &[NodeSpec])
             node.id
         ));
     }
+    if node.listen_host() == "0.0.0.0"
+        && addresses(&host).iter().map(std::net::SocketAddr::is_ipv6).min() == Some(true)
+    {
+        return Some(format!(
+            "{} listens only for IPv4, but {host} has only IPv6; write `listen: \"::\"` in cluster.yaml",
+            node.id
+        ));
+    }
     loopback_warning(node, ports, others)
 }
 
@@ -151,35 +167,22 @@ pub fn unreachable_warning(node: &NodeEntry, ports: &Ports, others: &[NodeSpec])
 /// Some systems map a machine's own name to an address such as 127.0.1.1, which other machines cannot reach.
 fn loopback_warning(node: &NodeEntry, ports: &Ports, others: &[NodeSpec]) -> Option<String> {
     let address = ports.client.local_addr().ok()?.ip();
-    let is_elsewhere = |other: &NodeSpec| {
-        let addresses = (other.host.as_str(), other.port).to_socket_addrs();
-        addresses.is_ok_and(|mut found| found.any(|address| !address.ip().is_loopback()))
+    let is_elsewhere = |host: &str| {
+        wiber_names::known(host)
+            .iter()
+            .any(|address| !address.ip().is_loopback())
     };
-    if !address.is_loopback() || !others.iter().any(is_elsewhere) {
+    if !address.is_loopback() || is_elsewhere(node.listen_host()) {
+        return None;
+    }
+    wiber_names::Lookups::of(others.iter().map(|other| &*other.host)).block();
+    if !others.iter().any(|other| is_elsewhere(&other.host)) {
         return None;
     }
     Some(format!(
         "{} listens on {address}, which other machines cannot reach; add `listen: 0.0.0.0` to {} in cluster.yaml",
         node.id, node.id
     ))
-}
-
-fn receive_on(address: std::net::SocketAddr) -> io::Result<UdpSocket> {
-    let socket = UdpSocket::bind(address)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket)
-}
-
-fn listen_on(address: std::net::SocketAddr) -> io::Result<TcpListener> {
-    let domain = socket2::Domain::for_address(address);
-    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, Some(socket2::Protocol::TCP))?;
-    // Lets a restarted node open its ports at once. Otherwise the old connections of a killed node, which stay in the
-    // state TIME_WAIT for a while, would block the ports.
-    socket.set_reuse_address(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
 }
 
 #[cfg(test)]

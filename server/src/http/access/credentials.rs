@@ -1,15 +1,10 @@
 //! Finds the token of a request in its `Authorization` header or its cookie, and writes the cookie.
 
-use std::time::Duration;
-
 use axum::http::{HeaderMap, header};
 
-use crate::reach::ReachOptions;
+use crate::reach::{ReachOptions, SESSION_TIME};
 
-/// How long a browser stays logged in.
-const COOKIE_LIFETIME: Duration = Duration::from_hours(30 * 24);
-
-/// The cookie in which a browser keeps its token.
+/// The cookie in which a browser keeps its session.
 pub(super) struct Cookie {
     pub(super) name: String,
     attributes: String,
@@ -39,12 +34,12 @@ impl Cookie {
         }
     }
 
-    /// Returns the value of a `Set-Cookie` header that stores a valid `token`.
-    pub(super) fn set(&self, token: &str) -> String {
+    /// Returns the value of a `Set-Cookie` header that stores a session.
+    pub(super) fn set(&self, session: &str) -> String {
         format!(
-            "{}={token}; Max-Age={}; {}",
+            "{}={session}; Max-Age={}; {}",
             self.name,
-            COOKIE_LIFETIME.as_secs(),
+            SESSION_TIME.as_secs(),
             self.attributes
         )
     }

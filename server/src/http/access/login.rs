@@ -23,17 +23,19 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Login<'a> {
     pub(super) access: &'a Access,
     pub(super) cookie: Cookie,
+    /// The sessions or tokens in the request.
+    pub(super) sent: Vec<String>,
     /// The role with which the browser is already logged in.
     pub(super) role: Option<UserRole>,
 }
 
 impl Login<'_> {
-    /// If the request is a link with a valid token, redirects to the same address without the token.
-    pub(super) fn follow_link(&self, request: &Request) -> Option<Response> {
+    /// If the request is a link with a token, returns the token and the address without it.
+    pub(super) fn link(request: &Request) -> Option<(String, String)> {
         if request.method() != Method::GET || request.headers().contains_key(header::UPGRADE) {
             return None;
         }
-        self.log_in(&token_of_link(request.uri())?, &without_token(request.uri()))
+        Some((token_of_link(request.uri())?, without_token(request.uri())))
     }
 
     /// Answers the login form. Users may paste a whole link instead of its token.
@@ -59,10 +61,12 @@ impl Login<'_> {
         let typed = field(&form, "token").unwrap_or_default();
         let in_link = typed.trim().parse().ok().and_then(|link| token_of_link(&link));
         self.log_in(in_link.as_deref().unwrap_or(typed.trim()), &next)
+            .await
             .unwrap_or_else(|| self.page(StatusCode::UNAUTHORIZED, Some(INVALID_TOKEN), &next))
     }
 
-    pub(super) fn log_out(&self) -> Response {
+    pub(super) async fn log_out(&self) -> Response {
+        self.change_session("").await;
         self.redirect("/", self.cookie.delete())
     }
 
@@ -93,9 +97,19 @@ impl Login<'_> {
         with_challenge((status, page).into_response())
     }
 
-    fn log_in(&self, token: &str, next: &str) -> Option<Response> {
+    pub(super) async fn log_in(&self, token: &str, next: &str) -> Option<Response> {
         self.access.keyring.grant(token)?;
-        Some(self.redirect(next, self.cookie.set(token)))
+        Some(self.redirect(next, self.change_session(token).await?))
+    }
+
+    /// Ends the browser's session. If `token` is valid, returns the `Set-Cookie` of a new one.
+    pub(super) async fn change_session(&self, token: &str) -> Option<String> {
+        let (keyring, sent, token) = (self.access.keyring.clone(), self.sent.clone(), token.to_owned());
+        // The task fails only at a shutdown.
+        let session = tokio::task::spawn_blocking(move || keyring.change_session(&sent, &token))
+            .await
+            .ok()??;
+        Some(self.cookie.set(&session))
     }
 
     fn redirect(&self, next: &str, cookie: String) -> Response {

@@ -73,6 +73,23 @@ fn https_has_a_secure_cookie_and_readable_refusals() {
                 .arg(format!("{origin}{path}")),
         )
     };
+    let renewed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    fs::write(&key, renewed.signing_key.serialize_pem()).unwrap();
+    wait_for("a warning", TIMEOUT, || {
+        home.log().find("this key does not belong")
+    });
+    assert!(curl("GET", "/api/metrics").contains("wiber_certificate_expiry_timestamp_seconds 67090118400"));
+    fs::write(&cert, renewed.cert.pem()).unwrap();
+    wait_for("the new certificate", TIMEOUT, || {
+        let mut curl = Command::new("curl");
+        curl.args(["--noproxy", "*", &format!("{origin}/api/healthz"), "--cacert"])
+            .arg(&cert)
+            .output()
+            .unwrap()
+            .status
+            .success()
+            .then_some(())
+    });
     assert!(curl("POST", "/api/fn/stop_cluster").starts_with("HTTP/1.1 200"));
     assert!(curl("GET", &format!("/?token={}", token(&home, "look"))).contains("; Secure"));
     assert!(

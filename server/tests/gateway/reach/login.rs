@@ -1,5 +1,7 @@
 //! Tests login links, the login page, the cookie and the path prefix.
 
+use wiber_testkit::{TIMEOUT, wait_for};
+
 use super::{ask_as, bearer, public, token};
 use crate::{home::Home, http::ask};
 
@@ -23,11 +25,13 @@ fn a_link_from_another_site_is_exchanged_for_a_cookie() {
         (answer.status, answer.header("location")),
         (303, Some("/w/timeline?at=5"))
     );
+    let (session, attributes) = answer.header("set-cookie").unwrap().split_once("; ").unwrap();
     assert_eq!(
-        answer.header("set-cookie").unwrap(),
-        format!("wiber-443={token}; Max-Age=2592000; Path=/w; HttpOnly; SameSite=Lax; Secure")
+        attributes,
+        "Max-Age=2592000; Path=/w; HttpOnly; SameSite=Lax; Secure"
     );
-    let cookies = format!("other=\u{fc}; wiber-443=of-another-gateway; wiber-443={token}");
+    assert!(!session.contains(&token));
+    let cookies = format!("other=\u{fc}; wiber-443=of-another-gateway; {session}");
     let lines = [("cookie", &*cookies), ("authorization", "Basic b2Y6cHJveHk=")];
     let page = ask(home.port, "GET", "/w/timeline", &lines, "");
     assert!(page.text().contains("Your role is look") && !page.text().contains(&token));
@@ -113,4 +117,45 @@ fn every_address_has_the_prefix_whether_or_not_the_proxy_removes_it() {
             Some("/a/b/")
         );
     }
+}
+
+#[test]
+fn a_session_outlives_a_restart_and_ends_alone() {
+    let mut home = public("http://wiber.example");
+    let session = |answer: crate::http::Answer| {
+        answer
+            .header("set-cookie")
+            .unwrap()
+            .split(';')
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let first = session(home.get(&format!("/?token={}", token(&home, "look"))));
+    // An earlier version has stored the token itself.
+    let old = format!("wiber-80={}", token(&home, "look"));
+    let second = session(ask(
+        home.port,
+        "GET",
+        "/",
+        &[("cookie", &old), ("accept", "text/html")],
+        "",
+    ));
+    let statuses = |home: &Home| {
+        [&first, &second]
+            .map(|cookie| ask(home.port, "GET", "/api/cluster", &[("cookie", cookie)], "").status)
+    };
+    assert_eq!(statuses(&home), [200, 200]);
+    assert_eq!(
+        ask(home.port, "POST", "/logout", &[("cookie", &first)], "").status,
+        303
+    );
+    assert_eq!(statuses(&home), [401, 200]);
+    home.end_gateway(rustix::process::Signal::TERM);
+    home.start_gateway_with(&["--public-url", "http://wiber.example"]);
+    assert_eq!(statuses(&home), [401, 200]);
+    std::fs::remove_dir_all(home.path("data/gateway.sessions")).unwrap();
+    wait_for("all sessions have ended", TIMEOUT, || {
+        (statuses(&home) == [401, 401]).then_some(())
+    });
 }

@@ -36,13 +36,30 @@ pub(crate) fn decide(segments: &[(u64, Usage)], snapshot_bytes: u64) -> Option<P
         Some((benefit.checked_sub(cost)?, at))
     });
     let (_, best) = gains.max()?;
-    // The originals stay on disk until the round ends, so a long prefix is cleaned in several rounds.
+    first_round(&segments[..=best], snapshot_bytes)
+}
+
+/// Like [`decide`], if the log up to `last_index` must go whatever that costs.
+pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, last_index: u64) -> Option<Plan> {
+    let segments = &segments[..segments.partition_point(|(last, _)| *last <= last_index)];
+    match segments
+        .iter()
+        .take_while(|(_, usage)| usage.live_bytes == 0)
+        .last()
+    {
+        Some((last, _)) => Some(Plan::Cut(*last)),
+        None => first_round(segments, snapshot_bytes),
+    }
+}
+
+/// The originals stay on disk until a round ends, so a long prefix is cleaned in several rounds.
+fn first_round(prefix: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
     let mut bytes = 0;
-    let round = segments[..best].iter().find(|(_, usage)| {
+    let end = prefix.iter().find(|(_, usage)| {
         bytes += usage.live_bytes + usage.dead_bytes;
         bytes >= snapshot_bytes * ROUND_PER_SNAPSHOT
     });
-    Some(Plan::Copy(round.unwrap_or(&segments[best]).0))
+    Some(Plan::Copy(end.or(prefix.last())?.0))
 }
 
 #[cfg(test)]

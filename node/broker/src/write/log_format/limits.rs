@@ -10,7 +10,7 @@ impl LogFormat {
         let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
         let state = self.state.read();
         let max = if would_switch {
-            self.configured
+            self.configured()
         } else {
             state.cluster_limits()
         };

@@ -197,3 +197,8 @@ fn a_checkpoint_without_long_ids_is_detected() {
 fn a_session_that_outlives_downtime_is_detected() {
     is_detected_as(Broken::DowntimeNotCounted, "outlives");
 }
+
+#[test]
+fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
+    is_detected_as(Broken::EraseKeepsFile, "erasure");
+}

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_testkit::node_id;
 
 use super::{attempts, connect, create_consumer, create_orders, next, publish, start};
-use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
+use crate::support::{TIMEOUT, wait_for};
 
 /// A client gives up on an answer after this time, and tries again.
 const ATTEMPT: Duration = Duration::from_millis(500);

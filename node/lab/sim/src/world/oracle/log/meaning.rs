@@ -85,6 +85,7 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
+                Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
                     world.count(Count::Cleaned);
                     self.log.copied = self.log.copied.max(Some(last_index));

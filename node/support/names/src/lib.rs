@@ -23,6 +23,12 @@ const HEAD_START: Duration = Duration::from_millis(150);
 /// At this number of names, those without a running lookup are forgotten.
 const MAX_NAMES: usize = 256;
 
+/// [`known`] repeats a lookup after this time.
+const FRESH: Duration = Duration::from_secs(2);
+/// The longest wait of [`Lookups`]. The usual resolver gives each of two name servers 5 seconds.
+const FIRST_WAIT: Duration = Duration::from_secs(11);
+const POLL: Duration = Duration::from_millis(1);
+
 type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 static NAMES: Mutex<BTreeMap<String, watch::Sender<Name>>> = Mutex::new(BTreeMap::new());
@@ -35,6 +41,7 @@ struct Name {
     /// Why the last lookup failed.
     error: Option<String>,
     was_slow: bool,
+    finished: Option<Instant>,
 }
 
 impl Name {
@@ -50,6 +57,7 @@ impl Name {
             _ => {}
         }
         (self.is_pending, self.error, self.was_slow) = (false, error, time > SLOW);
+        self.finished = Some(Instant::now());
     }
 }
 
@@ -60,6 +68,86 @@ pub fn is_awaited(host: &str) -> bool {
         .lock()
         .get(host)
         .is_some_and(|name| is_awaited(&name.borrow()))
+}
+
+/// Returns the addresses that `host` had last, with the port 0. Never waits: old ones are looked up in the background.
+pub fn known(host: &str) -> Vec<SocketAddr> {
+    if let Ok(ip) = host.parse() {
+        return vec![SocketAddr::new(ip, 0)];
+    }
+    let last = |name: &Name| (name.addresses.clone(), name.finished);
+    let (addresses, finished) = NAMES
+        .lock()
+        .get(host)
+        .map(|name| last(&name.borrow()))
+        .unwrap_or_default();
+    if finished.is_none_or(|at| at.elapsed() > FRESH)
+        && let Err(error) = start_lookup(host, ask_system)
+    {
+        tracing::debug!(target: "node", "cannot look up {host}: {error}");
+    }
+    addresses
+}
+
+/// The first lookups of some hosts. A program waits for them, so that they do not use up its short timeouts.
+#[derive(Debug)]
+pub struct Lookups<'a> {
+    pending: Vec<&'a str>,
+    since: Instant,
+    longest: Duration,
+}
+
+impl<'a> Lookups<'a> {
+    pub fn of(hosts: impl IntoIterator<Item = &'a str>) -> Self {
+        Self {
+            pending: hosts.into_iter().collect(),
+            since: Instant::now(),
+            longest: FIRST_WAIT,
+        }
+    }
+
+    /// Once a host has an address, the others get only `grace` more.
+    fn are_over(&mut self, grace: Duration) -> bool {
+        self.pending.retain(|host| {
+            let is_known = !known(host).is_empty();
+            if is_known {
+                self.longest = self.longest.min(self.since.elapsed() + grace);
+            }
+            !is_known && is_awaited(host)
+        });
+        self.pending.is_empty() || self.since.elapsed() >= self.longest
+    }
+
+    /// Waits for the lookups, but not for one that takes much longer than another.
+    pub async fn wait(mut self) {
+        while !self.are_over(SLOW) {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Like [`Self::wait`], but blocks the thread.
+    pub fn block(mut self) {
+        while !self.are_over(SLOW) {
+            std::thread::sleep(POLL);
+        }
+    }
+
+    pub fn block_for_all(mut self) {
+        while !self.are_over(FIRST_WAIT) {
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// Returns a host as a certificate names it: without a final dot, and without the zone of an IPv6 address.
+pub fn bare(host: &str) -> &str {
+    host.split_once('%')
+        .map_or(host, |(address, _)| address)
+        .trim_end_matches('.')
+}
+
+fn ask_system(host: &str) -> io::Result<Vec<SocketAddr>> {
+    Ok((host, 0).to_socket_addrs()?.collect())
 }
 
 fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Name>> {
@@ -99,7 +187,12 @@ async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>>
     if earlier.is_empty() {
         return current.await;
     }
-    timeout(PATIENCE, current).await.unwrap_or(Ok(earlier))
+    // The nodes must find each other while the name servers are down.
+    Ok(timeout(PATIENCE, current)
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or(earlier))
 }
 
 /// Connects to the first address of `host` that answers, without a timeout.
@@ -107,7 +200,7 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     if let Ok(ip) = host.parse() {
         return TcpStream::connect(SocketAddr::new(ip, port)).await;
     }
-    let found = addresses(host, |host| Ok((host, 0).to_socket_addrs()?.collect())).await?;
+    let found = addresses(host, ask_system).await?;
     first_success(found.into_iter().map(|mut address| {
         address.set_port(port);
         TcpStream::connect(address)

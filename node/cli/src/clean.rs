@@ -1,0 +1,176 @@
+//! `wiber clean`: makes everything that was deleted leave the disks, and waits until every member confirms that.
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::ensure;
+use clap::Args;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+use wiber_net::admin::{get, post};
+use wiber_protocol::{
+    config::NodeSpec,
+    ids::RaftId,
+    status::{MemberStatus, NodeStatus},
+};
+
+use crate::{
+    admin::{Refusal, ask},
+    exit, exit_codes, members,
+    nodes::{NodesOptions, OwnCluster},
+    output::{print, warn},
+    runtime, when,
+};
+
+const PAUSE: Duration = Duration::from_millis(200);
+/// How often the command says what it waits for.
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = concat!(
+    "The leader writes all stored messages again, and each node deletes its older files. Clients continue meanwhile. Backups and \
+     set-aside folders stay as they are. An older cluster switches to log format 3.\n\n",
+    exit_codes!("if every member has confirmed it", "if not")
+))]
+pub(crate) struct CleanOptions {
+    /// Stop waiting after this time; the cluster goes on [default: wait until it is done]
+    #[arg(long, value_name = "TIME", value_parser = when::time_span)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Deserialize)]
+struct Begun {
+    index: u64,
+}
+
+#[derive(Deserialize)]
+struct Progress {
+    raft_id: RaftId,
+    clean_before: u64,
+}
+
+pub(crate) fn run(options: &CleanOptions) -> ExitCode {
+    match options
+        .nodes
+        .resolve()
+        .map(|nodes| runtime::block_on(clean(&nodes, options.timeout)))
+    {
+        Ok(Ok(())) => ExitCode::SUCCESS,
+        Ok(Err(error)) => exit::fail(format!("{error:#}")),
+        Err(error) => exit::refuse(format!("{error:#}")),
+    }
+}
+
+async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<()> {
+    members::check_access(nodes).await?;
+    let mut cleaning = Cleaning {
+        nodes,
+        own: OwnCluster::new(nodes),
+        index: None,
+    };
+    let (since, mut reported) = (Instant::now(), Instant::now());
+    loop {
+        let Refusal { reason, may_pass } = match cleaning.step().await {
+            Ok(names) => {
+                return print(&format!(
+                    "everything that was deleted before this command has left the disks of {names}\n"
+                ))
+                .map(drop);
+            }
+            Err(refusal) => refusal,
+        };
+        ensure!(may_pass, reason);
+        ensure!(
+            timeout.is_none_or(|timeout| since.elapsed() < timeout),
+            "not done yet: {reason}"
+        );
+        if reported.elapsed() >= REPORT_PERIOD {
+            warn(&format!("waiting: {reason}"));
+            reported = Instant::now();
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+struct Cleaning<'a> {
+    nodes: &'a [NodeSpec],
+    own: OwnCluster,
+    /// The log entry before which everything must go.
+    index: Option<u64>,
+}
+
+fn not_yet(reason: String) -> Refusal {
+    Refusal {
+        reason,
+        may_pass: true,
+    }
+}
+
+impl Cleaning<'_> {
+    /// Returns the names of the members if all of them are done.
+    async fn step(&mut self) -> Result<String, Refusal> {
+        let leader = self.leader().await?;
+        let index = match self.index {
+            Some(index) => index,
+            None => *self
+                .index
+                .insert(ask::<Begun>(&leader, post("/clean", "{}")).await?.index),
+        };
+        let status: NodeStatus = ask(&leader, get("/status")).await?;
+        let done = join_all(status.members.iter().map(|member| self.check(member, index))).await;
+        let done: Vec<&str> = done.into_iter().collect::<Result<_, _>>()?;
+        if done.is_empty() {
+            return Err(not_yet(format!("{} is starting", leader.id)));
+        }
+        Ok(done.join(", "))
+    }
+
+    async fn leader(&self) -> Result<NodeSpec, Refusal> {
+        for node in self.nodes {
+            if self.own.check(node).await.is_ok()
+                && let Ok(status) = ask::<NodeStatus>(node, get("/status")).await
+                && let Some(leader) = status
+                    .members
+                    .iter()
+                    .find(|member| Some(&member.id) == status.leader.as_ref())
+            {
+                return Ok(self.address(leader));
+            }
+        }
+        Err(not_yet("there is no leader".to_owned()))
+    }
+
+    fn address(&self, member: &MemberStatus) -> NodeSpec {
+        let given = self.nodes.iter().find(|node| node.id == member.id).cloned();
+        given.unwrap_or_else(|| NodeSpec {
+            id: member.id.clone(),
+            host: member.host.clone(),
+            port: member.port,
+        })
+    }
+
+    async fn check<'a>(&self, member: &'a MemberStatus, index: u64) -> Result<&'a str, Refusal> {
+        let (id, node) = (&member.id, self.address(member));
+        let Progress {
+            raft_id,
+            clean_before,
+        } = ask(&node, get("/clean")).await?;
+        if raft_id != member.raft_id {
+            return Err(not_yet(format!("another node answers at the address of {id}")));
+        }
+        if clean_before >= index {
+            return Ok(id);
+        }
+        let status: NodeStatus = ask(&node, get("/status")).await?;
+        let hint = if status.storage.is_full {
+            "; its disk is full: free space, and run this command again"
+        } else {
+            ""
+        };
+        Err(not_yet(format!(
+            "{id} has cleaned {clean_before} of {index} log entries{hint}"
+        )))
+    }
+}

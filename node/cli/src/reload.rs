@@ -1,0 +1,71 @@
+//! `wiber reload`: makes every node read its files now, and reports what came of it.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use wiber_net::admin::post;
+use wiber_protocol::config::NodeSpec;
+
+use crate::{
+    admin::{Refusal, ask},
+    exit, exit_codes,
+    format::escaped,
+    nodes::NodesOptions,
+    output::print,
+    runtime,
+};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = concat!(
+    "Each node reads the files of its own machine. It also does so by itself, two seconds after they have changed.\n\n",
+    exit_codes!("if every node uses its current files", "if not")
+))]
+pub(crate) struct ReloadOptions {
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Deserialize)]
+struct Reloaded {
+    needs_restart: Vec<String>,
+}
+
+pub(crate) fn run(options: &ReloadOptions) -> ExitCode {
+    match options
+        .nodes
+        .resolve()
+        .map(|nodes| runtime::block_on(reload(&nodes)))
+    {
+        Ok(Ok(())) => ExitCode::SUCCESS,
+        Ok(Err(error)) => exit::fail(format!("{error:#}")),
+        Err(error) => exit::refuse(format!("{error:#}")),
+    }
+}
+
+async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
+    let mut problems = Vec::new();
+    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(reload_one)).await) {
+        match answer.map(|answer| escaped(&answer.needs_restart.join(", "))) {
+            Ok(keys) if keys.is_empty() => _ = print(&format!("{}: reloaded\n", node.id))?,
+            Ok(keys) => {
+                _ = print(&format!(
+                    "{}: reloaded; these changes wait for a restart: {keys}\n",
+                    node.id
+                ))?;
+            }
+            Err(refusal) => problems.push(refusal.reason),
+        }
+    }
+    anyhow::ensure!(problems.is_empty(), "not reloaded: {}", problems.join("; "));
+    Ok(())
+}
+
+async fn reload_one(node: &NodeSpec) -> Result<Reloaded, Refusal> {
+    match ask(node, post("/reload", "{}")).await {
+        // A change of this user's own rights ends the connection.
+        Err(refusal) if refusal.may_pass => ask(node, post("/reload", "{}")).await,
+        answer => answer,
+    }
+}

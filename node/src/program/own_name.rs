@@ -1,0 +1,34 @@
+//! Waits until the node's name leads to this machine. After a boot, and in a new container, that can take a while.
+
+use std::{io::Write as _, net::TcpListener, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use wiber_net::{listening, names};
+
+/// After this time, the node tries to listen anyhow, and reports why it cannot.
+const MAX_WAIT: Duration = Duration::from_mins(2);
+
+pub(super) async fn wait(host: &str) {
+    names::Lookups::of([host]).wait().await;
+    let is_own = || {
+        names::known(host)
+            .iter()
+            .any(|address| TcpListener::bind(address).is_ok())
+    };
+    if !listening::is_name(host) || is_own() {
+        return;
+    }
+    let found = names::known(host)
+        .first()
+        .map_or("none".to_owned(), |address| address.ip().to_string());
+    // The node has no log yet. If stderr is closed, it waits all the same.
+    let _ = writeln!(
+        std::io::stderr(),
+        "wiber-node: waiting up to {} s until DNS gives {host} an address of this machine; it has {found}",
+        MAX_WAIT.as_secs()
+    );
+    let since = Instant::now();
+    while !is_own() && since.elapsed() < MAX_WAIT {
+        sleep(listening::FOLLOW_PERIOD).await;
+    }
+}

@@ -1,0 +1,75 @@
+//! The signals that stop a node.
+
+use std::{io, os::unix::process::parent_id, time::Duration};
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use wiber_net::hangup::Hangup;
+use wiber_protocol::lock::StartedBy;
+
+use crate::nats;
+
+/// After SIGUSR2, NATS clients have this long to move to another node.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
+/// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
+const NOTICE_TIME: Duration = Duration::from_millis(50);
+const DRAIN: &str = "SIGUSR2";
+
+/// Once this value was made, the signals wait for [`Self::next`].
+pub(super) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    quit: Signal,
+    drain: Signal,
+    hangup: Hangup,
+    /// The gateway that has started this process.
+    gateway: Option<u32>,
+}
+
+impl Signals {
+    pub(super) fn new(started_by: StartedBy) -> io::Result<Self> {
+        wiber_net::signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            quit: signal(SignalKind::quit())?,
+            drain: signal(SignalKind::user_defined2())?,
+            hangup: Hangup::new()?,
+            gateway: (started_by == StartedBy::Gateway).then(parent_id),
+        })
+    }
+
+    /// Waits for a signal, and returns its name.
+    pub(super) async fn next(&mut self) -> &'static str {
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                _ = self.quit.recv() => return "SIGQUIT",
+                _ = self.drain.recv() => return DRAIN,
+                () = self.hangup.recv() => {}
+            }
+            // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
+            // process group. The node must outlive the gateway.
+            if self.gateway.take_if(|gateway| *gateway != parent_id()).is_none() {
+                return "SIGHUP (changed files need no signal)";
+            }
+            tracing::warn!(target: "node", "ignored one SIGHUP, because the gateway that started this node has ended");
+        }
+    }
+
+    /// Waits for a signal, and then tells the NATS clients to leave.
+    pub(super) async fn await_stop(mut self, nats: nats::Info) {
+        let name = self.next().await;
+        tracing::info!(target: "node", "stopping because of {name}");
+        if nats.is_configured {
+            nats.lame_duck.cancel();
+            if name == DRAIN {
+                tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
+                // Any other signal ends the wait early.
+                drop(tokio::time::timeout(DRAIN_TIME, async { while self.next().await == DRAIN {} }).await);
+            }
+            nats.last_call.cancel();
+            tokio::time::sleep(NOTICE_TIME).await;
+        }
+    }
+}

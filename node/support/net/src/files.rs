@@ -1,0 +1,56 @@
+//! Notices when files with settings or secrets change.
+//!
+//! It compares their contents and times. Events of the file system would miss a link that is swapped further up in the path.
+
+use std::{fs, io, path::PathBuf, thread, time::Duration};
+
+/// The pause between two looks. Files count when two looks find the same, because they are written in several steps.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Starts a thread that calls `apply` once at the start, after each change of the files, and while it fails. `report` gets each
+/// new error. Does nothing if one of the files is a pipe, which can be read only once.
+pub fn follow(
+    paths: impl Fn() -> Vec<PathBuf> + Send + 'static,
+    apply: impl Fn() -> Result<(), String> + Send + 'static,
+    report: fn(&str),
+) -> io::Result<()> {
+    if paths().is_empty() || paths().iter().any(|path| path.exists() && !path.is_file()) {
+        return Ok(());
+    }
+    let watch = move || {
+        // `apply` reports a file that cannot be read.
+        let look = || {
+            paths()
+                .iter()
+                .map(|path| {
+                    (
+                        fs::read(path).ok(),
+                        path.metadata().and_then(|file| file.modified()).ok(),
+                    )
+                })
+                .collect::<Vec<_>>()
+        };
+        let (mut seen, mut is_applied, mut failure) = (look(), false, None);
+        loop {
+            thread::sleep(PERIOD);
+            if std::mem::replace(&mut seen, look()) != seen {
+                is_applied = false;
+            } else if !is_applied {
+                let error = apply().err();
+                if let Some(text) = error.as_ref().filter(|_| error != failure) {
+                    report(&kept(text));
+                }
+                (is_applied, failure) = (error.is_none(), error);
+            }
+        }
+    };
+    thread::Builder::new()
+        .name("files".to_owned())
+        .spawn(watch)
+        .map(drop)
+}
+
+/// Returns the warning about a file that has this error.
+pub fn kept(error: &str) -> String {
+    format!("a changed file cannot be used, so the earlier settings stay: {error}")
+}

@@ -1,0 +1,164 @@
+//! The sessions of browsers. A cookie has a random value, which a logout makes worthless.
+//!
+//! Each session is an empty file `<role>.<end>.<hash>`, so that it outlives a restart and an operator can end it. The hash covers
+//! the cookie and the role's token, so a new token ends the role's sessions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use wiber_api::role::UserRole;
+
+/// How long a browser stays logged in.
+pub(crate) const SESSION_TIME: Duration = Duration::from_hours(30 * 24);
+/// At this number of sessions of one role, a login ends the oldest.
+const MAX_SESSIONS: usize = 1_000;
+
+/// All methods but [`Self::find`] block the thread.
+pub(super) struct Sessions {
+    folder: PathBuf,
+    /// By the name of the file.
+    open: Mutex<BTreeMap<String, Session>>,
+}
+
+struct Session {
+    is_saved: bool,
+    /// Made at the first use, and cancelled at the end.
+    ended: Option<CancellationToken>,
+}
+
+fn now_s() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+/// Returns the name of the session with this cookie.
+pub(super) fn name_of(cookie: &str, role: UserRole, token: &str) -> String {
+    let end_s = cookie.split('.').next().unwrap_or_default();
+    format!(
+        "{}.{end_s}.{}",
+        role.name(),
+        blake3::hash(format!("{token} {cookie}").as_bytes())
+    )
+}
+
+impl Sessions {
+    pub(super) fn new(data_root: &Path) -> Self {
+        let sessions = Self {
+            folder: data_root.join("gateway.sessions"),
+            open: Mutex::default(),
+        };
+        match sessions.files() {
+            Ok(names) => sessions.open.lock().extend(names.into_iter().map(|name| {
+                (
+                    name,
+                    Session {
+                        is_saved: true,
+                        ended: None,
+                    },
+                )
+            })),
+            Err(error) => tracing::warn!(
+                "cannot read {}, so browsers must log in again: {error}",
+                sessions.folder.display()
+            ),
+        }
+        sessions.review();
+        sessions
+    }
+
+    fn files(&self) -> io::Result<BTreeSet<String>> {
+        match fs::read_dir(&self.folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
+            entries => entries?
+                .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+                .collect(),
+        }
+    }
+
+    /// Returns the cookie of a new session.
+    pub(super) fn begin(&self, role: UserRole, token: &str) -> String {
+        let same: Vec<_> = self
+            .open
+            .lock()
+            .keys()
+            .filter(|name| name.starts_with(role.name()))
+            .cloned()
+            .collect();
+        for oldest in same.iter().rev().skip(MAX_SESSIONS - 1) {
+            self.end(oldest);
+        }
+        let cookie = format!(
+            "{}.{:032x}",
+            now_s() + SESSION_TIME.as_secs(),
+            rand::random::<u128>()
+        );
+        let name = name_of(&cookie, role, token);
+        let saved = fs::create_dir_all(&self.folder).and_then(|()| fs::write(self.folder.join(&name), ""));
+        let saved = saved.inspect_err(|error| {
+            tracing::warn!("cannot save a session, so it ends with this gateway: {error}");
+        });
+        self.open.lock().insert(
+            name,
+            Session {
+                is_saved: saved.is_ok(),
+                ended: None,
+            },
+        );
+        cookie
+    }
+
+    /// Returns what is cancelled when the session ends, at the latest with `revoked`.
+    pub(super) fn find(&self, name: &str, revoked: &CancellationToken) -> Option<CancellationToken> {
+        let ended = self
+            .open
+            .lock()
+            .get_mut(name)?
+            .ended
+            .get_or_insert_with(|| revoked.child_token())
+            .clone();
+        Some(ended).filter(|ended| !ended.is_cancelled())
+    }
+
+    pub(super) fn end(&self, name: &str) {
+        let Some(session) = self.open.lock().remove(name) else {
+            return;
+        };
+        session.ended.unwrap_or_default().cancel();
+        let removed =
+            fs::remove_file(self.folder.join(name)).and_then(|()| fs::File::open(&self.folder)?.sync_all());
+        if let Some(error) = removed
+            .err()
+            .filter(|error| session.is_saved && error.kind() != io::ErrorKind::NotFound)
+        {
+            tracing::warn!(
+                "cannot delete a session in {}, so it counts again after a restart: {error}",
+                self.folder.display()
+            );
+        }
+    }
+
+    /// Ends the sessions whose time is over, or whose file is deleted.
+    pub(super) fn review(&self) {
+        let open: Vec<_> = self
+            .open
+            .lock()
+            .iter()
+            .map(|(name, session)| (name.clone(), session.is_saved))
+            .collect();
+        // A folder that cannot be read for a moment ends no session.
+        let files = self.files().ok();
+        for (name, is_saved) in open {
+            let end_s = name.split('.').nth(1).and_then(|end| end.parse().ok());
+            if end_s < Some(now_s())
+                || (is_saved && files.as_ref().is_some_and(|files| !files.contains(&name)))
+            {
+                self.end(&name);
+            }
+        }
+    }
+}

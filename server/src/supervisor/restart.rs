@@ -1,0 +1,68 @@
+//! `--restart-nodes`: starts a node again that has failed by itself.
+
+use std::{fs, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use wiber_api::service::NodeAction;
+
+use super::{Supervisor, slot::Slot};
+
+/// The pause doubles from the first to the longest. A node that has run as long as the longest begins again with the first.
+const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
+
+impl Supervisor {
+    /// Plans the next start of a node that has failed.
+    pub(super) fn restart_later(&self, index: usize) {
+        if !self.inner.launcher.restart_nodes {
+            return;
+        }
+        let (supervisor, slot, [first, longest]) = (self.clone(), self.slot(index), PAUSES);
+        let pause = {
+            let mut restarts = slot.restarts.lock();
+            let recent = restarts.last.filter(|(at, _)| at.elapsed() < longest);
+            let pause = recent.map_or(first, |(_, pause)| longest.min(2 * pause));
+            (restarts.last, restarts.is_planned) = (Some((Instant::now() + pause, pause)), true);
+            pause
+        };
+        tracing::warn!(
+            "{} has failed; starting it again in {} s",
+            slot.spec.id,
+            pause.as_secs()
+        );
+        let planned = *slot.restarts.lock();
+        tokio::spawn(async move {
+            sleep(pause).await;
+            let _guard = slot.action.lock().await;
+            if *slot.restarts.lock() != planned {
+                return;
+            }
+            if let Err(error) = supervisor.start_locked(index).await {
+                tracing::error!("{} did not start: {error}", slot.spec.id);
+                // Without a process, no end of one plans the next attempt.
+                if *slot.restarts.lock() == planned {
+                    supervisor.restart_later(index);
+                }
+            }
+        });
+    }
+
+    /// Keeps a node down if a person stops or kills it. Returns whether that has cancelled a planned start.
+    pub(super) fn hold_down(&self, slot: &Slot, action: NodeAction) -> bool {
+        let launcher = &self.inner.launcher;
+        if !launcher.restart_nodes || !matches!(action, NodeAction::Stop | NodeAction::Kill) {
+            return false;
+        }
+        // `wiber-node@.service` skips its next start if it finds this file.
+        let marker = launcher.data_root.join(format!("{}.stopped", slot.spec.id));
+        if slot.process().is_some()
+            && !slot.current.lock().by_gateway
+            && let Err(error) = fs::write(&marker, "")
+        {
+            tracing::warn!(
+                "cannot write {}, so systemd may start the node again: {error}",
+                marker.display()
+            );
+        }
+        std::mem::take(&mut *slot.restarts.lock()).is_planned
+    }
+}
