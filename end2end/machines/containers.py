@@ -1,0 +1,93 @@
+"""Does with config/kubernetes.yaml and config/compose.yaml what their supervisors would do."""
+
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from network import Machine, Network, run, wait_for
+
+CONFIG = Path(__file__).parents[2] / "config"
+
+
+def project(pod: Machine, version: str, text: str) -> None:
+    """Updates a ConfigMap's file as the kubelet does: by swapping a link."""
+    pod.write(f"..{version}/cluster.yaml", text)
+    (pod.etc / "..new").symlink_to(f"..{version}")
+    (pod.etc / "..new").replace(pod.etc / "..data")
+    if not (pod.etc / "cluster.yaml").exists():
+        (pod.etc / "cluster.yaml").symlink_to("..data/cluster.yaml")
+
+
+def passes(pod: Machine, probe: dict[str, Any]) -> bool:
+    connection = HTTPConnection(pod.address, probe["httpGet"]["port"], probe["timeoutSeconds"])
+    try:
+        connection.request("GET", probe["httpGet"]["path"], headers={"Host": "wiber.default"})
+        return connection.getresponse().status == 200
+    except OSError:
+        return False
+    finally:
+        connection.close()
+
+
+def kubernetes(network: Network) -> None:
+    config, headless, service, _budget, stateful = yaml.safe_load_all((CONFIG / "kubernetes.yaml").read_text())
+    spec, text = stateful["spec"], config["data"]["cluster.yaml"]
+    [container] = spec["template"]["spec"]["containers"]
+    pods = [Machine(network, f"{stateful['metadata']['name']}-{at}", f"10.7.0.1{at}") for at in range(spec["replicas"])]
+
+    def await_ready(pod: Machine) -> None:
+        wait_for(f"{pod.name} is ready", partial(passes, pod, container["readinessProbe"]))
+
+    def start(pod: Machine) -> None:
+        pod.start(*container["command"])
+        wait_for(f"{pod.name} lives", partial(passes, pod, container["livenessProbe"]))
+        if not headless["spec"].get("publishNotReadyAddresses"):
+            await_ready(pod)
+        network.names[f"{pod.name}.{spec['serviceName']}"] = [pod.address]
+
+    for pod in pods:
+        pod.mount_disk(pod.data)
+        project(pod, "first", text)
+        start(pod)
+        if spec.get("podManagementPolicy") != "Parallel":
+            await_ready(pod)
+    pods[0].wiber("status --wait 1m")
+    pods[0].wiber("pub lobby hello")
+    # Each pod gets the former address of another one, and an empty volume.
+    free = "10.7.0.20"
+    for pod in reversed(pods):
+        pod.stop()
+        address, free = free, pod.address
+        pod.move(address)
+        for other in pods:
+            other.ip("neighbour flush all")
+        run("ip", "neighbour", "flush", "all")
+        pod.mount_disk(pod.data)
+        start(pod)
+        await_ready(pod)
+    name = service["metadata"]["name"]
+    network.names[name] = [pods[1].address]
+    assert "hello" in pods[0].wiber(f"history lobby --addr {name}")
+    for pod in pods:
+        project(pod, "second", text + "limits: { max_topics: 77 }\n")
+    wait_for("the new limit", lambda: '"max":77}' in pods[0].wiber(f"status --wait 1m --json --addr {name}"))
+
+
+def compose(network: Network) -> None:
+    file = yaml.safe_load((CONFIG / "compose.yaml").read_text())
+    services = {Machine(network, service["hostname"], "10.7.0.9"): service for service in file["services"].values()}
+    for turn in [1, 2]:
+        for at, (container, service) in enumerate(services.items()):
+            container.write("cluster.yaml", file["configs"]["cluster"]["content"])
+            container.move(f"10.7.0.{turn}{at}")
+            network.names[container.name] = [container.address]
+            container.start(*service["command"])
+        for container, service in services.items():
+            run(*container.command(*service["healthcheck"]["test"][1:], "--wait", "1m"))
+        assert f"offset {turn}" in next(iter(services)).wiber("pub lobby hello")
+        for container in services:
+            container.stop()
+            del network.names[container.name]
