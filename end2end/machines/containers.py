@@ -88,6 +88,9 @@ def compose(network: Network) -> None:
         for container, service in services.items():
             run(*container.command(*service["healthcheck"]["test"][1:], "--wait", "1m"))
         assert f"offset {turn}" in next(iter(services)).wiber("pub lobby hello")
-        for container in services:
+        for at, (container, service) in enumerate(services.items()):
+            if at == 1:
+                # One stopped container leaves the others healthy.
+                run(*container.command(*service["healthcheck"]["test"][1:], "--wait", "1m"))
             container.stop()
             del network.names[container.name]

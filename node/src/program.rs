@@ -58,12 +58,16 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     }
     let runtime = builder.enable_all().build()?;
     let mut signals = runtime.block_on(async { Signals::new(args.started_by) })?;
-    runtime.block_on(async {
+    let signal = runtime.block_on(async {
         tokio::select! {
-            name = signals.next() => anyhow::bail!("did not start, because of {name}"),
-            () = own_name::wait(own.listen_host()) => Ok(()),
+            name = signals.next() => Some(name),
+            () = own_name::wait(own.listen_host()) => None,
         }
-    })?;
+    });
+    if let Some(name) = signal {
+        cli::say(format!("stopped because of {name}"));
+        return Ok(ExitCode::SUCCESS);
+    }
     let (start, serving, folder, _console) = prepare(args, commit, file, own)?;
     if args.prepare {
         data_dir::give_to_owner(folder.path())?;

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 use tokio::sync::watch;
-use wiber_net::tls::{Connector, NodeTls};
+use wiber_net::tls::{Chain, Connector, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
 pub(crate) use self::{gate::Gate, transport::TlsTransport};
@@ -82,6 +82,24 @@ impl Access {
         Some(self.security()?.tls.expires_s())
     }
 
+    async fn await_rules(&self, is_reached: impl Fn() -> bool) {
+        let mut rules = self.rules.subscribe();
+        while !is_reached() && rules.changed().await.is_ok() {}
+    }
+
+    /// Waits until a node that has shown these certificates would be refused.
+    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
+        self.await_rules(|| {
+            let rules = self.rules();
+            rules
+                .security
+                .as_ref()
+                .is_some_and(|security| !security.is_optional)
+                && !rules.is_node(chain.as_ref())
+        })
+        .await;
+    }
+
     fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
@@ -106,6 +124,13 @@ struct Rules {
 }
 
 impl Rules {
+    fn is_node(&self, chain: Option<&Chain>) -> bool {
+        self.security
+            .as_ref()
+            .zip(chain)
+            .is_some_and(|(security, chain)| security.tls.accepts(chain))
+    }
+
     fn is_open(&self) -> bool {
         self.security.is_none() && self.users.is_none()
     }
@@ -181,7 +206,6 @@ impl Security {
 
         Ok(Some(Arc::new(Self {
             tls: NodeTls::load(&ca, &cert, &key, &own.spec().host)?,
-
             is_optional: entry.optional,
             trusts_loopback: entry.trust_loopback,
             time_key,

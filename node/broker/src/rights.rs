@@ -42,7 +42,6 @@ pub enum TopicRight {
 /// A user of `cluster.yaml`.
 pub struct User {
     pub name: String,
-
     publish: Topics,
     subscribe: Topics,
     manage: Topics,
@@ -91,7 +90,6 @@ impl User {
     pub fn new(entry: &UserEntry) -> Result<Self, MisplacedRest> {
         Ok(Self {
             name: entry.name.clone(),
-
             publish: Topics::new(&entry.publish)?,
             subscribe: Topics::new(&entry.subscribe)?,
             manage: Topics::new(&entry.manage)?,

@@ -1,6 +1,6 @@
 //! `wiber clean`: makes everything that was deleted leave the disks, and waits until every member confirms that.
 
-use std::{process::ExitCode, time::Duration};
+use std::{cell::Cell, process::ExitCode, time::Duration};
 
 use anyhow::ensure;
 use clap::Args;
@@ -16,15 +16,17 @@ use wiber_protocol::{
 
 use crate::{
     admin::{Refusal, ask},
-    exit, exit_codes, members,
+    exit_codes, members,
     nodes::{NodesOptions, OwnCluster},
     output::{print, warn},
-    runtime, when,
+    when,
 };
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the command says what it waits for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
+/// If more checks of one such period find a file left over, the command begins again. Deleting files takes fewer.
+const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
@@ -52,15 +54,9 @@ struct Progress {
 }
 
 pub(crate) fn run(options: &CleanOptions) -> ExitCode {
-    match options
+    options
         .nodes
-        .resolve()
-        .map(|nodes| runtime::block_on(clean(&nodes, options.timeout)))
-    {
-        Ok(Ok(())) => ExitCode::SUCCESS,
-        Ok(Err(error)) => exit::fail(format!("{error:#}")),
-        Err(error) => exit::refuse(format!("{error:#}")),
-    }
+        .run(async |nodes| clean(nodes, options.timeout).await)
 }
 
 async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<()> {
@@ -69,8 +65,9 @@ async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<
         nodes,
         own: OwnCluster::new(nodes),
         index: None,
+        is_left_over: Cell::default(),
     };
-    let (since, mut reported) = (Instant::now(), Instant::now());
+    let (since, mut reported, mut left_over) = (Instant::now(), Instant::now(), 0);
     loop {
         let Refusal { reason, may_pass } = match cleaning.step().await {
             Ok(names) => {
@@ -82,6 +79,7 @@ async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<
             Err(refusal) => refusal,
         };
         ensure!(may_pass, reason);
+        left_over += u32::from(cleaning.is_left_over.take());
         ensure!(
             timeout.is_none_or(|timeout| since.elapsed() < timeout),
             "not done yet: {reason}"
@@ -89,6 +87,9 @@ async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<
         if reported.elapsed() >= REPORT_PERIOD {
             warn(&format!("waiting: {reason}"));
             reported = Instant::now();
+            cleaning
+                .index
+                .take_if(|_| std::mem::take(&mut left_over) > LEFT_OVER_CHECKS);
         }
         sleep(PAUSE).await;
     }
@@ -99,6 +100,8 @@ struct Cleaning<'a> {
     own: OwnCluster,
     /// The log entry before which everything must go.
     index: Option<u64>,
+    /// Whether a node has finished, and still has an older file. Its disk was too full to begin a new one.
+    is_left_over: Cell<bool>,
 }
 
 fn not_yet(reason: String) -> Refusal {
@@ -164,8 +167,11 @@ impl Cleaning<'_> {
             return Ok(id);
         }
         let status: NodeStatus = ask(&node, get("/status")).await?;
+        if status.first_log_index > index && !status.storage.is_full {
+            self.is_left_over.set(true);
+        }
         let hint = if status.storage.is_full {
-            "; its disk is full: free space, and run this command again"
+            "; its disk is full: free some space"
         } else {
             ""
         };

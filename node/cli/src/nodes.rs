@@ -8,6 +8,7 @@ pub(crate) mod running;
 use std::{
     net::{TcpStream, ToSocketAddrs as _},
     path::{Path, PathBuf},
+    process::ExitCode,
     sync::OnceLock,
     time::Duration,
 };
@@ -26,7 +27,7 @@ pub(crate) use self::{
     find::{DEFAULT_CONFIG, SYSTEM_CONFIG, config_from_environment, config_in_current_folder},
     own_cluster::OwnCluster,
 };
-use crate::admin;
+use crate::{admin, exit, runtime};
 
 pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command};
 
@@ -97,6 +98,15 @@ impl NodesOptions {
             wiber_net::names::Lookups::of(nodes.iter().map(|node| &*node.host)).block();
         }
         Ok(nodes)
+    }
+
+    /// Runs a command with the selected nodes, and returns its exit code.
+    pub(crate) fn run(&self, command: impl AsyncFnOnce(&[NodeSpec]) -> anyhow::Result<()>) -> ExitCode {
+        match self.resolve().map(|nodes| runtime::block_on(command(&nodes))) {
+            Ok(Ok(())) => ExitCode::SUCCESS,
+            Ok(Err(error)) => exit::fail(format!("{error:#}")),
+            Err(error) => exit::refuse(format!("{error:#}")),
+        }
     }
 
     /// Returns the cluster's configuration file. `None` if the nodes are given by address, or if no cluster was found.

@@ -10,11 +10,10 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{
     admin::{Refusal, ask},
-    exit, exit_codes,
+    exit_codes,
     format::escaped,
     nodes::NodesOptions,
     output::print,
-    runtime,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -33,15 +32,7 @@ struct Reloaded {
 }
 
 pub(crate) fn run(options: &ReloadOptions) -> ExitCode {
-    match options
-        .nodes
-        .resolve()
-        .map(|nodes| runtime::block_on(reload(&nodes)))
-    {
-        Ok(Ok(())) => ExitCode::SUCCESS,
-        Ok(Err(error)) => exit::fail(format!("{error:#}")),
-        Err(error) => exit::refuse(format!("{error:#}")),
-    }
+    options.nodes.run(reload)
 }
 
 async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
 
-use crate::{exit, exit_codes, members, nodes::NodesOptions, output::print, runtime};
+use crate::{exit_codes, members, nodes::NodesOptions, output::print};
 
 /// Timeout for the leader's answer. It is longer than the leader waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,14 +31,9 @@ enum Answer {
 }
 
 pub(crate) fn run(options: &SwitchFormatOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(async { print(&switch(&nodes).await?) }) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    options
+        .nodes
+        .run(async |nodes| print(&switch(nodes).await?).map(drop))
 }
 
 async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {

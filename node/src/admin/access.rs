@@ -15,10 +15,11 @@ use axum::{
 use wiber_net::names::bare;
 
 pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
+    // Probes come under the names of services and load balancers, and their answers are public.
+    let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {
-        // Probes come under the names of services and load balancers, and their answers are public.
-Some(name) if is_own(name, &host_names) || matches!(request.uri().path(), "/healthz" | "/readyz") => next.run(request).await,
+        Some(name) if is_probe || is_own(name, &host_names) => next.run(request).await,
         Some(_) => (
             StatusCode::FORBIDDEN,
             "this node has another host name; use its IP address, localhost or its host in cluster.yaml, or add this name to `aliases` there\n",

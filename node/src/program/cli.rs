@@ -60,7 +60,7 @@ pub(crate) struct Args {
     #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub force_new_cluster: bool,
     /// With --rebuild or --force-new-cluster: only change the data folder and exit, so that a service can start the node
-    #[arg(long, requires = "repair")]
+    #[arg(long, requires = "repair", conflicts_with = "give_up_entry")]
     pub prepare: bool,
     /// Go on without this log entry and all later ones, because they are damaged and no other node will send them.
     /// Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is needed,
@@ -185,10 +185,15 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
 
 /// Prints the reason for a failed start in exactly one line to stderr, and returns the exit code.
 pub(crate) fn start_error(reason: impl Display) -> ExitCode {
-    let line = format!("wiber-node: {}\n", one_line(&reason.to_string()));
-    // If this write fails, the error is ignored, because the exit code also reports the failed start.
-    let _ = std::io::stderr().write_all(line.as_bytes());
+    say(reason);
     ExitCode::from(REFUSED)
+}
+
+/// Prints one line to stderr, while the node has no log.
+pub(super) fn say(text: impl Display) {
+    let line = format!("wiber-node: {}\n", one_line(&text.to_string()));
+    // If stderr is closed, there is no other place for the line.
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 /// Reads the cluster configuration and finds this node in it. All options are checked here, before anything on disk

@@ -1,6 +1,6 @@
 //! Waits until the node's name leads to this machine. After a boot, and in a new container, that can take a while.
 
-use std::{io::Write as _, net::TcpListener, time::Duration};
+use std::{net::TcpListener, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wiber_net::{listening, names};
@@ -21,12 +21,10 @@ pub(super) async fn wait(host: &str) {
     let found = names::known(host)
         .first()
         .map_or("none".to_owned(), |address| address.ip().to_string());
-    // The node has no log yet. If stderr is closed, it waits all the same.
-    let _ = writeln!(
-        std::io::stderr(),
-        "wiber-node: waiting up to {} s until DNS gives {host} an address of this machine; it has {found}",
+    super::cli::say(format!(
+        "waiting up to {} s until DNS gives {host} an address of this machine; it has {found}",
         MAX_WAIT.as_secs()
-    );
+    ));
     let since = Instant::now();
     while !is_own() && since.elapsed() < MAX_WAIT {
         sleep(listening::FOLLOW_PERIOD).await;

@@ -51,7 +51,7 @@ impl Signals {
             // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
             // process group. The node must outlive the gateway.
             if self.gateway.take_if(|gateway| *gateway != parent_id()).is_none() {
-                return "SIGHUP (changed files need no signal)";
+                return "SIGHUP";
             }
             tracing::warn!(target: "node", "ignored one SIGHUP, because the gateway that started this node has ended");
         }

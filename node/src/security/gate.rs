@@ -49,7 +49,7 @@ const WRONG_LOGIN: &str = "unauthorized: wrong user or password; see `users` in 
 
 /// The checks and the limit of one port.
 pub struct Gate {
-    access: Access,
+    pub(crate) access: Access,
     limit: usize,
     pending: Pending,
     refusal_logged: Mutex<LogInterval>,
@@ -122,7 +122,7 @@ impl Caller {
         } else if rules.security.is_some() && !self.is_tls {
             Some(NEEDS_TLS)
         } else {
-            (rules.users.is_some() && !is_node(rules, self.chain.as_deref())).then_some(NEEDS_LOGIN)
+            (rules.users.is_some() && !rules.is_node(self.chain.as_deref())).then_some(NEEDS_LOGIN)
         }
     }
 
@@ -142,7 +142,7 @@ impl Caller {
 
     /// Waits until the rules would no longer give the caller the rights that it has. Its connection must end then.
     pub(crate) async fn revoked(&self) {
-        self.gate.await_rules(|| self.is_revoked()).await;
+        self.gate.access.await_rules(|| self.is_revoked()).await;
         self.gate.log_refusal(
             self.address,
             "its user, password or rights have changed in cluster.yaml",
@@ -152,14 +152,6 @@ impl Caller {
     pub(crate) fn is_authenticated(&self) -> bool {
         self.authenticated.is_cancelled()
     }
-}
-
-fn is_node(rules: &Rules, chain: Option<&Chain>) -> bool {
-    rules
-        .security
-        .as_ref()
-        .zip(chain)
-        .is_some_and(|(security, chain)| security.tls.accepts(chain))
 }
 
 impl Gate {
@@ -174,32 +166,9 @@ impl Gate {
         })
     }
 
-    /// Returns when the node's certificate expires, in Unix seconds.
-    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
-        self.access.certificate_expires_s()
-    }
-
     /// Returns whether everybody has all rights.
     pub(crate) fn is_open(&self) -> bool {
         self.access.rules().is_open()
-    }
-
-    async fn await_rules(&self, is_reached: impl Fn() -> bool) {
-        let mut rules = self.access.rules.subscribe();
-        while !is_reached() && rules.changed().await.is_ok() {}
-    }
-
-    /// Waits until a node that has shown these certificates would be refused.
-    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
-        self.await_rules(|| {
-            let rules = self.access.rules();
-            rules
-                .security
-                .as_ref()
-                .is_some_and(|security| !security.is_optional)
-                && !is_node(&rules, chain.as_ref())
-        })
-        .await;
     }
 
     fn trusts(&self, address: IpAddr) -> bool {

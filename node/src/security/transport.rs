@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
+use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::{io::AsyncReadExt as _, time::Instant};
 use wiber_broker::platform::transport::{Connecting, Transport, over_stream};
@@ -62,7 +63,14 @@ impl Transport for TlsTransport {
                 }
             })?;
             self.failures.lock().remove(&member.name);
-            Ok(over_stream(stream))
+            let (access, chain) = (self.access.clone(), stream.certificates());
+            let mut connection = over_stream(stream);
+            connection.frames_in = Box::pin(
+                connection
+                    .frames_in
+                    .take_until(async move { access.node_revoked(chain).await }),
+            );
+            Ok(connection)
         })
     }
 

@@ -113,8 +113,9 @@ impl Users {
         let slow_tokens = accounts
             .iter()
             .filter(|account| account.entry.token && account.is_slow());
+        let names: std::collections::BTreeSet<_> = slow_tokens.map(|account| &account.user.name).collect();
         anyhow::ensure!(
-            slow_tokens.count() <= MAX_SLOW_TOKENS,
+            names.len() <= MAX_SLOW_TOKENS,
             "at most {MAX_SLOW_TOKENS} users with `token: true` can have a password of your own choice; make the others with \
              `wiber certs --user NAME`, without --password-stdin"
         );

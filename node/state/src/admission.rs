@@ -123,7 +123,10 @@ impl State {
             return Some(PublishOutcome::TooManyDelayed);
         }
         let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));
-        if topic.map_or(extras.is_tracked(), |topic| topic.tracks(record)) && displaced.is_none() {
+        if topic.map_or(extras.is_tracked(), |topic| {
+            topic.tracks(record, self.streams.time.is_unsure())
+        }) && displaced.is_none()
+        {
             claims.tracked += 1;
             if self.topics.totals().tracked_records + claims.tracked > limits.tracked_records {
                 return Some(PublishOutcome::TooManyTracked);

@@ -192,13 +192,19 @@ impl State {
             segment: self.growing.first_index,
             clock_ms: self.clock_ms,
             downtime_ms: self.downtime_before(record),
+            is_unsure: self.streams.time.is_unsure(),
             is_hurried: self.is_format_3 && self.work.0 == 0,
             sweeps_key: swept_key.is_some(),
         };
         self.announce(record);
         let tracked = self.topics.totals().tracked_records;
-        let (is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
-            (topic.add(record, now), topic.high_watermark, topic.id_scope())
+        let (is_row, is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
+            (
+                topic.tracks(record, now.is_unsure),
+                topic.add(record, now),
+                topic.high_watermark,
+                topic.id_scope(),
+            )
         });
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.work.spend(displaced * Work::REMOVAL);
@@ -214,7 +220,7 @@ impl State {
         }
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
-        self.growing.rows += usize::from(record.extras().is_tracked());
+        self.growing.rows += usize::from(is_row);
         self.remember(record, scope, offset);
         self.stored_in_stream(record, scope, offset);
         if self.is_format_3

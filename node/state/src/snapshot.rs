@@ -78,7 +78,7 @@ impl Snapshot {
         if self.is_format_2() {
             self.checkpoint.put(&mut out, None);
             match &*self.deltas {
-                // A delta also names what was deleted.
+                // A single delta still has the names of deleted things, which an erasure must drop.
                 [only] if self.checkpoint.erase_index.is_none() => only.put(&mut out),
                 _ => sum()?.into_delta()?.put(&mut out),
             }

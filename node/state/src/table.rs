@@ -156,6 +156,8 @@ impl Table {
         self.bytes += u64::from(row.bytes);
         self.key_bytes += row.key.as_ref().map_or(0, |key| key.len() as u64);
         self.lasting_rows += u64::from(row.life == Life::Lasting);
+        // A row with a corrected date is read twice.
+        self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(row);
         self.pass_lasting();
     }

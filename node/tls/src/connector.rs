@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::{
     Credentials, Stream, TlsError,
-    failure::{denied, explain, is_plain_port},
+    failure::{denied, explain, is_denied, is_plain_port},
     files,
 };
 
@@ -27,6 +27,7 @@ pub struct Connector {
     credentials: Option<Credentials>,
     /// See [`Self::replace`].
     successor: Arc<RwLock<Option<Connector>>>,
+    is_changing: Option<fn() -> bool>,
 }
 
 impl Connector {
@@ -68,6 +69,15 @@ impl Connector {
     pub fn replace(&self, newer: &Self) {
         let newer = newer.current();
         *self.successor.write() = Some(newer);
+    }
+
+    /// While `is_changing` says that new settings are on their way, a refused login or certificate is worth another attempt.
+    #[must_use]
+    pub fn expecting_changes(self, is_changing: fn() -> bool) -> Self {
+        Self {
+            is_changing: Some(is_changing),
+            ..self
+        }
     }
 
     /// Returns a copy with the newest settings, which [`Self::replace`] on this connector does not change.
@@ -127,9 +137,17 @@ impl Connector {
 
     /// Connects to the client port of a node and logs in, without a timeout.
     pub async fn open_and_log_in(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let current = self.current();
-        let mut stream = current.open(host, port).await?;
-        let Some(credentials) = current.credentials_for(&stream)? else {
+        match self.current().log_in(host, port).await {
+            Err(error) if is_denied(&error) && self.is_changing.is_some_and(|is_changing| is_changing()) => {
+                Err(io::Error::other("the password or the CA has just changed"))
+            }
+            result => result,
+        }
+    }
+
+    async fn log_in(&self, host: &str, port: u16) -> io::Result<Stream> {
+        let mut stream = self.open(host, port).await?;
+        let Some(credentials) = self.credentials_for(&stream)? else {
             return Ok(stream);
         };
         stream.write_all(credentials.to_line().as_bytes()).await?;

@@ -351,6 +351,14 @@ impl StatusSource for StatusBoard {
                 .await_read_index()
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
+            // A supervisor stops the next node as soon as this one is ready.
+            let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;
+            if voter_sets
+                .first()
+                .is_none_or(|voters| !voters.contains(&replica.own))
+            {
+                return Err("this node does not vote yet".to_owned());
+            }
             let flushed_us = self.flushed_us.load(Ordering::Relaxed);
             let age_us = self.local.clock.monotonic_us().saturating_sub(flushed_us);
             let is_recent = flushed_us > 0 && Duration::from_micros(age_us) <= FLUSH_AGE;

@@ -203,7 +203,6 @@ mod tests {
         };
         let rights = Rights::Of(Arc::new(User {
             name: "shop".into(),
-
             publish: Topics(patterns(granted)),
             subscribe: Topics(Vec::new()),
             manage: Topics(Vec::new()),

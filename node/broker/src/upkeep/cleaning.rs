@@ -107,8 +107,11 @@ impl Replica {
         let Leader::Own { term } = self.leader() else {
             return Err(NOT_LEADING);
         };
-        if !self.log_format.has_applied(term) || self.log_format.current() < 3 {
+        if !self.log_format.has_applied(term) {
             return Err(NOT_LEADING);
+        }
+        if self.log_format.current() < 3 {
+            return Err("the log does not have format 3 yet; try again");
         }
         if self.disk_space.is_full() {
             return Err("the disk has no space for copies; free some");

@@ -259,7 +259,7 @@ async fn whole(world: &World) {
     let erasure = async {
         sleep(FAULTS / 2).await;
         cleaning::erase(&cluster).await;
-        std::future::pending().await;
+        std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;

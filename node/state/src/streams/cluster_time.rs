@@ -36,16 +36,22 @@ pub(crate) struct ClusterTime {
     /// The first log entry whose messages may have a wrong date.
     unsure_index: Option<u64>,
     /// The last term with such messages, its first entry with them, and the replicated clock at that entry.
-    unsure_term: [u64; 3],
+    unsure_term: u64,
+    term_index: u64,
+    term_ms: u64,
 }
 
 impl ClusterTime {
+    pub(crate) fn is_unsure(self) -> bool {
+        self.unsure_index.is_some()
+    }
+
     pub(super) fn put(self, out: &mut BytesMut) {
         put_varints(out, &[self.downtime_ms, self.term]);
         put_option(out, self.lead_ms.map(i64::cast_unsigned));
         out.put_u8(self.is_synchronised.into());
         put_option(out, self.unsure_index);
-        put_varints(out, &self.unsure_term);
+        put_varints(out, &[self.unsure_term, self.term_index, self.term_ms]);
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
@@ -55,11 +61,9 @@ impl ClusterTime {
             lead_ms: reader.option("cluster time")?.map(u64::cast_signed),
             is_synchronised: reader.flag("cluster time is synchronised")?,
             unsure_index: reader.option("first unsure entry")?,
-            unsure_term: [
-                reader.varint("unsure term")?,
-                reader.varint("unsure entry")?,
-                reader.varint("unsure clock")?,
-            ],
+            unsure_term: reader.varint("unsure term")?,
+            term_index: reader.varint("unsure entry")?,
+            term_ms: reader.varint("unsure clock")?,
         })
     }
 }
@@ -105,9 +109,9 @@ impl State {
         let (term, time) = (self.term(), &mut self.streams.time);
         match time.lead_ms {
             Some(_) if !is_synchronised => {
-                if time.term != term && time.unsure_term[0] != term {
+                if time.term != term && time.unsure_term != term {
                     time.unsure_index.get_or_insert(log_index);
-                    time.unsure_term = [term, log_index, self.clock_ms];
+                    (time.unsure_term, time.term_index, time.term_ms) = (term, log_index, self.clock_ms);
                 }
                 return;
             }
@@ -128,9 +132,8 @@ impl State {
 
     /// Moves the messages from the entry `first_index` on into the time in which they can have arrived.
     fn correct_dates(&mut self, first_index: u64) {
-        let (time, segment) = (self.streams.time, self.growing.first_index);
-        let [term, term_index, term_ms] = time.unsure_term;
-        let is_same_term = term == self.term();
+        let time = self.streams.time;
+        let is_same_term = time.unsure_term == self.term();
         for (name, _) in self.streams.iter() {
             let written = self
                 .topics
@@ -141,15 +144,15 @@ impl State {
             };
             let ahead_ms = time.downtime_ms - uncounted_ms;
             let correct = |log_index: u64, ms: u64| {
-                let earliest_ms = if is_same_term && log_index >= term_index {
-                    term_ms + ahead_ms
+                let earliest_ms = if is_same_term && log_index >= time.term_index {
+                    time.term_ms + ahead_ms
                 } else {
                     0
                 };
                 ms.clamp(earliest_ms, self.clock_ms + ahead_ms)
             };
             self.topics
-                .edit(name, 0, |topic| topic.redate(first_index, segment, correct));
+                .edit(name, 0, |topic| topic.redate(first_index, correct));
         }
     }
 
@@ -185,6 +188,6 @@ impl State {
             .is_some_and(|ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms));
         self.topics
             .any_aging()
-            .filter(|_| !(is_known && time.is_synchronised && time.unsure_index.is_none()))
+            .filter(|_| !(is_known && time.is_synchronised && !time.is_unsure()))
     }
 }

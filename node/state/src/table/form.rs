@@ -83,3 +83,36 @@ impl Table {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrected_date_of_a_saved_row_outlives_a_restart() {
+        let (mut table, mut restored, mut saved) = (Table::default(), Table::default(), BytesMut::new());
+        for (offset, life) in (1..).zip([Life::Lasting, Life::Plain, Life::Lasting]) {
+            table.push(Row {
+                offset,
+                log_index: offset,
+                clock_ms: 900,
+                ttl_ms: 0,
+                bytes: 1,
+                key: None,
+                ends_key: false,
+                life,
+            });
+        }
+        table.put(&mut saved, false);
+        table.mark_saved(3);
+        table.redate(2, |_, _| 5);
+        table.put(&mut saved, false);
+        let mut reader = Reader::new(saved.freeze());
+        (0..2).for_each(|_| restored.read_changes(&mut reader).unwrap());
+        assert!(restored.starting_at(0).eq(table.starting_at(0)));
+        assert_eq!(
+            restored.first_mortal().map(|row| (row.offset, row.clock_ms)),
+            Some((2, 5))
+        );
+    }
+}

@@ -29,6 +29,8 @@ pub(crate) struct Now {
     pub clock_ms: u64,
     /// The cluster's downtime before the record.
     pub downtime_ms: u64,
+    /// Whether that may be corrected later.
+    pub is_unsure: bool,
     /// Whether the entry has deleted so much that a record should displace only a few.
     pub is_hurried: bool,
     /// Whether the caller deletes the older records of a tombstone's key.
@@ -51,7 +53,7 @@ impl Topic {
             push_tightly(&mut self.runs, run);
         }
         let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
-        if self.tracks(record) {
+        if self.tracks(record, now.is_unsure) {
             self.add_row(record, bytes, now);
         } else {
             self.add_to_span(bytes, now);

@@ -21,29 +21,18 @@ impl Topic {
     }
 
     /// Changes the times of the records from the entry `first_index` on. `correct` gets the entry and the time.
-    pub(crate) fn redate(
-        &mut self,
-        first_index: u64,
-        growing_segment: u64,
-        correct: impl Fn(u64, u64) -> u64,
-    ) {
-        for span in self
-            .spans
-            .iter_mut()
-            .rev()
-            .take_while(|span| span.segment == growing_segment)
-        {
-            let runs = &self.runs[..self.runs.partition_point(|run| run.base_offset < span.end())];
-            span.clock_ms = correct(runs.last().map_or(0, |run| run.log_index), span.clock_ms);
-        }
+    pub(crate) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         if let Some(table) = self.table_mut() {
             table.redate(first_index, correct);
         }
     }
 
-    /// Returns whether `record` would be a row. Behind a message that never expires, only rows can be deleted.
-    pub(crate) fn tracks(&self, record: &Record) -> bool {
-        record.extras().is_tracked() || self.table().is_some_and(Table::has_lasting)
+    /// Returns whether `record` would be a row. Behind a message that never expires, only rows can be deleted, and only rows
+    /// can get another date if theirs `is_unsure`.
+    pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
+        record.extras().is_tracked()
+            || (is_unsure && self.ages_by_cluster_time())
+            || self.table().is_some_and(Table::has_lasting)
     }
 
     /// Returns the time of the topic's clock at which the next record expires.

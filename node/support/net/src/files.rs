@@ -2,10 +2,17 @@
 //!
 //! It compares their contents and times. Events of the file system would miss a link that is swapped further up in the path.
 
-use std::{fs, io, path::PathBuf, thread, time::Duration};
+use std::{
+    fs, io,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 /// The pause between two looks. Files count when two looks find the same, because they are written in several steps.
 const PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const NOTICED_WITHIN: Duration = PERIOD.saturating_mul(5);
 
 /// Starts a thread that calls `apply` once at the start, after each change of the files, and while it fails. `report` gets each
 /// new error. Does nothing if one of the files is a pipe, which can be read only once.
@@ -22,12 +29,7 @@ pub fn follow(
         let look = || {
             paths()
                 .iter()
-                .map(|path| {
-                    (
-                        fs::read(path).ok(),
-                        path.metadata().and_then(|file| file.modified()).ok(),
-                    )
-                })
+                .map(|path| (fs::read(path).ok(), changed_at(path)))
                 .collect::<Vec<_>>()
         };
         let (mut seen, mut is_applied, mut failure) = (look(), false, None);
@@ -53,4 +55,10 @@ pub fn follow(
 /// Returns the warning about a file that has this error.
 pub fn kept(error: &str) -> String {
     format!("a changed file cannot be used, so the earlier settings stay: {error}")
+}
+
+/// Returns when a file was last written or renamed, or got another owner.
+pub(crate) fn changed_at(path: &Path) -> Option<SystemTime> {
+    let file = path.metadata().ok()?;
+    Some(UNIX_EPOCH + Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?))
 }

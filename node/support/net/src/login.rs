@@ -7,19 +7,32 @@ use std::{
     env, fs, io,
     path::{Path, PathBuf},
     sync::OnceLock,
+    time::SystemTime,
 };
 
 use wiber_protocol::config::{TlsDir, TlsEntry};
 use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
+use crate::files;
+
 /// The environment variable with the password. There is no such option, because other users can read a command line.
 pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
+/// The followed files, each with the time of its last change before the start.
+static FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
+
+/// Returns whether a file has changed so recently that it may not be read yet.
+fn is_changing() -> bool {
+    FILES.get().into_iter().flatten().any(|(path, before)| {
+        let changed = files::changed_at(path).filter(|at| Some(*at) != *before);
+        changed.is_some_and(|at| at.elapsed().is_ok_and(|age| age < files::NOTICED_WITHIN))
+    })
+}
 
 /// Sets the connector of this process. A later call changes it, also for those who have it already.
 pub fn install(connector: Connector) {
-    if let Err(newer) = CONNECTOR.set(connector) {
+    if let Err(newer) = CONNECTOR.set(connector.expecting_changes(is_changing)) {
         self::connector().replace(&newer);
     }
 }
@@ -87,7 +100,13 @@ impl Login {
                 .map(install)
                 .map_err(|error| error.to_string())
         };
-        crate::files::follow(move || paths.clone(), apply, report)
+        FILES.get_or_init(|| {
+            paths
+                .iter()
+                .map(|path| (path.clone(), files::changed_at(path)))
+                .collect()
+        });
+        files::follow(move || paths.clone(), apply, report)
     }
 
     fn ca(&self, dir: Option<&TlsDir>) -> Option<PathBuf> {
