@@ -25,7 +25,7 @@ class Load:
         self.received: list[int] = []
         self.ending, self.reported = threading.Event(), 0
         pool = ThreadPoolExecutor()
-        self.tasks = [pool.submit(task) for task in [self.send, self.note_answers, self.receive]]
+        self.tasks = [pool.submit(task) for task in [self.note_answers, self.receive, self.send]]
 
     def send(self) -> None:
         assert self.publisher.stdin
@@ -36,7 +36,7 @@ class Load:
 
     def note_answers(self) -> None:
         for number, line in enumerate(self.publisher.stdout or []):
-            assert json.loads(line).get("offset"), line
+            assert json.loads(line)["state"] in ["published", "duplicate"], line
             self.took.append(time.monotonic() - self.sent[number])
 
     def receive(self) -> None:

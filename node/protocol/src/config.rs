@@ -51,9 +51,6 @@ pub struct ClusterConfig {
 #[serde(deny_unknown_fields, expecting = "a mapping with the list `nodes`")]
 pub struct ConfigFile {
     pub nodes: Vec<NodeEntry>,
-    /// Names that lead to any of the nodes, such as that of a load balancer.
-    #[serde(default)]
-    pub aliases: Vec<String>,
     #[serde(default)]
     pub retention: Retention,
     #[serde(default)]
@@ -68,6 +65,9 @@ pub struct ConfigFile {
     /// Whether the warning about a node that is open to strangers is silenced, and `users` need no `tls`.
     #[serde(default)]
     pub insecure: bool,
+    /// Names that lead to any of the nodes, such as that of a load balancer.
+    #[serde(default)]
+    pub aliases: Vec<String>,
 }
 
 /// How far apart the nodes are. It decides how long they wait for each other, so all nodes must have the same value.

@@ -71,9 +71,13 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     }
     // The member tries one node after the other. A node that does not know the new leader yet disconnects the member.
     while let MemberEvent::Disconnected { .. } = event(&mut member).await {}
-    for expected in [(1, Some(2)), (3, Some(2)), (4, Some(1))] {
+    // The new leader may have given record 4 to the member before it removed the member.
+    for (offset, attempts) in [(1, 2..=2), (3, 2..=2), (4, 1..=2)] {
         let record = record(&mut member).await;
-        assert_eq!((record.offset, record.delivery), expected);
+        assert!(
+            record.offset == offset && attempts.contains(&record.delivery.expect("an attempt")),
+            "{record:?}"
+        );
         member.ack(&record).await.expect("it is acknowledged");
     }
     publish(&client, 5..=5).await;

@@ -71,7 +71,7 @@ fn a_node_whose_log_was_deleted_refuses_to_start() {
     for what in ["emptied", "removed"] {
         cluster.start_node(damaged);
         let status = cluster.wait_for_exit(damaged);
-        assert_eq!(status.code(), Some(1), "log {what}: {status:?}");
+        assert_eq!(status.code(), Some(2), "log {what}: {status:?}");
         let console = cluster.node_folder(damaged).join("logs").join("console.log");
         let console = std::fs::read_to_string(console).expect("a console");
         let last = console.lines().last().expect("a line");

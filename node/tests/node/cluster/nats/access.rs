@@ -166,7 +166,7 @@ fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
 
 #[test]
 fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
-    let (mut cluster, _) = single("");
+    let (mut cluster, [monitor, _]) = single("");
     let _other = TcpListener::bind(cluster.nats_address(0)).unwrap();
     assert!(
         !wiber_testkit::node_command(
@@ -181,7 +181,9 @@ fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
         .success()
     );
     cluster.configure("nats: { optional: true }\n");
-    run(&mut cluster);
+    cluster.start_node_with(0, &["--nats-listen", ""]);
+    cluster.wait_for_leader();
     cluster.await_log_line(0, "runs without its NATS port");
+    assert_eq!(get(monitor, "/healthz", "host: localhost").0, 503);
     assert!(cluster.status(0).unwrap()["nats"].is_null());
 }

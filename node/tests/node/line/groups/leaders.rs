@@ -189,7 +189,7 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
             .starts_with("OK")
             .then_some(conn)
     }));
-    let mut conn = cluster.conn(old);
+    let mut conn = cluster.conn(cluster.wait_for_leader());
     wait_for("only one member is left", TIMEOUT, || {
         (listed(&mut conn)?["members"].as_u64()? < 2).then_some(())
     });
