@@ -18,7 +18,7 @@ use crate::{
     groups::GroupsOptions,
     history::HistoryOptions,
     members::MembersOptions,
-    publish::{PubOptions, batch::BatchOptions},
+    publish::{PubOptions, batch::BatchOptions, export::ExportOptions, import::ImportOptions},
     reload::ReloadOptions,
     reply::ReplyOptions,
     request::RequestOptions,
@@ -59,6 +59,10 @@ pub(crate) enum Command {
     Sub(SubOptions),
     /// Print the newest records of a topic, or the records from an offset or a time on
     History(HistoryOptions),
+    /// Print a topic or a pattern of topics as JSON lines, with their settings
+    Export(ExportOptions),
+    /// Store the output of `wiber export`
+    Import(ImportOptions),
     /// Show the status of every node
     Status(StatusOptions),
     /// List the topics, or create, show, configure, purge or delete one

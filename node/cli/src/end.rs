@@ -2,7 +2,11 @@
 
 use std::io;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use futures_util::future::OptionFuture;
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::{Instant, sleep_until},
+};
 use wiber_net::hangup::Hangup;
 
 /// Catches SIGINT, SIGTERM and SIGHUP. For commands that run until they are stopped, such as `wiber sub`.
@@ -11,6 +15,8 @@ use wiber_net::hangup::Hangup;
 pub(crate) struct End {
     signals: [Signal; 2],
     hangup: Hangup,
+    /// At this time, the command ends as after a signal. It is `None` afterwards.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl End {
@@ -18,6 +24,7 @@ impl End {
         Ok(Self {
             signals: [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?],
             hangup: Hangup::new()?,
+            deadline: None,
         })
     }
 
@@ -29,6 +36,10 @@ impl End {
             _ = interrupt.recv() => None,
             _ = terminate.recv() => None,
             () = self.hangup.recv() => None,
+            Some(()) = OptionFuture::from(self.deadline.map(sleep_until)) => {
+                self.deadline = None;
+                None
+            }
             done = what => Some(done),
         }
     }

@@ -60,6 +60,8 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Up(options) => up::run(&options),
         cli::Command::Pub(options) => publish::run(&options),
         cli::Command::Batch(options) => publish::batch::run(&options),
+        cli::Command::Export(options) => publish::export::run(&options),
+        cli::Command::Import(options) => publish::import::run(&options),
         cli::Command::Cancel(options) => topics::cancel::run(&options),
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),

@@ -7,6 +7,8 @@
 //! stored although no answer arrived are reported as unknown.
 
 pub(crate) mod batch;
+pub(crate) mod export;
+pub(crate) mod import;
 mod lines;
 mod options;
 mod plain_text;

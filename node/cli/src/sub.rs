@@ -67,6 +67,9 @@ pub(crate) struct SubOptions {
     /// Stop after this many records
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    /// Stop after this time, such as `10s`. With --count, it is a failure if fewer records came
+    #[arg(long, value_name = "TIME", value_parser = crate::publish::timeout)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     group: GroupArgs,
     #[command(flatten)]
@@ -114,6 +117,24 @@ pub(crate) fn run(options: &SubOptions) -> ExitCode {
 
 async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let mut end = End::new().context("cannot wait for signals")?;
+    end.deadline = options
+        .timeout
+        .map(|timeout| tokio::time::Instant::now() + timeout);
+    follow_until(options, format, nodes, &mut end).await?;
+    match (options.count, options.timeout, end.deadline) {
+        (Some(count), Some(timeout), None) => {
+            Err(anyhow!("fewer records than {count} came within {timeout:?}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn follow_until(
+    options: &SubOptions,
+    format: Format,
+    nodes: Vec<NodeSpec>,
+    end: &mut End,
+) -> anyhow::Result<()> {
     let client = topic::lasting_client(nodes, &options.nodes);
     let is_pattern = topic::is_pattern(&options.topic);
     let start = match (options.from_start, options.offset, options.last, options.since) {
@@ -131,7 +152,7 @@ async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> a
     };
     if options.group.is_given() {
         let records = Records::new(format, options.count);
-        return group::follow(&options.topic, &options.group, start, &client, records, &mut end).await;
+        return group::follow(&options.topic, &options.group, start, &client, records, end).await;
     }
     let mut subscribe = Subscribe::new(&options.topic).start(start);
     if let Some(hold) = options.order {
@@ -150,7 +171,7 @@ async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> a
         is_pattern,
         lag_records: 0,
     };
-    show(subscription, &mut output, &mut end).await
+    show(subscription, &mut output, end).await
 }
 
 async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End) -> anyhow::Result<()> {

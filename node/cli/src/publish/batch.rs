@@ -1,6 +1,6 @@
 //! `wiber batch`: publishes the messages of a file or of stdin atomically.
 
-mod input;
+pub(super) mod input;
 
 use std::{fs::File, path::PathBuf, process::ExitCode, time::Duration};
 

@@ -51,6 +51,14 @@ impl Lines {
         }
     }
 
+    /// Allows lines with the largest message in JSON, where a byte can take six.
+    pub(super) fn of_json(self) -> Self {
+        Self {
+            splitter: LineSplitter::new(8 * MAX_LINE_BYTES),
+            ..self
+        }
+    }
+
     /// Returns the number of the last line that was returned; 0 before the first line.
     pub(super) fn number(&self) -> u64 {
         self.number

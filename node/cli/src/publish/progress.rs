@@ -14,6 +14,7 @@ pub(super) struct Progress {
     total_bytes: Option<u64>,
     began: Instant,
     drawn: Drawn,
+    verb: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +31,7 @@ impl Progress {
             total_bytes: None,
             began: Instant::now(),
             drawn: Drawn::Never,
+            verb: "published",
         }
     }
 
@@ -48,6 +50,10 @@ impl Progress {
         }
     }
 
+    pub(super) fn with_verb(self, verb: &'static str) -> Self {
+        Self { verb, ..self }
+    }
+
     pub(super) fn show(&mut self, stored: u64, read_bytes: u64) {
         let now = Instant::now();
         let last = match self.drawn {
@@ -57,7 +63,13 @@ impl Progress {
         };
         if now - last >= REDRAW_EVERY {
             self.drawn = Drawn::At(now);
-            draw(&text(stored, now - self.began, read_bytes, self.total_bytes));
+            draw(&text(
+                self.verb,
+                stored,
+                now - self.began,
+                read_bytes,
+                self.total_bytes,
+            ));
         }
     }
 
@@ -79,12 +91,12 @@ fn draw(text: &str) {
     clippy::cast_sign_loss,
     reason = "an approximate rate"
 )]
-fn text(stored: u64, elapsed: Duration, read_bytes: u64, total_bytes: Option<u64>) -> String {
+fn text(verb: &str, stored: u64, elapsed: Duration, read_bytes: u64, total_bytes: Option<u64>) -> String {
     let per_second = (stored as f64 / elapsed.as_secs_f64().max(1e-3)) as u64;
     let percent = total_bytes.map_or_else(String::new, |total| {
         format!("{:>3} %  ", read_bytes.min(total) * 100 / total)
     });
-    format!("{percent}{stored} published, {per_second} a second")
+    format!("{percent}{stored} {verb}, {per_second} a second")
 }
 
 #[cfg(test)]
@@ -94,13 +106,16 @@ mod tests {
     #[test]
     fn the_line_has_count_and_rate_and_percent_if_the_size_is_known() {
         let two_s = Duration::from_secs(2);
-        assert_eq!(text(1000, two_s, 0, None), "1000 published, 500 a second");
         assert_eq!(
-            text(1000, two_s, 250, Some(1000)),
+            text("published", 1000, two_s, 0, None),
+            "1000 published, 500 a second"
+        );
+        assert_eq!(
+            text("published", 1000, two_s, 250, Some(1000)),
             " 25 %  1000 published, 500 a second"
         );
         assert_eq!(
-            text(0, Duration::ZERO, 0, Some(1)),
+            text("published", 0, Duration::ZERO, 0, Some(1)),
             "  0 %  0 published, 0 a second"
         );
     }

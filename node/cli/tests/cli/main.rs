@@ -6,6 +6,7 @@ mod clean;
 mod clock;
 mod cluster;
 mod clusters;
+mod export;
 mod follow;
 mod library;
 mod live;

@@ -31,8 +31,8 @@ const ASSIGNED: [&str; 11] = [
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct Batch {
-    pub(super) messages: Vec<Publish>,
+pub(crate) struct Batch {
+    pub(crate) messages: Vec<Publish>,
     pub(super) ids: Vec<String>,
 }
 
@@ -89,13 +89,24 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
     Ok(batch)
 }
 
+/// Adds the name of the field with the wrong type, which serde leaves out.
+fn with_field(error: serde_json::Error, message: &Value) -> anyhow::Error {
+    let is_wrong = |(name, value): &(&String, &Value)| {
+        Fields::deserialize(serde_json::json!({"topic": "", *name: value})).is_err()
+    };
+    match message.as_object().into_iter().flatten().find(is_wrong) {
+        Some((name, _)) if error.to_string().starts_with("invalid") => anyhow::anyhow!("`{name}`: {error}"),
+        _ => error.into(),
+    }
+}
+
 impl Batch {
-    fn add(&mut self, mut value: Value, default_id: String) -> anyhow::Result<()> {
+    pub(crate) fn add(&mut self, mut value: Value, default_id: String) -> anyhow::Result<()> {
         let object = value
             .as_object_mut()
             .context("expected an object with `topic` and `text`")?;
         object.retain(|name, _| !ASSIGNED.contains(&name.as_str()));
-        let fields: Fields = serde_json::from_value(value)?;
+        let fields: Fields = Fields::deserialize(&value).map_err(|error| with_field(error, &value))?;
         ensure!(
             fields.text.is_some() || fields.data.is_some() || fields.end_key,
             "missing field `text`"

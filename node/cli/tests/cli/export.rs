@@ -1,0 +1,84 @@
+//! Tests `wiber export`, `wiber import` and `wiber sub --timeout`.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, numbered};
+
+/// Returns what an export must keep.
+fn content(cluster: &Cluster) -> Vec<[Value; 8]> {
+    let of_line = |line: &str| {
+        let line: Value = serde_json::from_str(line).expect("JSON");
+        [
+            "topic", "settings", "text", "data", "headers", "key", "ends_key", "ttl_ms",
+        ]
+        .map(|name| line[name].clone())
+    };
+    cluster.ok("export >").lines().map(of_line).collect()
+}
+
+fn import(cluster: &Cluster, text: &str) -> (Option<i32>, String) {
+    let path = cluster.path("export");
+    fs::write(&path, text).expect("a file");
+    let (code, output, errors) = cluster.run(&["import", &path.to_string_lossy()]);
+    (code, output + &errors)
+}
+
+#[test]
+fn an_import_continues_after_an_error_and_ends_equal() {
+    let (from, to) = (Cluster::start(1), Cluster::start(1));
+    for line in [
+        "topics create keys --keep-per-key 2",
+        "pub keys --key a -H b=c --ttl 1h one",
+        "pub keys --key b --end-key",
+    ] {
+        from.ok(line);
+    }
+    for body in [vec![0xff, 0], vec![1; 1 << 20], Vec::new()] {
+        fs::write(from.path("body"), body).unwrap();
+        from.stdout_of(&[
+            "pub",
+            "bytes",
+            "--whole",
+            "--file",
+            &from.path("body").to_string_lossy(),
+        ]);
+    }
+    fs::write(from.path("body"), numbered(3_000)).unwrap();
+    from.stdout_of(&["pub", "many", "--file", &from.path("body").to_string_lossy()]);
+    let text = from.ok("export >");
+    let (code, said) = import(&to, &text.replace(r#""offset":2500"#, r#""key":7"#));
+    assert!(code == Some(1) && said.contains("line 2506: `key`"), "{said}");
+    assert!(
+        import(&to, &text.replace("one", "two"))
+            .1
+            .contains("is not the same")
+    );
+    assert_eq!(
+        import(&to, &format!("\u{feff}{}", text.replace('\n', "\r\n"))).0,
+        Some(0)
+    );
+    assert!(import(&to, &text).1.starts_with("imported 0 of 3005 records"));
+    assert!(content(&to) == content(&from));
+}
+
+#[test]
+fn an_export_fills_a_purged_topic_each_time() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub t --id once hello");
+    let text = cluster.ok("export t");
+    for _ in 0..2 {
+        cluster.ok("topics purge t --yes");
+        assert_eq!(
+            [import(&cluster, &text).0, import(&cluster, &text).0],
+            [Some(0); 2]
+        );
+        assert_eq!(cluster.ok("history t -f %s"), "hello");
+    }
+    assert_eq!(cluster.ok("sub t --timeout 100ms"), "");
+    assert_eq!(
+        cluster.run(&["sub", "t", "--timeout", "100ms", "--count", "1"]).0,
+        Some(1)
+    );
+}
