@@ -10,6 +10,7 @@ mod body;
 mod compat;
 mod error_codes;
 mod faults;
+mod functions;
 mod groups;
 mod headers;
 mod inspect;
@@ -55,6 +56,7 @@ pub(crate) fn router(
     access: Access,
     https: Option<Https>,
 ) -> Router {
+    let access = Arc::new(access);
     let prefix = access.reach.prefix().to_owned();
     let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone(), https);
     let api = records::routes()
@@ -71,6 +73,7 @@ pub(crate) fn router(
         .merge(rest::routes())
         .merge(compat::routes())
         .merge(inspect::routes())
+        .merge(access::tickets::routes(access.keyring.clone()))
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));
     let api = openapi::with_description(api, &access.security());
@@ -85,8 +88,9 @@ pub(crate) fn router(
         // higher one.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(body::limit))
-        .layer(from_fn_with_state(Arc::new(access), access::check))
+        .layer(from_fn_with_state(access.clone(), access::check))
         .layer(from_fn(error_codes::add))
+        .layer(from_fn_with_state(access, access::origins::share))
         .layer(from_fn_with_state(metrics, monitoring::count))
         .layer(from_fn(headers::set))
         .with_state(gateway);

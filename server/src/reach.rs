@@ -34,12 +34,24 @@ pub struct ReachOptions {
     /// URL under which users reach the gateway; required behind a proxy. Every request then needs a token
     #[arg(long, env = "WIBER_PUBLIC_URL", value_name = "URL")]
     pub(crate) public_url: Option<PublicUrl>,
+    /// Let the pages of this origin use the API with a token, such as `http://localhost:5173` (repeatable)
+    #[arg(long, env = "WIBER_ALLOW_ORIGIN", value_name = "URL", value_delimiter = ',', value_parser = origin)]
+    pub(crate) allow_origin: Vec<String>,
     /// Serve HTTPS with this certificate chain (PEM)
     #[arg(long, env = "WIBER_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
     /// Private key of the certificate (PEM)
     #[arg(long, env = "WIBER_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
+}
+
+/// Returns an origin as browsers write it.
+fn origin(text: &str) -> Result<String, &'static str> {
+    let url = url::Url::parse(text)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https") && url.path() == "/" && !text.contains('*'));
+    url.map(|url| url.origin().ascii_serialization())
+        .ok_or("expected an origin without a path and without `*`, such as https://shop.example.org")
 }
 
 impl ReachOptions {

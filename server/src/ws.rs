@@ -5,6 +5,7 @@
 
 mod cluster;
 mod convo;
+mod events;
 mod logs;
 mod member;
 mod page;
@@ -34,6 +35,8 @@ use crate::{
     request::{ApiError, GatewayState},
 };
 
+pub(crate) const EVENTS_PATH: &str = "/api/events/{pattern}";
+
 /// Maximum size of a message from a browser. A larger message closes the connection.
 const MAX_INCOMING_BYTES: usize = 16 << 10;
 /// The same for a member of a group, whose acknowledgement can carry results.
@@ -49,6 +52,14 @@ struct LiveState {
 /// Returns the WebSocket routes, which already contain their state.
 pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
     Routes::new()
+        .add(
+            events::open,
+            Route::get(EVENTS_PATH, "follow_events")
+                .summary(Section::Messages, "Follow records as server-sent events")
+                .details("Each record is a message. The header `Last-Event-ID` resumes the stream.")
+                .errors(&[410])
+                .with(|operation| operation.answer("text/event-stream", &serde_json::json!({"type": "string"}))),
+        )
         .add(
             records::open,
             Route::get("/live/records/{pattern}", "follow_records")
@@ -168,7 +179,10 @@ impl Sockets {
         } else {
             MAX_INCOMING_BYTES
         };
-        let upgrade = upgrade.max_message_size(max_bytes).max_frame_size(max_bytes);
+        let upgrade = upgrade
+            .protocols(["wiber"])
+            .max_message_size(max_bytes)
+            .max_frame_size(max_bytes);
         Ok(upgrade.on_upgrade(async move |socket| {
             pump::pump(socket, frames, input, closing, revoked).await;
             drop((slot, tracked));

@@ -1,6 +1,6 @@
 //! The answer of `/api/topics/{topic}/search`, and the rule by which a message matches a text.
 
-use std::{fmt::Write as _, ops::Range};
+use std::{borrow::Cow, fmt::Write as _, ops::Range};
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
@@ -55,7 +55,8 @@ impl Preview {
     /// Returns the preview of a record whose body, key or headers contain `needle`.
     pub fn of_match(record: &RecordDetails, needle: &Needle) -> Option<Self> {
         let headers = header_lines(record);
-        let (in_text, in_headers) = (needle.find(&record.text), needle.find(&headers));
+        let ((text, in_text), (headers, in_headers)) =
+            (needle.find_in_json(&record.text), needle.find_in_json(&headers));
         if in_text.is_none() && in_headers.is_none() {
             needle.find(record.key.as_ref()?)?;
         }
@@ -67,7 +68,7 @@ impl Preview {
             text: if binary {
                 hex_bytes(&body[..body.len().min(BINARY_BYTES)])
             } else {
-                excerpt(&record.text, in_text)
+                excerpt(&text, in_text)
             },
             headers: excerpt(&headers, in_headers),
             bytes: body.len() as u64,
@@ -115,6 +116,18 @@ impl Needle {
         self.0.is_empty()
     }
 
+    /// Like [`Self::find`]. If only the text without its JSON escapes matches, returns that text.
+    fn find_in_json<'a>(&self, text: &'a str) -> (Cow<'a, str>, Option<Range<usize>>) {
+        let found = self.find(text);
+        if found.is_none() && text.contains('\\') {
+            let plain = unescaped(text);
+            if let found @ Some(_) = self.find(&plain) {
+                return (plain.into(), found);
+            }
+        }
+        (text.into(), found)
+    }
+
     /// Returns the bytes of the first match.
     pub fn find(&self, text: &str) -> Option<Range<usize>> {
         let start = if self.is_empty() {
@@ -124,6 +137,31 @@ impl Needle {
         };
         Some(start..start + self.0.len())
     }
+}
+
+/// Replaces the escapes of JSON strings (RFC 8259, section 7). Invalid ones stay.
+fn unescaped(mut text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    while let Some((before, after)) = text.split_once('\\') {
+        let (sign, bytes) = escaped_sign(after).unwrap_or(('\\', 0));
+        plain.push_str(before);
+        plain.push(sign);
+        text = &after[bytes..];
+    }
+    plain + text
+}
+
+/// Returns the character that the text after a backslash stands for, and the bytes that it takes.
+fn escaped_sign(text: &str) -> Option<(char, usize)> {
+    if let Some(at) = r#""\/bfnrt"#.find(text.get(..1)?) {
+        return Some((b"\"\\/\x08\x0c\n\r\t"[at].into(), 1));
+    }
+    let unit =
+        |at: usize, start: &str| u16::from_str_radix(text.get(at..)?.strip_prefix(start)?.get(..4)?, 16).ok();
+    let sign = char::decode_utf16([unit(0, "u")?, unit(5, r"\u").unwrap_or(0)])
+        .next()?
+        .ok()?;
+    Some((sign, sign.len_utf16() * 6 - 1))
 }
 
 /// Converts to lower case, except for the few letters whose length would change. So positions stay valid.
@@ -159,6 +197,24 @@ pub fn hex_bytes(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_is_found_however_json_has_escaped_it() {
+        for (text, needle, is_found) in [
+            (r"M\u00FCller", "müller", true),
+            (r"\ud83d\ude00!", "😀!", true),
+            (r#"a\/\"b\""#, r#"a/"b""#, true),
+            (r"C:\new", r":\new", true),
+            (r"\\u00fc", "ü", false),
+            (r"\ud83d\ü\u00€\", "x", false),
+        ] {
+            assert_eq!(
+                Needle::new(needle).find_in_json(text).1.is_some(),
+                is_found,
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn an_excerpt_shows_a_late_match_in_any_case() {

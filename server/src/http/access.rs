@@ -9,9 +9,11 @@
 mod credentials;
 mod login;
 mod login_page;
+pub(super) mod origins;
 mod restricted;
 mod rights;
 mod source;
+pub(super) mod tickets;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -79,7 +81,9 @@ pub(super) async fn check(
     mut request: Request,
     next: Next,
 ) -> Response {
+    let ticket = tickets::grant(&access.keyring, &mut request).await;
     let source = Source {
+        allowed_origins: &access.reach.allow_origin,
         peer: peer.ip(),
         method: request.method(),
         target_host: request.uri().authority().map(Authority::as_str),
@@ -93,7 +97,10 @@ pub(super) async fn check(
         Err(reason) => return refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
     };
     let cookie = Cookie::new(&access.reach, source.visible_port());
-    let tokens = credentials::tokens(request.headers(), &cookie);
+    let tokens = credentials::tokens(
+        request.headers(),
+        Some(&cookie).filter(|_| place != Place::OtherOrigin),
+    );
     let has_token = !tokens.is_empty();
     let grant = tokens.iter().find_map(|token| {
         access
@@ -101,6 +108,7 @@ pub(super) async fn check(
             .grant(token)
             .or_else(|| access.keyring.session(token))
     });
+    let grant = grant.or(ticket);
     if let (Some(_), Some(Authenticated(connection))) = (&grant, request.extensions().get()) {
         connection.cancel();
     }
@@ -187,7 +195,7 @@ fn authorize(
             );
             return Err((StatusCode::FORBIDDEN, reason));
         }
-        (None, Place::Remote) => {
+        (None, Place::Remote | Place::OtherOrigin) => {
             let reason = "This request needs a token: log in, or send `Authorization: Bearer <token>`. \
                           `wiber-gateway --show-tokens` prints the tokens.";
             return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));

@@ -52,6 +52,7 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
             move || shell(options.clone(), &files),
         )
         .route_layer(from_fn_with_state(api, super::page_data::complete))
+        .route_layer(axum::middleware::from_fn(super::functions::check))
         .fallback_service(site::service(no_file))
 }
 

@@ -56,7 +56,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 }
 
 #[derive(JsonSchema)]
-struct PublishQuery {
+pub(super) struct PublishQuery {
     /// A message is stored once per id within ten minutes. Without an id, the gateway makes one.
     #[schemars(with = "Option<MessageId>")]
     id: Option<String>,
@@ -162,7 +162,7 @@ async fn publish(
 }
 
 #[derive(JsonSchema)]
-struct ReadQuery {
+pub(super) struct ReadQuery {
     /// How many of the topic's newest records to read. Only one of `last`, `from` and `since` is allowed. If all are
     /// missing, `last` is 50.
     last: Option<u64>,

@@ -70,7 +70,8 @@ impl<'a> Operation<'a> {
     }
 
     pub(super) fn schema<T: JsonSchema>(&mut self) -> Value {
-        json!(self.generator.subschema_for::<T>())
+        // Some generators of clients refuse the schema `true`, which means the same.
+        json!(self.generator.subschema_for::<T>().into_object())
     }
 
     /// Returns the schema of an object with the parameters that `T` reads.
@@ -166,4 +167,5 @@ impl<Header, T: Describe> Describe for ([Header; 1], T) {
 impl<T> Describe for State<T> {}
 impl<T> Describe for Extension<T> {}
 impl Describe for HeaderMap {}
+impl Describe for axum::http::request::Parts {}
 impl Describe for Response {}

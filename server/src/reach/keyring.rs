@@ -69,6 +69,19 @@ impl Keyring {
         Some(key.grant.clone())
     }
 
+    /// Signs a text with the token of a role. Also returns what that token permits.
+    pub(crate) fn sign(&self, role: UserRole, text: &str) -> Option<(blake3::Hash, Grant)> {
+        let keys = self.keys.read();
+        let Key { token, grant } = keys.get(&role)?;
+        Some((
+            blake3::keyed_hash(
+                &blake3::derive_key("wiber tickets 1", token.as_bytes()),
+                text.as_bytes(),
+            ),
+            grant.clone(),
+        ))
+    }
+
     /// Returns what the cookie of a session permits.
     pub(crate) fn session(&self, cookie: &str) -> Option<Grant> {
         self.keys.read().iter().find_map(|(&role, key)| {

@@ -67,19 +67,28 @@ from_params!(RecordsQuery {
     limit: number(),
 });
 
+pub(super) fn start_of(
+    from: Option<u64>,
+    start: bool,
+    since: Option<i64>,
+    after: Option<u64>,
+) -> Result<SubscribeStart, ApiError> {
+    Ok(match (from, start, since, after) {
+        (None, false, None, None) => SubscribeStart::New,
+        (Some(offset), false, None, None) => SubscribeStart::From(offset),
+        (None, true, None, None) => SubscribeStart::Beginning,
+        (None, false, Some(since), None) => SubscribeStart::Since(since),
+        (None, false, None, Some(logical_time)) => SubscribeStart::After(logical_time),
+        _ => {
+            let reason = "`from`, `start`, `since` and `after` exclude each other.";
+            return Err(ApiError::invalid(reason));
+        }
+    })
+}
+
 impl RecordsQuery {
     fn start(&self) -> Result<SubscribeStart, ApiError> {
-        Ok(match (self.from, self.start, self.since, self.after) {
-            (None, false, None, None) => SubscribeStart::New,
-            (Some(offset), false, None, None) => SubscribeStart::From(offset),
-            (None, true, None, None) => SubscribeStart::Beginning,
-            (None, false, Some(since), None) => SubscribeStart::Since(since),
-            (None, false, None, Some(logical_time)) => SubscribeStart::After(logical_time),
-            _ => {
-                let reason = "`from`, `start`, `since` and `after` exclude each other.";
-                return Err(ApiError::invalid(reason));
-            }
-        })
+        start_of(self.from, self.start, self.since, self.after)
     }
 
     /// Returns the group to join and the options for it. Returns `None` if the request names no group.
@@ -218,7 +227,7 @@ impl Frame {
     }
 }
 
-fn frame((event, restart): (Detailed<SubscriptionEvent>, Option<Restart>)) -> Frame {
+pub(super) fn frame((event, restart): (Detailed<SubscriptionEvent>, Option<Restart>)) -> Frame {
     let event = match event {
         Detailed::Record(payload) => return Frame::Record { payload },
         Detailed::Live => return Frame::Live,

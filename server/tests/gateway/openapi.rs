@@ -116,3 +116,31 @@ fn a_server_function_refuses_a_malformed_body_as_invalid() {
         }
     }
 }
+
+#[test]
+fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
+    let home = Home::new(1);
+    for (path, body, expected) in [
+        (
+            "publish",
+            r#"{"convo":"t","message":"m","delay_ms":5}"#,
+            "`delay_ms`",
+        ),
+        ("publish?id=1", r#"{"convo":"t","message":"m"}"#, "`id`"),
+        ("history", "convo=t&count=1&from=7", "`from`"),
+        ("history", r#"{"convo":"t"}"#, "`count`"),
+    ] {
+        let answer = ask(
+            home.port,
+            "POST",
+            &format!("/api/fn/{path}"),
+            &[("accept", "text/html, */*")],
+            body,
+        );
+        assert!(
+            answer.status == 422 && answer.text().contains(expected),
+            "{body}: {}",
+            answer.text()
+        );
+    }
+}

@@ -50,9 +50,9 @@ impl Cookie {
     }
 }
 
-/// Returns the bearer token, or else the values of the cookie. A browser sends several values if the path of one
+/// Returns the bearer token, that among a WebSocket's protocols, or else the values of the cookie. A browser sends several values if the path of one
 /// gateway lies within that of another. Other `Authorization` schemes are ignored, because a proxy may use them.
-pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: &Cookie) -> Vec<&'a str> {
+pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: Option<&Cookie>) -> Vec<&'a str> {
     let authorization = headers
         .get(header::AUTHORIZATION)
         .and_then(|value| value.to_str().ok()?.split_once(' '));
@@ -61,12 +61,22 @@ pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: &Cookie) -> Vec<&'a str
     {
         return vec![token.trim()];
     }
+    let protocols = headers
+        .get(header::SEC_WEBSOCKET_PROTOCOL)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    if let Some(token) = protocols
+        .split(',')
+        .find_map(|protocol| protocol.trim().strip_prefix("token."))
+    {
+        return vec![token];
+    }
     // The header is split as bytes, because the cookies of other programs on the host need not be text.
     headers
         .get_all(header::COOKIE)
         .iter()
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
         .filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='))
-        .filter_map(|(name, value)| (name == cookie.name).then_some(value))
+        .filter_map(|(name, value)| (name == cookie?.name).then_some(value))
         .collect()
 }

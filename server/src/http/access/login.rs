@@ -126,7 +126,7 @@ fn is_own_path(path: &str) -> bool {
         && path.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn field(form: &[u8], wanted: &str) -> Option<String> {
+pub(super) fn field(form: &[u8], wanted: &str) -> Option<String> {
     form_urlencoded::parse(form).find_map(|(name, value)| (name == wanted).then(|| value.into_owned()))
 }
 

@@ -50,6 +50,8 @@ const PUBLISH: &[(&str, &str)] = &[
     ("GET", "/api/history/{convo}"),
     ("GET", "/dm/{convo}/history"),
     ("GET", "/live/records/{pattern}"),
+    ("GET", "/api/events/{pattern}"),
+    ("POST", "/api/events/{pattern}/ticket"),
     ("GET", "/live/topic/{convo}"),
     ("GET", "/ws/{convo}"),
     ("POST", "/api/topics/{topic}/records"),

@@ -34,6 +34,7 @@ pub(super) struct Source<'a> {
     pub(super) own_scheme: &'a str,
     pub(super) own_port: u16,
     pub(super) public_url: Option<&'a Url>,
+    pub(super) allowed_origins: &'a [String],
 }
 
 /// Where a request comes from.
@@ -45,6 +46,8 @@ pub(super) enum Place {
     ForeignHost(String),
     /// From another machine or through a proxy. Needs a token.
     Remote,
+    /// From a page of an allowed origin. Needs a token, and its cookie does not count.
+    OtherOrigin,
 }
 
 impl Source<'_> {
@@ -62,6 +65,12 @@ impl Source<'_> {
                 "`{name}` is not a host name of this gateway; use {url}. A proxy must pass on the Host header."
             ));
         }
+        if let Ok(Some(origin)) = single_header(self.headers, &header::ORIGIN)
+            && self.allowed_origins.iter().any(|allowed| allowed == origin)
+            && !self.is_own_origin(origin, name, port)
+        {
+            return Ok(Place::OtherOrigin);
+        }
         let is_upgrade = self.headers.contains_key(header::UPGRADE);
         let is_read = matches!(*self.method, Method::GET | Method::HEAD | Method::OPTIONS) && !is_upgrade;
         if !is_read
@@ -70,13 +79,16 @@ impl Source<'_> {
         {
             return Err(format!(
                 "Pages of `{origin}` may not change anything here or open a WebSocket. If this is the address of your \
-                 proxy, start the gateway with it as --public-url."
+                 proxy, start the gateway with it as --public-url. If it is your web app or its development server, add \
+                 `--allow-origin {origin}` and send a token."
             ));
         }
         let site = single_header(self.headers, &SEC_FETCH_SITE)?;
         let is_foreign = site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
         if is_foreign && !(is_read && is_navigation(self.headers)) {
-            return Err("Pages of other sites may not send this request.".to_owned());
+            return Err(
+                "Pages of other sites may not send this request. `--allow-origin` permits one.".to_owned(),
+            );
         }
         let is_proxied =
             self.public_url.is_some() || PROXY_HEADERS.iter().any(|name| self.headers.contains_key(*name));

@@ -139,3 +139,31 @@ fn an_empty_token_file_admits_nobody_and_leaves_local_use_working() {
         .unwrap();
     assert_eq!(public.code(), Some(2));
 }
+
+#[test]
+fn another_origin_needs_a_token_or_the_ticket_of_its_stream() {
+    let mut home = Home::without_gateway(1);
+    home.start_gateway_with(&["--allow-origin", "https://Shop.example/"]);
+    let cookie = format!("wiber-{}={}", home.port, token(&home, "operate"));
+    let made = ask_as(&home, "publish", "POST", "/api/events/a.%2A/ticket", "").json();
+    let ticket = made["ticket"].as_str().unwrap();
+    for (path, ticket, status) in [
+        ("events/a.*", ticket, 200),
+        ("events/a.b", ticket, 401),
+        ("events/a.*", &format!("9{ticket}"), 401),
+        ("topics/a.*/records", ticket, 401),
+    ] {
+        let answer = ask(
+            home.port,
+            "HEAD",
+            &format!("/api/{path}?ticket={ticket}"),
+            &[("origin", "https://shop.example"), ("cookie", &cookie)],
+            "",
+        );
+        assert_eq!(
+            (answer.status, answer.header("access-control-allow-origin")),
+            (status, Some("https://shop.example")),
+            "{path}"
+        );
+    }
+}

@@ -17,6 +17,7 @@ fn ask(
         headers: &headers,
         own_port: 8080,
         own_scheme: "http",
+        allowed_origins: &[],
         public_url,
     }
     .check()
