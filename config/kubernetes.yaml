@@ -66,7 +66,7 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
           resources: { requests: { cpu: 250m, memory: 512Mi } }
-          # A node without a majority is alive. Restarting it would not help.
+          # A node answers this at once, also while it reads its log or has no majority.
           livenessProbe: { httpGet: { path: /healthz, port: 9201 }, timeoutSeconds: 5, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: 9201 }, timeoutSeconds: 6, periodSeconds: 2 }
           volumeMounts:

@@ -1,5 +1,6 @@
 """Does with config/kubernetes.yaml and config/compose.yaml what their supervisors would do."""
 
+import subprocess
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
@@ -76,6 +77,11 @@ def kubernetes(network: Network) -> None:
     wait_for("the new limit", lambda: '"max":77}' in pods[0].wiber(f"status --wait 1m --json --addr {name}"))
 
 
+def await_health(container: Machine, service: dict[str, Any]) -> None:
+    command = container.command(*service["healthcheck"]["test"][1:])
+    wait_for("a healthy container", lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
+
+
 def compose(network: Network) -> None:
     file = yaml.safe_load((CONFIG / "compose.yaml").read_text())
     services = {Machine(network, service["hostname"], "10.7.0.9"): service for service in file["services"].values()}
@@ -86,11 +92,11 @@ def compose(network: Network) -> None:
             network.names[container.name] = [container.address]
             container.start(*service["command"])
         for container, service in services.items():
-            run(*container.command(*service["healthcheck"]["test"][1:], "--wait", "1m"))
+            await_health(container, service)
         assert f"offset {turn}" in next(iter(services)).wiber("pub lobby hello")
         for at, (container, service) in enumerate(services.items()):
             if at == 1:
                 # One stopped container leaves the others healthy.
-                run(*container.command(*service["healthcheck"]["test"][1:], "--wait", "1m"))
+                await_health(container, service)
             container.stop()
             del network.names[container.name]

@@ -219,6 +219,14 @@ fn open_folder(
     config: &ClusterConfig,
     now_us: i64,
 ) -> anyhow::Result<(DataDir, Option<std::path::PathBuf>)> {
+    let path = args.data_root.join(&args.id);
+    if let Some(target) = path.read_link().ok().filter(|_| !path.exists()) {
+        anyhow::bail!(
+            "{} is a link to {}, which is missing; mount that disk, or create the folder",
+            path.display(),
+            target.display()
+        );
+    }
     let aside = if args.rebuild {
         rebuild::check(&args.data_root, spec, config)?;
         data_dir::set_aside(&args.data_root, &args.id, now_us)?
@@ -232,6 +240,12 @@ fn open_folder(
         spec.admin_port(),
         now_us,
     )?;
+    anyhow::ensure!(
+        folder.identity_path().exists() || !folder.log_dir().join("vote").exists(),
+        "{} is missing beside the log; {}",
+        folder.identity_path().display(),
+        data_dir::REBUILD
+    );
     Ok((folder, aside))
 }
 

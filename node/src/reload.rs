@@ -93,6 +93,13 @@ impl Reloader {
             file.users.is_some() || applied.users.is_none(),
             "{name} has no `users`; to let everybody in, restart the node"
         );
+        if let Some((now, before)) = file.tls.as_ref().zip(applied.tls.as_ref()) {
+            let opens = (now.trust_loopback && !before.trust_loopback) || (now.optional && !before.optional);
+            ensure!(
+                !opens,
+                "{name}: to turn `tls.trust_loopback` or `tls.optional` on, restart the node"
+            );
+        }
         let expiry = access.certificate_expires_s();
         access.load(&file, path, own)?;
         self.broker.set_limits(file.limits);

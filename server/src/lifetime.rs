@@ -36,8 +36,12 @@ pub struct Lifetime {
 
 impl Lifetime {
     pub fn new() -> io::Result<Self> {
-        signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
-        signals::ignore(SignalKind::user_defined2(), "SIGUSR2")?;
+        signals::ignore(SignalKind::user_defined1(), "SIGUSR1", |text| {
+            tracing::warn!("{text}");
+        })?;
+        signals::ignore(SignalKind::user_defined2(), "SIGUSR2", |text| {
+            tracing::warn!("{text}");
+        })?;
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,

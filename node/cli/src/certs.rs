@@ -156,6 +156,11 @@ fn make_certificates(
             .chain(&node.advertise)
             .chain(&config.aliases);
         let hosts: Vec<&str> = hosts.map(|host| wiber_net::names::bare(host)).collect();
+        if let Some(host) = hosts.iter().find(|host| !wiber_net::tls::can_name(host)) {
+            anyhow::bail!(
+                "no certificate can name `{host}`; write an address in full, and a name with other letters than a to z in its `xn--` form"
+            );
+        }
         if !options.renew && is_usable(dir, node, &hosts) {
             report("kept", dir.node_cert(&node.id))?;
         } else {

@@ -9,11 +9,11 @@ use tokio::{
 };
 use wiber_net::hangup::Hangup;
 
-/// Catches SIGINT, SIGTERM and SIGHUP. For commands that run until they are stopped, such as `wiber sub`.
+/// Catches SIGINT, SIGTERM, SIGQUIT and SIGHUP. For commands that run until they are stopped, such as `wiber sub`.
 ///
 /// While this value exists, these signals do not end the process. Instead, they make [`Self::unless`] return.
 pub(crate) struct End {
-    signals: [Signal; 2],
+    signals: [Signal; 3],
     hangup: Hangup,
     /// At this time, the command ends as after a signal. It is `None` afterwards.
     pub(crate) deadline: Option<Instant>,
@@ -22,7 +22,11 @@ pub(crate) struct End {
 impl End {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
-            signals: [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?],
+            signals: [
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::terminate())?,
+                signal(SignalKind::quit())?,
+            ],
             hangup: Hangup::new()?,
             deadline: None,
         })
@@ -30,11 +34,12 @@ impl End {
 
     /// Runs a future to its end. Returns `None` if a signal arrives first.
     pub(crate) async fn unless<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
-        let [interrupt, terminate] = &mut self.signals;
+        let [interrupt, terminate, quit] = &mut self.signals;
         tokio::select! {
             biased;
             _ = interrupt.recv() => None,
             _ = terminate.recv() => None,
+            _ = quit.recv() => None,
             () = self.hangup.recv() => None,
             Some(()) = OptionFuture::from(self.deadline.map(sleep_until)) => {
                 self.deadline = None;

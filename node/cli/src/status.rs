@@ -261,11 +261,13 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         let report = Report::new(board.nodes());
         let mut problems = report.problems(is_configured);
         if problems.is_empty() {
-            let voters = report.rows.iter().filter(|row| row.standing == Standing::Voter);
-            let checks = voters.map(|row| ready::problem(row.id, row.address));
-            problems.extend(futures_util::future::join_all(checks).await.into_iter().flatten());
+            problems = ready::problems(&report, options.wait.is_some()).await;
         }
-        if problems.is_empty() || options.wait.is_none_or(|wait| since.elapsed() >= wait) {
+        let is_denied = report
+            .rows
+            .iter()
+            .all(|row| matches!(row.answer, Answer::Error(reason) if denial::is_any(reason)));
+        if problems.is_empty() || is_denied || options.wait.is_none_or(|wait| since.elapsed() >= wait) {
             print(&text(board.nodes())?)?;
             return Ok(problems);
         }

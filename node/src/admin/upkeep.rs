@@ -17,6 +17,8 @@ use super::{members::refuse, post::json_body};
 use crate::reload::Reloader;
 
 const EXAMPLE: &str = "send {}";
+/// The copies of one round of cleaning, and the file that it ends in.
+const ROUND_BYTES: u64 = 128 << 20;
 
 type Refusal = (StatusCode, String);
 
@@ -52,6 +54,17 @@ async fn clean(State(broker): State<Arc<Broker>>, headers: HeaderMap, body: Body
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let replica = broker.serving().map_err(unavailable)?;
+        let storage = broker.status().status().storage;
+        let needed = storage.bytes.min(ROUND_BYTES);
+        if storage.is_full || storage.disk.is_some_and(|disk| disk.free_bytes < needed) {
+            return Err((
+                StatusCode::CONFLICT,
+                format!(
+                    "nothing was done, because the copies need {} MiB of free disk space",
+                    needed.div_ceil(1 << 20)
+                ),
+            ));
+        }
         if let Some(Err(obstacle)) = replica.switch_format(3).await {
             return Err((
                 StatusCode::CONFLICT,

@@ -27,7 +27,11 @@ pub(super) struct Signals {
 
 impl Signals {
     pub(super) fn new(started_by: StartedBy) -> io::Result<Self> {
-        wiber_net::signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
+        wiber_net::signals::ignore(
+            SignalKind::user_defined1(),
+            "SIGUSR1",
+            |text| tracing::warn!(target: "node", "{text}"),
+        )?;
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,

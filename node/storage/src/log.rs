@@ -208,7 +208,7 @@ impl Log {
         });
     }
 
-    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. A full disk delays this.
+    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. A full disk prevents this.
     pub fn roll(&self) {
         self.command(Box::new(drop), |_, _| Task::Roll);
     }

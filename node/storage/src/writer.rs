@@ -151,7 +151,14 @@ impl Writer {
                 self.save_start(self.start)
             }
             Task::Roll => {
-                self.must_roll |= self.tail.end_index > self.tail.header.base_index;
+                if self.tail.end_index > self.tail.header.base_index
+                    && !self.roll()?
+                    && self.tail.spare_bytes() > self.options.reserve_bytes
+                {
+                    // The old segment has the space for the new one.
+                    self.tail.release_reservation()?;
+                    self.roll()?;
+                }
                 self.reserve_disk_space()
             }
             Task::Probe { .. } => self.save_start(self.start),

@@ -121,7 +121,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         Ok(found) if !found.is_empty() => Ok(found),
         _ => Err(TlsError::new(
             path,
-            "expected a certificate in PEM format (`BEGIN CERTIFICATE`)",
+            "expected a certificate in PEM format (`BEGIN CERTIFICATE`), complete up to its `END` line",
         )),
     }
 }

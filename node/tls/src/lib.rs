@@ -14,6 +14,6 @@ pub use crate::{
     credentials::{Credentials, CredentialsError},
     failure::{explain, is_denied},
     files::{TlsError, server_config},
-    node::NodeTls,
+    node::{NodeTls, can_name},
     stream::{Chain, Stream},
 };

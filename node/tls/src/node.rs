@@ -86,3 +86,8 @@ impl NodeTls {
         (left < RENEW_WITHIN).then_some(left)
     }
 }
+
+/// Returns whether a certificate can name this host.
+pub fn can_name(host: &str) -> bool {
+    ServerName::try_from(host).is_ok()
+}

@@ -288,6 +288,9 @@ impl StatusSource for StatusBoard {
             status.warnings.extend(self.refused.lock().clone());
         }
         status.storage.disk = *self.disk.lock();
+        if let Some(disk) = status.storage.disk.as_mut().filter(|_| status.storage.is_full) {
+            disk.full_in_s = Some(0);
+        }
         status
             .warnings
             .extend(self.shown_warnings.lock().values().flatten().cloned());

@@ -3,15 +3,47 @@
 use std::time::Duration;
 
 use wiber_net::admin::{self, AdminError};
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, status::MemberList};
 
 use crate::format::escaped;
 
 /// A node answers `/readyz` within 5 seconds, also with `network: wan`.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
+/// Returns why the voters of the report do not serve. With `asks_all`, also asks those that `--addr` has not named.
+pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<String> {
+    let voters = report.members.iter().flat_map(MemberList::voters);
+    let checks = voters.map(async |voter| {
+        let row = report
+            .rows
+            .iter()
+            .find(|row| row.status().is_some_and(|status| status.raft_id == voter.raft_id));
+        match row {
+            Some(row) if row.status()?.storage.is_full => Some(format!("the disk of {} is full", row.id)),
+            Some(row) => problem(row.id, row.address).await,
+            None if asks_all => {
+                problem(
+                    &voter.id,
+                    &NodeSpec {
+                        id: voter.id.clone(),
+                        host: voter.host.clone(),
+                        port: voter.port,
+                    },
+                )
+                .await
+            }
+            None => None,
+        }
+    });
+    futures_util::future::join_all(checks)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
 /// Returns why the node is not ready, or `None` if it is.
-pub(super) async fn problem(id: &str, node: &NodeSpec) -> Option<String> {
+async fn problem(id: &str, node: &NodeSpec) -> Option<String> {
     let reason = match tokio::time::timeout(TIMEOUT, refusal(node)).await {
         Ok(Ok(refusal)) => refusal?,
         Ok(Err(error)) => error.to_string(),

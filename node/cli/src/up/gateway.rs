@@ -14,7 +14,9 @@ use anyhow::{Context as _, bail};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{ChildStdout, Command},
+    signal::unix::SignalKind,
 };
+use wiber_net::signals;
 
 use super::{UpOptions, browser, setup};
 use crate::{
@@ -49,6 +51,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let mut end = End::new().context("cannot wait for signals")?;
     let port = options.port.unwrap_or_else(setup::gateway_port);
+    signals::ignore(SignalKind::user_defined1(), "SIGUSR1", crate::output::warn)?;
+    signals::ignore(SignalKind::user_defined2(), "SIGUSR2", crate::output::warn)?;
     let nats = setup::nats_lines(&cluster.config, &cluster.data_root)?;
     let mut child = Command::new(binary)
         .args(["--start-nodes", "--until-stdin-closes"])

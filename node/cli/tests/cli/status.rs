@@ -159,3 +159,22 @@ fn waiting_ends_when_a_restarted_voter_is_ready() {
     assert_eq!(table.matches("node  address").count(), 1, "{table}");
     assert!(!table.contains("learner"), "{table}");
 }
+
+#[test]
+fn waiting_at_one_address_covers_all_voters() {
+    let mut cluster = Cluster::start(3);
+    let address = cluster.address(cluster.wait_for_leader()).to_string();
+    let code = |time| {
+        std::process::Command::new(env!("CARGO_BIN_EXE_wiber"))
+            .env("WIBER_ADDR", &address)
+            .args(["status", "--wait", time])
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
+    assert_eq!(code("1m"), Some(0));
+    let follower = cluster.follower();
+    cluster.kill(follower);
+    assert_eq!(code("1ms"), Some(1));
+}

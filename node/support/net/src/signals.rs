@@ -4,12 +4,12 @@ use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Logs the signal from now on, and goes on. Must be called within a tokio runtime.
-pub fn ignore(kind: SignalKind, name: &'static str) -> io::Result<()> {
+/// Reports the signal from now on, and goes on. Must be called within a tokio runtime.
+pub fn ignore(kind: SignalKind, name: &'static str, report: fn(&str)) -> io::Result<()> {
     let mut signal = signal(kind)?;
     tokio::spawn(async move {
         while signal.recv().await.is_some() {
-            tracing::warn!(target: "node", "ignored {name}; SIGTERM stops this process");
+            report(&format!("ignored {name}; SIGTERM stops this process"));
         }
     });
     Ok(())

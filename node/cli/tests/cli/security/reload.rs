@@ -90,6 +90,11 @@ fn a_wrong_file_changes_nothing_and_is_reported() {
         ("cluster.yaml", "nodes: [", "cluster.yaml:"),
         (
             "cluster.yaml",
+            &config.replace("dir: certs", "dir: certs, optional: true"),
+            "`tls.optional` on",
+        ),
+        (
+            "cluster.yaml",
             config.split("users:").next().unwrap(),
             "has no `users`",
         ),
