@@ -166,8 +166,8 @@ fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
 
 #[test]
 fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
-    let (mut cluster, [monitor, _]) = single("");
-    let _other = TcpListener::bind(cluster.nats_address(0)).unwrap();
+    let (mut cluster, [monitor, websocket]) = single("");
+    let _other = [cluster.nats_address(0), websocket].map(|port| TcpListener::bind(port).unwrap());
     assert!(
         !wiber_testkit::node_command(
             env!("CARGO_BIN_EXE_wiber-node").as_ref(),
