@@ -261,7 +261,7 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         let report = Report::new(board.nodes());
         let mut problems = report.problems(is_configured);
         if problems.is_empty() {
-            problems = ready::problems(&report, options.wait.is_some()).await;
+            problems = ready::problems(&report, is_configured || options.wait.is_some()).await;
         }
         let is_denied = report
             .rows

@@ -144,6 +144,7 @@ impl Supervisor {
     async fn act_locked(&self, index: usize, action: NodeAction) -> Result<ActionDone, ServiceError> {
         let slot = &*self.slot(index);
         let id = &slot.spec.id;
+        self.adopt_by_lock(index);
         if self.hold_down(slot, action) {
             return Ok(ActionDone::Stopped);
         }

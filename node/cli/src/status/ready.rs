@@ -10,7 +10,7 @@ use crate::format::escaped;
 /// A node answers `/readyz` within 5 seconds, also with `network: wan`.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Returns why the voters of the report do not serve. With `asks_all`, also asks those that `--addr` has not named.
+/// Returns why the voters of the report do not serve. With `asks_all`, also asks those that have no row in it.
 pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<String> {
     let voters = report.members.iter().flat_map(MemberList::voters);
     let checks = voters.map(async |voter| {
