@@ -6,6 +6,7 @@ mod dock;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
+use wiber_api::words::bytes;
 
 use self::dock::dock;
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
         facts::Facts,
         figure::{FigureAxis, how_to_read},
         members::Members,
-        row::NodeRow,
+        row::{NodeRow, coarse},
         scales::{ClockAxis, LatencyAxis},
         spark::Spark,
     },
@@ -92,6 +93,7 @@ fn TheLog(facts: Facts) -> impl IntoView {
                 {each_name(ids, move |id| view! { <NodeRow id facts /> }.into_any())}
             </div>
             <Warnings facts />
+            {disk_and_ports()}
             <Members facts />
         </section>
     }
@@ -126,6 +128,42 @@ fn Lede(facts: Facts) -> impl IntoView {
         </div>
     }
     .into_any()
+}
+
+/// A disk that lasts longer than this gets no forecast.
+const FORECAST_S: u64 = 86_400;
+
+/// One line with the disk that fills first, and the addresses for NATS clients.
+fn disk_and_ports() -> AnyView {
+    let live = use_live();
+    let text = memo(move || {
+        let nodes = live.nodes();
+        let statuses = nodes
+            .iter()
+            .filter(|node| node.live)
+            .filter_map(|node| node.status.as_ref());
+        let disks = statuses.clone().filter_map(|status| {
+            let disk = status.storage.disk?;
+            Some((
+                disk.full_in_s.unwrap_or(FORECAST_S).min(FORECAST_S),
+                disk.free_bytes,
+                &status.id,
+            ))
+        });
+        let disk = disks.min().map(|(seconds, free, id)| match seconds {
+            0 => format!("{id}’s disk is full."),
+            FORECAST_S => format!("Each disk has {} free or more.", bytes(free)),
+            _ => format!(
+                "{id}’s disk has {} free, and is full in {}.",
+                bytes(free),
+                coarse(seconds * 1_000)
+            ),
+        });
+        let ports: Vec<&str> = statuses.filter_map(|status| status.nats.as_deref()).collect();
+        let label = if ports.is_empty() { "" } else { " NATS: " };
+        disk.unwrap_or_default() + label + &ports.join(", ")
+    });
+    view! { <p class="disk-and-ports small" title=move || text.get()>{text}</p> }.into_any()
 }
 
 fn trouble(href: String, text: String) -> AnyView {

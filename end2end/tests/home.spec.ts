@@ -18,6 +18,7 @@ test('one screen shows cause and effect, and neither layout nor focus moves', as
   await dashboard.open();
   const publish = page.getByRole('button', { name: 'Publish' });
   const place = await publish.boundingBox();
+  await expect(page.locator('.disk-and-ports')).toContainText(/disk has [\d.,]+\s.B free/);
   await dashboard.act(leader, 'kill');
   await expect(dashboard.headline).toHaveText(/leads term \d+\s·\s2 of 3 alive/);
   await expect(dashboard.control(leader, 'kill')).toBeFocused();

@@ -5,7 +5,7 @@ use wiber_api::{
     injected,
     node_state::NodeState,
     view::{NodeView, ProcessState},
-    words::{address, bytes, counted, duration, list},
+    words::{address, counted, duration, list},
 };
 use wiber_protocol::status::{FaultKind, Formation, Standing};
 
@@ -121,15 +121,12 @@ fn detail(name: String, details: Memo<Vec<Detail>>) -> AnyView {
 }
 
 /// Formats a duration. From one minute on it has no seconds, so that an idle page rarely changes.
-fn coarse(ms: u64) -> String {
+pub(crate) fn coarse(ms: u64) -> String {
     match ms / 60_000 {
         minutes @ 1..60 => counted(minutes, "min", "min"),
         _ => duration(ms),
     }
 }
-
-/// A disk that lasts longer than this gets no forecast.
-const FORECAST_S: u64 = 86_400;
 
 /// Returns the list of values beside a node's name.
 fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
@@ -141,9 +138,6 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
         details.push(("at", address(&node.host, node.port)));
         return details;
     };
-    if let Some(address) = status.nats.as_ref().filter(|_| node.live) {
-        details.push(("NATS", address.clone()));
-    }
     match &status.formation {
         Formation::Waiting { missing } if node.live => {
             let missing = if missing.is_empty() {
@@ -173,11 +167,6 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
     }
     if node.live {
         details.push(("up", coarse(status.uptime_ms)));
-        if let Some(disk) = status.storage.disk {
-            details.push(("disk", format!("{} free", bytes(disk.free_bytes))));
-            let soon = disk.full_in_s.filter(|seconds| *seconds < FORECAST_S);
-            details.extend(soon.map(|seconds| ("full", format!("in {}", coarse(seconds * 1_000)))));
-        }
     }
     details
 }
