@@ -1,4 +1,4 @@
-//! `wiber reload`: makes every node read its files now, and reports what came of it.
+//! `wiber reload`: makes every node read its files now, and reports the results.
 
 use std::process::ExitCode;
 
