@@ -108,7 +108,17 @@ async fn a_record_nacked_too_often_becomes_a_dead_letter_and_groups_can_be_moved
     let mut next = async || in_time(member.next_record()).await;
     let second = next().await.expect("a record");
     assert_eq!((second.offset, second.delivery), (2, Some(1)));
-    let dead = all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;
+    // The group goes on while the leader writes the dead letter.
+    let dead = in_time(async {
+        loop {
+            let dead = all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;
+            if !dead.is_empty() {
+                break dead;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
     assert_eq!(dead.len(), 1);
     assert_eq!(dead[0].body().expect("base64"), body(0));
     let header = |key: &str| dead[0].headers.get(key).map(String::as_str);
