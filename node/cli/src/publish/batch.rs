@@ -91,9 +91,25 @@ async fn send(
         report.add(&LineResult { number, id, result })?;
     }
     Ok(match sent {
-        Ok(_) => ExitCode::SUCCESS,
+        Ok(stored) => {
+            if batch.has_records && stored.iter().all(|one| one.duplicate) {
+                crate::output::warn(
+                    "nothing new was stored, because the cluster knows these ids; to fill a purged topic, use `wiber import`",
+                );
+            }
+            ExitCode::SUCCESS
+        }
         Err(failure) if matches!(failure.error, PublishError::Unknown(_)) => {
             exit::fail(format!("{failure}; {again}"))
+        }
+        Err(failure)
+            if batch.has_records
+                && failure.index.is_none()
+                && matches!(failure.error, PublishError::Rejected(_)) =>
+        {
+            exit::fail(format!(
+                "nothing was stored: {failure}; `wiber import` takes any number of records"
+            ))
         }
         Err(failure) => exit::fail(format!("nothing was stored: {failure}")),
     })

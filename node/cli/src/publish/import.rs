@@ -1,17 +1,29 @@
 //! `wiber import`: stores the lines of `wiber export`, each once.
 //!
-//! Each atomic batch also sets a *mark*, which says how far the import has come. The mark's key is the hash of the first record.
+//! Each atomic batch also sets a *mark* for each of its topics, which says how far the import has come there.
 //! Message ids would not do: the cluster forgets them, and still knows them after a purge.
 
-use std::{fs::File, path::PathBuf, process::ExitCode, time::Duration};
+mod mark;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    fs::File,
+    io::Seek as _,
+    os::fd::AsFd as _,
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
-use wiber_client::{Client, Consistency, Publish, Read, TopicError, TopicSettings};
-use wiber_protocol::config::NodeSpec;
+use wiber_client::{Client, TopicError, TopicSettings};
+use wiber_protocol::{config::NodeSpec, line::check_topic};
 
+pub(super) use self::mark::MARKS;
+use self::mark::Part;
 use super::{
     batch::input::Batch,
     lines::{Lines, NumberedLine},
@@ -24,13 +36,9 @@ use crate::{
     topic,
 };
 
-/// The topic with the marks.
-pub(super) const MARKS: &str = "_imports";
-/// An atomic batch has up to 1,000 messages, and one is the mark.
-const BATCH_RECORDS: usize = 999;
+/// An atomic batch has up to 1,000 messages, and the next line can add a record and a mark.
+const BATCH_MESSAGES: usize = 999;
 const TIMEOUT: Duration = Duration::from_secs(30);
-const DIFFERS: &str =
-    "the input begins like an earlier import, but is not the same; to store all of it anyhow, add --again";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
@@ -47,15 +55,6 @@ pub(crate) struct ImportOptions {
     nodes: NodesOptions,
 }
 
-/// The records that an import has stored.
-#[derive(Default, Serialize, Deserialize)]
-struct Mark {
-    records: u64,
-    hash: String,
-    /// Their topic, if all have the same.
-    topic: Option<String>,
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SettingsLine {
@@ -66,16 +65,14 @@ struct SettingsLine {
 #[derive(Default)]
 struct Import {
     again: bool,
-    /// The key of the mark, and its offset.
-    key: String,
-    offset: u64,
-    earlier: Mark,
-    /// The records that were read so far.
-    read: Mark,
-    hasher: blake3::Hasher,
-    /// The records that are not sent yet, and their line numbers.
+    parts: BTreeMap<String, Part>,
+    /// The number of records that were read, and of those that an earlier import has stored.
+    read: u64,
+    skipped: u64,
+    /// The records that are not sent yet, with their line numbers and their topics.
     batch: Batch,
     numbers: Vec<u64>,
+    topics: BTreeSet<String>,
 }
 
 pub(crate) fn run(options: &ImportOptions) -> ExitCode {
@@ -83,13 +80,17 @@ pub(crate) fn run(options: &ImportOptions) -> ExitCode {
 }
 
 async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<()> {
-    let (bytes, lines) = match options.file.as_ref().filter(|path| path.as_os_str() != "-") {
-        Some(path) => {
-            let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-            (Some(file.metadata()?.len()), Lines::read(file, true))
-        }
-        None => (None, Lines::read(std::io::stdin(), true)),
+    let mut file = match options.file.as_ref().filter(|path| path.as_os_str() != "-") {
+        Some(path) => File::open(path).with_context(|| format!("cannot read {}", path.display()))?,
+        None => std::io::stdin().as_fd().try_clone_to_owned()?.into(),
     };
+    let about = file.metadata()?;
+    let bytes = if about.is_file() {
+        Some(about.len().saturating_sub(file.stream_position()?))
+    } else {
+        None
+    };
+    let lines = Lines::read(file, true);
     let (mut lines, mut progress) = (lines.of_json(), Progress::new(bytes).with_verb("imported"));
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let mut import = Import {
@@ -103,12 +104,12 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
                     .take(&client, &line)
                     .await
                     .with_context(|| format!("line {}", line.number))?;
-                if import.numbers.len() == BATCH_RECORDS {
+                if import.numbers.len() + import.topics.len() >= BATCH_MESSAGES {
                     import.send(&client).await?;
                 }
             }
             import.send(&client).await?;
-            progress.show(import.read.records, lines.read_bytes());
+            progress.show(import.read, lines.read_bytes());
         }
         anyhow::Ok(())
     }
@@ -116,9 +117,9 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     progress.clear();
     result?;
     ensure!(lines.number() > 0, "the input is empty");
-    let (read, earlier) = (import.read.records, import.earlier.records);
-    ensure!(read >= earlier, DIFFERS);
-    let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the first {earlier}"));
+    import.parts.values().try_for_each(Part::check_end)?;
+    let (read, earlier) = (import.read, import.skipped);
+    let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
     print(&format!(
         "imported {} of {read} records{}\n",
         read - earlier,
@@ -139,64 +140,36 @@ impl Import {
         if fields.contains_key("settings") {
             return create(client, fields.into()).await;
         }
-        self.hasher.update(text.as_bytes());
-        let topic = fields.get("topic").and_then(Value::as_str);
-        if self.read.records == 0 {
-            self.read.topic = topic.map(str::to_owned);
-            self.find_mark(client)
+        let topic = fields
+            .get("topic")
+            .and_then(Value::as_str)
+            .context("`topic` must be the name of a topic")?
+            .to_owned();
+        check_topic(&topic).context("`topic`")?;
+        ensure!(topic != MARKS, "`topic`: {MARKS} is reserved");
+        // Written anew, the line is the same however a tool has formatted it.
+        let record = serde_json::to_vec(&fields)?;
+        if self.parts.is_empty() {
+            mark::create_topic(client)
                 .await
-                .with_context(|| format!("cannot use the topic {MARKS}"))?;
+                .with_context(|| format!("cannot create the topic {MARKS}"))?;
         }
-        self.read.topic.take_if(|first| Some(first.as_str()) != topic);
-        self.read.records += 1;
-        if self.read.records > self.earlier.records {
+        let part = match self.parts.entry(topic.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(
+                Part::find(client, &topic, &record, self.again)
+                    .await
+                    .with_context(|| format!("cannot look up earlier imports in {MARKS}"))?,
+            ),
+        };
+        self.read += 1;
+        if part.is_new(&record)? {
             fields.remove("id");
             self.batch.add(fields.into(), client.make_id())?;
             self.numbers.push(line.number);
-        }
-        ensure!(
-            self.read.records != self.earlier.records || self.hash() == self.earlier.hash,
-            DIFFERS
-        );
-        Ok(())
-    }
-
-    fn hash(&self) -> String {
-        self.hasher.finalize().to_string()
-    }
-
-    async fn find_mark(&mut self, client: &Client) -> anyhow::Result<()> {
-        if client.topic(MARKS).await?.is_none() {
-            let settings = TopicSettings {
-                keep_per_key: Some(1),
-                description: "How far each `wiber import` has come".to_owned(),
-                ..TopicSettings::default()
-            };
-            client.create_topic(MARKS, settings).await?;
-        }
-        self.key = self.hash();
-        let Some(record) = client
-            .read_all(Read::value(MARKS, &self.key).consistency(Consistency::Strong))
-            .next()
-            .await?
-        else {
-            return Ok(());
-        };
-        let mark: Mark = serde_json::from_str(&record.text)?;
-        self.offset = record.offset;
-        // If the topic has only later records, it was purged or deleted.
-        if let Some(topic) = &mark.topic {
-            let oldest = Read::new(topic, wiber_client::ReadFrom::Offset(1))
-                .limit(1)
-                .consistency(Consistency::Strong);
-            self.again |= client
-                .read_all(oldest)
-                .next()
-                .await?
-                .is_none_or(|oldest| oldest.log_index > record.log_index);
-        }
-        if !self.again {
-            self.earlier = mark;
+            self.topics.insert(topic);
+        } else {
+            self.skipped += 1;
         }
         Ok(())
     }
@@ -209,18 +182,18 @@ impl Import {
         let Some(first) = numbers.first() else {
             return Ok(());
         };
-        self.read.hash = self.hash();
-        messages.push(
-            Publish::new(MARKS, serde_json::to_vec(&self.read)?)
-                .key(&self.key)
-                .expect_key(self.offset),
-        );
+        let topics = std::mem::take(&mut self.topics);
+        messages.extend(topics.iter().map(|topic| self.parts[topic].mark()));
         let failure = match client.send_batch(&messages, TIMEOUT).await {
             Ok(stored) => {
-                self.offset = stored
-                    .last()
-                    .and_then(|mark| mark.offset)
-                    .context("the node did not name the offset of the mark")?;
+                for (topic, mark) in topics.into_iter().zip(&stored[numbers.len()..]) {
+                    let offset = mark
+                        .offset
+                        .context("the node did not name the offset of a mark")?;
+                    self.parts
+                        .entry(topic)
+                        .and_modify(|part| part.mark_offset = offset);
+                }
                 return Ok(());
             }
             Err(failure) => failure,

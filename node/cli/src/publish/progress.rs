@@ -1,4 +1,4 @@
-//! The progress line of `wiber pub` on a terminal.
+//! The progress bar of `wiber pub`, `export` and `import` on a terminal.
 
 use std::{
     io::{self, IsTerminal as _, Write as _},
@@ -94,7 +94,8 @@ fn draw(text: &str) {
 fn text(verb: &str, stored: u64, elapsed: Duration, read_bytes: u64, total_bytes: Option<u64>) -> String {
     let per_second = (stored as f64 / elapsed.as_secs_f64().max(1e-3)) as u64;
     let percent = total_bytes.map_or_else(String::new, |total| {
-        format!("{:>3} %  ", read_bytes.min(total) * 100 / total)
+        let percent = (read_bytes.min(total) * 100 / total) as usize;
+        format!("[{:-<20}] {percent:>3} %  ", "#".repeat(percent / 5))
     });
     format!("{percent}{stored} {verb}, {per_second} a second")
 }
@@ -112,11 +113,11 @@ mod tests {
         );
         assert_eq!(
             text("published", 1000, two_s, 250, Some(1000)),
-            " 25 %  1000 published, 500 a second"
+            "[#####---------------]  25 %  1000 published, 500 a second"
         );
         assert_eq!(
             text("published", 0, Duration::ZERO, 0, Some(1)),
-            "  0 %  0 published, 0 a second"
+            "[--------------------]   0 %  0 published, 0 a second"
         );
     }
 }

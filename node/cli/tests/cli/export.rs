@@ -67,7 +67,8 @@ fn an_import_continues_after_an_error_and_ends_equal() {
 fn an_export_fills_a_purged_topic_each_time() {
     let cluster = Cluster::start(1);
     cluster.ok("pub t --id once hello");
-    let text = cluster.ok("export t");
+    cluster.ok("pub kept stays");
+    let text = cluster.ok("export >");
     for _ in 0..2 {
         cluster.ok("topics purge t --yes");
         assert_eq!(
@@ -75,7 +76,10 @@ fn an_export_fills_a_purged_topic_each_time() {
             [Some(0); 2]
         );
         assert_eq!(cluster.ok("history t -f %s"), "hello");
+        assert_eq!(cluster.ok("history kept -f %s"), "stays");
     }
+    let (code, _, warning) = cluster.run(&["batch", &cluster.path("export").to_string_lossy()]);
+    assert!(code == Some(0) && warning.contains("wiber import"), "{warning}");
     assert_eq!(cluster.ok("sub t --timeout 100ms"), "");
     assert_eq!(
         cluster.run(&["sub", "t", "--timeout", "100ms", "--count", "1"]).0,

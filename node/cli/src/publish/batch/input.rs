@@ -34,6 +34,8 @@ const ASSIGNED: [&str; 11] = [
 pub(crate) struct Batch {
     pub(crate) messages: Vec<Publish>,
     pub(super) ids: Vec<String>,
+    /// Whether a message is a record that was read from a topic.
+    pub(super) has_records: bool,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +66,7 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         .context("cannot read the messages")?;
     ensure!(
         bytes.len() as u64 <= MAX_INPUT_BYTES,
-        "a batch has at most 2 MiB of messages; split the input"
+        "a batch has at most 2 MiB of messages; split the input, or use `wiber import`"
     );
     let text = String::from_utf8(PlainText::new(true).convert(&bytes, true))
         .context("save the messages as UTF-8")?;
@@ -105,6 +107,7 @@ impl Batch {
         let object = value
             .as_object_mut()
             .context("expected an object with `topic` and `text`")?;
+        self.has_records |= object.contains_key("offset");
         object.retain(|name, _| !ASSIGNED.contains(&name.as_str()));
         let fields: Fields = Fields::deserialize(&value).map_err(|error| with_field(error, &value))?;
         ensure!(
