@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
-use serde::{Deserialize as _, Serialize};
+use serde::Serialize;
 use wiber_client::{Publish, PublishOptions};
 use wiber_protocol::line::{check_id, check_key};
 
@@ -45,8 +44,8 @@ pub(crate) struct BatchMessage {
 from_params!(BatchMessage {
     topic: required_text(),
     text: text(),
-    data: parsed("base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok()),
-    headers: parsed("an object of strings", |all| BTreeMap::deserialize(all).ok()),
+    data: base64(),
+    headers: texts_by_name(),
     id: checked(check_id),
     expect: number(),
     key: checked(check_key),
@@ -56,7 +55,11 @@ from_params!(BatchMessage {
 } then has_one_body);
 
 fn has_one_body(message: &BatchMessage) -> Result<(), ApiError> {
-    if message.text.is_some() && message.data.is_some() {
+    check_one_body(message.text.as_deref(), message.data.as_deref())
+}
+
+pub(crate) fn check_one_body(text: Option<&str>, data: Option<&[u8]>) -> Result<(), ApiError> {
+    if text.is_some() && data.is_some() {
         return Err(ApiError::invalid("`text` and `data` exclude each other."));
     }
     Ok(())

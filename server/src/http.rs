@@ -16,8 +16,9 @@ mod headers;
 mod inspect;
 mod jobs;
 mod keys;
+mod large_head;
 mod listing;
-mod message_headers;
+mod message;
 mod monitoring;
 mod overview;
 mod page;
@@ -59,7 +60,7 @@ pub(crate) fn router(
     let access = Arc::new(access);
     let prefix = access.reach.prefix().to_owned();
     let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone(), https);
-    let api = records::routes()
+    let mut api = records::routes()
         .merge(batch::routes())
         .merge(trace::routes())
         .merge(faults::routes())
@@ -76,12 +77,14 @@ pub(crate) fn router(
         .merge(access::tickets::routes(access.keyring.clone()))
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));
+    let functions = api.derive_functions();
     let api = openapi::with_description(api, &access.security());
-    let for_pages = api
+    let inner = api
         .clone()
         .layer(from_fn(access::check_role))
         .with_state(gateway.clone());
-    let routes = page::routes(&gateway, for_pages)
+    let routes = functions::routes(functions, &inner)
+        .merge(page::routes(&gateway, inner))
         .merge(api)
         .method_not_allowed_fallback(rest::wrong_method)
         // Turns off axum's own limit of 2 MB, which is too small for a large message in JSON. `body::limit` sets a

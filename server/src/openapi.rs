@@ -6,6 +6,7 @@
 
 mod dashboard;
 mod document;
+mod functions;
 mod operation;
 mod reference;
 mod routes;
@@ -14,6 +15,7 @@ mod security;
 mod serve;
 
 pub(crate) use self::{
+    functions::{Function, function_route},
     operation::{Describe, Operation},
     routes::{Route, Routes, Section},
     security::Security,

@@ -18,7 +18,7 @@ use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Su
 pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
-    extract::{PathOf, QueryOf},
+    extract::{Arguments, PathOf, QueryOf},
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 

@@ -32,7 +32,7 @@ use self::{
     source::{Place, Source},
 };
 use crate::{
-    openapi::Security,
+    openapi::{Security, function_route},
     reach::{Grant, Keyring, PublicUrl, ReachOptions},
     request::ApiError,
 };
@@ -157,7 +157,8 @@ pub(super) async fn check(
         Err((status, reason)) => {
             let mut error = refusal(&request, status, &reason);
             // The page reads a server function's status from the body. Without the status, it would retry a publish.
-            if request.uri().path().starts_with("/api/fn/") {
+            let path = request.uri().path();
+            if path.starts_with("/api/fn/") && function_route(path).is_none() {
                 error = error.with("status", status.as_u16());
             }
             with_challenge(error.into_response())
@@ -165,7 +166,7 @@ pub(super) async fn check(
     }
 }
 
-/// Checks the role of a request that the gateway sends to itself while it renders a page.
+/// Checks the role of a request that the gateway sends to itself, for a page or a server function.
 pub(super) async fn check_role(
     Extension(role): Extension<UserRole>,
     request: Request,
@@ -206,9 +207,17 @@ fn authorize(
     Ok(role)
 }
 
-fn accepts_html(request: &Request) -> bool {
-    let accept = request.headers().get(header::ACCEPT);
-    accept.is_some_and(|accept| accept.to_str().is_ok_and(|accept| accept.contains("text/html")))
+/// Returns whether a page is the right answer. Some HTTP libraries, such as Java's, accept `text/html` and `*/*` by habit.
+pub(super) fn accepts_html(request: &Request) -> bool {
+    let has = |name, text| {
+        request
+            .headers()
+            .get(name)
+            .is_some_and(|value| value.to_str().is_ok_and(|value| value.contains(text)))
+    };
+    let is_script =
+        has(header::CONTENT_TYPE, "json") || has(header::ACCEPT, "*/*") && !has(header::ACCEPT, "xhtml");
+    has(header::ACCEPT, "text/html") && !(is_script && request.uri().path().starts_with("/api/"))
 }
 
 /// Logs a refusal and returns its error answer.

@@ -22,7 +22,7 @@ use tower_http::timeout::TimeoutBody;
 
 use crate::{
     openapi::{Describe, Operation},
-    request::{ApiError, FromParams, Params},
+    request::{ApiError, Arguments, FromParams, Params},
 };
 
 /// Maximum size of a request's body. The largest message (1 MiB) fits, even if JSON escapes triple its size, as in
@@ -84,6 +84,9 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        if let Some(Arguments(arguments)) = request.extensions().get() {
+            return T::from_params(arguments).map(Self);
+        }
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
         Params::read_json(&bytes).map(Self)
     }

@@ -1,17 +1,85 @@
-//! Reads the headers of a message from the HTTP headers `wiber-header-<key>: <value>`.
+//! Reads the message of a request: from the arguments of a server function, or from the body and the HTTP headers
+//! `wiber-header-<key>: <value>`.
 //!
 //! Keys and values are percent-encoded. In keys, capital letters are encoded too, because the names of HTTP headers are
 //! case-insensitive.
 
-use axum::http::{HeaderMap, HeaderName};
+use std::collections::BTreeMap;
+
+use axum::{
+    body::Bytes,
+    extract::{FromRequest, Request},
+    http::{HeaderMap, HeaderName},
+};
+use schemars::JsonSchema;
 use wiber_protocol::line::decode_header;
 
-use crate::request::ApiError;
+use super::body::{JsonBody, RawBody};
+use crate::{
+    batch_message::check_one_body,
+    openapi::{Describe, Operation},
+    request::{ApiError, Arguments, FromParams as _, from_params},
+};
 
 const PREFIX: &str = "wiber-header-";
 
+pub(super) struct Message {
+    pub(super) body: Bytes,
+    pub(super) headers: Vec<(String, String)>,
+}
+
+/// A message as the arguments of a server function.
+#[derive(JsonSchema)]
+pub(super) struct Content {
+    /// The message. Without `text` and `data`, it is empty.
+    text: Option<String>,
+    /// The message in base64, instead of `text`.
+    #[schemars(with = "Option<String>")]
+    data: Option<Vec<u8>>,
+    /// The headers of the message.
+    headers: Option<BTreeMap<String, String>>,
+}
+
+from_params!(Content {
+    text: text(),
+    data: base64(),
+    headers: texts_by_name(),
+});
+
+impl<S: Send + Sync> FromRequest<S> for Message {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let mut headers = of_http_headers(request.headers())?;
+        let body = if let Some(Arguments(arguments)) = request.extensions().get() {
+            let content = Content::from_params(arguments)?;
+            check_one_body(content.text.as_deref(), content.data.as_deref())?;
+            headers.extend(content.headers.into_iter().flatten());
+            content
+                .text
+                .map(String::into_bytes)
+                .or(content.data)
+                .unwrap_or_default()
+                .into()
+        } else {
+            RawBody::from_request(request, state).await?.0
+        };
+        Ok(Self { body, headers })
+    }
+}
+
+impl Describe for Message {
+    fn describe(operation: &mut Operation<'_>) {
+        if operation.is_function() {
+            JsonBody::<Content>::describe(operation);
+        } else {
+            RawBody::describe(operation);
+        }
+    }
+}
+
 /// Returns the decoded headers of the message. The nodes check whether they are valid.
-pub(super) fn from_request(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiError> {
+fn of_http_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiError> {
     let mut headers = Vec::new();
     for (name, value) in request {
         let Some(key) = key(name) else { continue };
@@ -43,7 +111,7 @@ mod tests {
             HeaderValue::from_bytes(value).unwrap(),
         );
         let expected = expected.map(|(key, value)| vec![(key.to_owned(), value.to_owned())]);
-        assert_eq!(from_request(&request).ok(), expected, "{name}");
+        assert_eq!(of_http_headers(&request).ok(), expected, "{name}");
     }
 
     #[test]

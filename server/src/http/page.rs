@@ -31,7 +31,7 @@ use crate::request::GatewayState;
 /// Returns the options of Leptos. If cargo-leptos runs the gateway, it passes those for live reload in the environment.
 pub(crate) fn options() -> LeptosOptions {
     if std::env::var_os("LEPTOS_OUTPUT_NAME").is_some()
-        && let Ok(config) = leptos::config::get_configuration(None)
+        && let Ok(config) = leptos::config::get_config_from_env()
     {
         return config.leptos_options;
     }
@@ -52,7 +52,7 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
             move || shell(options.clone(), &files),
         )
         .route_layer(from_fn_with_state(api, super::page_data::complete))
-        .route_layer(axum::middleware::from_fn(super::functions::check))
+        .route_layer(axum::middleware::from_fn(super::functions::released::check))
         .fallback_service(site::service(no_file))
 }
 

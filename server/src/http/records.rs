@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use axum::{Json, extract::State, http::HeaderMap};
+use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{
@@ -14,7 +14,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{body::RawBody, message_headers};
+use super::message::Message;
 use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Route, Routes, Section, schemas::MessageId},
@@ -138,8 +138,7 @@ async fn publish(
     State(gateway): State<GatewayState>,
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<PublishQuery>,
-    headers: HeaderMap,
-    RawBody(body): RawBody,
+    Message { body, headers }: Message,
 ) -> Result<Json<Published>, ApiError> {
     let options = query.options()?;
     let client = gateway.messages.running_client()?;
@@ -150,7 +149,7 @@ async fn publish(
         .id(&id)
         .options(options)
         .deadline(CHANGE_TIMEOUT);
-    for (key, value) in message_headers::from_request(&headers)? {
+    for (key, value) in headers {
         publish = publish.header(key, value);
     }
     if let Some(end) = query.expect {
@@ -290,10 +289,9 @@ async fn request(
     State(gateway): State<GatewayState>,
     PathOf(topic): PathOf<String>,
     QueryOf(RequestQuery { timeout_ms }): QueryOf<RequestQuery>,
-    headers: HeaderMap,
-    RawBody(body): RawBody,
+    Message { body, headers }: Message,
 ) -> Result<Json<RecordLine>, ApiError> {
-    if !message_headers::from_request(&headers)?.is_empty() {
+    if !headers.is_empty() {
         return Err(ApiError::invalid(
             "A request may not have `wiber-header-` headers: it only has those that the reply needs.",
         ));

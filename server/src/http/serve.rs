@@ -28,7 +28,7 @@ use wiber_net::{
     pending::Pending,
 };
 
-use super::{access::Authenticated, error_codes, unread_body::discard_on_drop};
+use super::{access::Authenticated, error_codes, large_head::ExplainLargeHead, unread_body::discard_on_drop};
 use crate::{reach::Https, request::ApiError};
 
 /// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
@@ -127,7 +127,7 @@ impl Connection {
             request.extensions_mut().insert(self.authenticated.clone());
             self.router.clone().oneshot(request)
         });
-        http::serve(stream, service, HEAD_LIMITS, self.closing)
+        http::serve(ExplainLargeHead::new(stream), service, HEAD_LIMITS, self.closing)
             .await
             .map_err(io::Error::other)
     }

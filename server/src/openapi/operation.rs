@@ -9,7 +9,7 @@ use axum::{
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::{Route, schemas};
+use super::{Route, Section, function_route, schemas};
 use crate::request::{ApiError, ErrorKind, FromParams, PathOf, QueryOf};
 
 /// The errors that any request can get, from the access check and from the limit of connections.
@@ -31,8 +31,9 @@ pub(crate) struct Operation<'a> {
 impl<'a> Operation<'a> {
     /// Returns the operation object of `route`. `generator` collects the schemas that it refers to.
     pub(super) fn build(route: &'a Route, generator: &'a mut SchemaGenerator) -> Value {
-        let variables = route
-            .path
+        let rest = function_route(&route.path);
+        let variables = rest
+            .map_or(route.path.as_str(), |(_, path)| path)
             .split('/')
             .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let mut operation = Self {
@@ -43,7 +44,9 @@ impl<'a> Operation<'a> {
             generator,
             json: json!({"operationId": route.id, "tags": [route.section.title()], "summary": route.summary}),
         };
-        if !route.details.is_empty() {
+        if let Some((method, path)) = rest {
+            operation.json["description"] = format!("Does what `{method} {path}` does.").into();
+        } else if !route.details.is_empty() {
             operation.json["description"] = route.details.into();
         }
         operation.errors(&COMMON_ERRORS);
@@ -51,8 +54,42 @@ impl<'a> Operation<'a> {
         for part in &route.parts {
             part(&mut operation);
         }
+        if rest.is_some() {
+            operation.move_parameters_into_body();
+        }
         operation.json["parameters"] = operation.parameters.into();
         operation.json
+    }
+
+    pub(crate) fn is_function(&self) -> bool {
+        self.route.section == Section::Functions
+    }
+
+    fn move_parameters_into_body(&mut self) {
+        let mut object = self.json["requestBody"]["content"]["application/json"]["schema"].take();
+        let mut required = object["required"].as_array().cloned().unwrap_or_default();
+        for mut parameter in std::mem::take(&mut self.parameters) {
+            let mut schema = parameter["schema"].take();
+            if parameter["required"] == true {
+                required.push(parameter["name"].clone());
+            } else {
+                schema = schemas::with_null(schema);
+            }
+            schema["description"] = parameter["description"].take();
+            let field = &mut object["properties"][parameter["name"].as_str().unwrap_or_default()];
+            debug_assert!(
+                field.is_null(),
+                "{} has {} twice",
+                self.route.path,
+                parameter["name"]
+            );
+            *field = schema;
+        }
+        (object["type"], object["additionalProperties"]) = ("object".into(), false.into());
+        if !required.is_empty() {
+            object["required"] = required.into();
+        }
+        self.body("application/json", &object);
     }
 
     pub(crate) fn errors(&mut self, statuses: &[u16]) {

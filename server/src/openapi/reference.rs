@@ -33,10 +33,10 @@ pub(super) fn content(routes: &[Route], document: &Value) -> String {
     let of = |section| routes.iter().filter(move |route| route.section == section);
     let contents = each(Section::ALL, |section| {
         let links = each(of(section), |route| {
-            let label = if section == Section::Dashboard {
-                &route.path
-            } else {
-                route.summary
+            let label = match section {
+                Section::Dashboard => &route.path,
+                Section::Functions => route.id.trim_start_matches("fn_"),
+                _ => route.summary,
             };
             format!("<a href='#{}'>{}</a>", route.id, escape(label))
         });

@@ -18,6 +18,7 @@ pub(crate) enum Section {
     Groups,
     Sockets,
     Cluster,
+    Functions,
     Gateway,
     Login,
     Older,
@@ -25,12 +26,13 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Messages,
         Self::Topics,
         Self::Groups,
         Self::Sockets,
         Self::Cluster,
+        Self::Functions,
         Self::Gateway,
         Self::Login,
         Self::Older,
@@ -44,6 +46,7 @@ impl Section {
             Self::Groups => "Consumer groups",
             Self::Sockets => "WebSockets",
             Self::Cluster => "Cluster",
+            Self::Functions => "Server functions",
             Self::Gateway => "Gateway",
             Self::Login => "Login",
             Self::Older => "Older forms",
@@ -53,6 +56,7 @@ impl Section {
 }
 
 /// A method on a path, and the facts about it that the handler's types do not tell.
+#[derive(Clone)]
 pub(crate) struct Route {
     pub(super) method: Method,
     pub(super) path: String,

@@ -92,7 +92,7 @@ pub(super) fn error() -> Value {
                 With `key_mismatch`: the offset of the key's value, or 0."),
             "max_bytes": number("With `too_large`: the maximum size of a message."),
             "max": number("With `too_many_topics`, `too_many_tracked` and `too_many_delayed`: the limit."),
-            "status": number("Under `/api/fn/`: the HTTP status."),
+            "status": number("From the eight older server functions: the HTTP status."),
         },
     })
 }
@@ -119,6 +119,15 @@ pub(super) fn without_null(mut schema: Value) -> Value {
     if schema["type"][1] == "null" {
         schema["type"] = schema["type"][0].take();
     }
+    schema
+}
+
+/// The opposite of [`without_null`].
+pub(super) fn with_null(mut schema: Value) -> Value {
+    if !schema["type"].is_string() {
+        return json!({"anyOf": [schema, {"type": "null"}]});
+    }
+    schema["type"] = json!([schema["type"], "null"]);
     schema
 }
 

@@ -18,7 +18,7 @@ const fn kind(status: u16, code: &'static str, meaning: &'static str) -> ErrorKi
 }
 
 impl ErrorKind {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         kind(
             400,
             "bad_request",
@@ -46,6 +46,11 @@ impl ErrorKind {
         kind(410, "offset_out_of_range", "This offset was deleted."),
         kind(413, "too_large", "The message or the request is too large."),
         kind(422, "invalid", "A parameter or the body is invalid."),
+        kind(
+            431,
+            "too_large",
+            "The URL and the headers have more than 32 KiB together, or there are more than 100 headers.",
+        ),
         kind(
             503,
             "unavailable",

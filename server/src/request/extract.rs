@@ -1,5 +1,7 @@
 //! Axum extractors for the path and the query of a request. They answer invalid values with an [`ApiError`].
 
+use std::sync::Arc;
+
 use axum::{
     extract::{FromRequestParts, Path, Query},
     http::request::Parts,
@@ -10,6 +12,10 @@ use super::{
     error::ApiError,
     params::{FromParams, Params},
 };
+
+/// The extension with the arguments of a server function, whose names are checked. They stand for the query and the body.
+#[derive(Clone)]
+pub(crate) struct Arguments(pub(crate) Arc<Params>);
 
 /// The variables of a request's path.
 pub(crate) struct PathOf<T>(pub(crate) T);
@@ -32,6 +38,9 @@ impl<T: FromParams, S: Send + Sync> FromRequestParts<S> for QueryOf<T> {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        if let Some(Arguments(arguments)) = parts.extensions.get() {
+            return T::from_params(arguments).map(Self);
+        }
         let pairs = Query::from_request_parts(parts, state).await;
         let Query(pairs) =
             pairs.map_err(|_| ApiError::invalid("The query is not a list of `name=value`."))?;

@@ -1,8 +1,9 @@
 //! Reads the parameters of a request from its query or from a JSON object. If a value is invalid, the error names the
 //! parameter and the accepted values.
 
-use std::{fmt, ops::RangeInclusive};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
 use serde::{
     Deserialize,
@@ -95,16 +96,22 @@ impl Params {
         } else {
             json
         };
+        Self::of_json(json, T::NAMES)?.read()
+    }
+
+    /// Parses a JSON object, which may have a byte order mark. An error lists the expected `names`.
+    pub(crate) fn of_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let Pairs(values) = serde_json::from_slice(json).map_err(|error| {
             let reason = match error.classify() {
                 // The text is valid JSON, but not an object.
                 serde_json::error::Category::Data => String::new(),
                 _ => format!(" ({error})"),
             };
-            let known = listed(T::NAMES, "and");
+            let known = listed(names, "and");
             ApiError::invalid(format!("Expected a JSON object with {known}{reason}."))
         })?;
-        Self { values, noun: "key" }.read()
+        Ok(Self { values, noun: "key" })
     }
 
     /// Reads a `T` from each object in the required array `name`. An error has the `index` of its object.
@@ -147,13 +154,18 @@ impl Params {
 
     /// Rejects unknown and repeated names, then reads a `T`.
     pub(super) fn read<T: FromParams>(&self) -> Result<T, ApiError> {
+        self.check_names(T::NAMES, T::IGNORES_UNKNOWN)?;
+        T::from_params(self)
+    }
+
+    pub(crate) fn check_names(&self, names: &[&str], ignores_unknown: bool) -> Result<(), ApiError> {
         for (at, (name, _)) in self.values.iter().enumerate() {
-            if !T::NAMES.contains(&name.as_str()) {
-                if T::IGNORES_UNKNOWN {
+            if !names.contains(&name.as_str()) {
+                if ignores_unknown {
                     continue;
                 }
                 let (noun, name) = (self.noun, shown(name));
-                let known = match T::NAMES {
+                let known = match names {
                     [] => format!("no {noun} is allowed here"),
                     names => format!("expected {}", listed(names, "or")),
                 };
@@ -163,7 +175,7 @@ impl Params {
                 return Err(ApiError::invalid(format!("`{name}` is given twice.")));
             }
         }
-        T::from_params(self)
+        Ok(())
     }
 
     /// Returns the value of a parameter. A JSON `null` counts as absent.
@@ -216,6 +228,16 @@ impl Params {
 
     pub(crate) fn text(&self, name: &str) -> Result<Option<String>, ApiError> {
         self.parsed(name, "a string", |value| value.as_str().map(ToOwned::to_owned))
+    }
+
+    pub(crate) fn base64(&self, name: &str) -> Result<Option<Vec<u8>>, ApiError> {
+        self.parsed(name, "base64", |data| BASE64_STANDARD.decode(data.as_str()?).ok())
+    }
+
+    pub(crate) fn texts_by_name(&self, name: &str) -> Result<Option<BTreeMap<String, String>>, ApiError> {
+        self.parsed(name, "an object of strings", |all| {
+            BTreeMap::deserialize(all).ok()
+        })
     }
 
     pub(crate) fn required_text(&self, name: &str) -> Result<String, ApiError> {
@@ -313,7 +335,7 @@ fn whole(text: &str) -> Option<u64> {
 fn listed(names: &[&str], before_last: &str) -> String {
     let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     match &quoted[..] {
-        [] => "none".to_owned(),
+        [] => "no keys".to_owned(),
         [one] => one.clone(),
         [firsts @ .., last] => format!("{} {before_last} {last}", firsts.join(", ")),
     }
@@ -355,179 +377,4 @@ impl<'de> Deserialize<'de> for Pairs {
 }
 
 #[cfg(test)]
-mod tests {
-    use wiber_protocol::line::check_topic;
-
-    use super::*;
-
-    /// A test type with one parameter of every kind.
-    #[derive(Debug, PartialEq)]
-    struct Kinds {
-        text: Option<String>,
-        topic: Option<String>,
-        number: Option<u64>,
-        few: Option<u64>,
-        flag: bool,
-        word: Option<u8>,
-        since: Option<i64>,
-    }
-
-    from_params!(Kinds {
-        text: text(),
-        topic: checked(check_topic),
-        number: number(),
-        few: number_in(1..=9),
-        flag: flag(),
-        word: one_of(&[("one", 1), ("two", 2)]),
-        since: seconds(),
-    });
-
-    fn query(pairs: &[(&str, &str)]) -> Result<Kinds, String> {
-        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        let params = Params::of_query(pairs.iter().map(owned).collect());
-        params.read().map_err(ApiError::into_detail)
-    }
-
-    #[test]
-    fn a_query_is_read_by_name() {
-        let read = query(&[
-            ("text", ""),
-            ("topic", "a/b"),
-            ("number", "99999999999999999999"),
-            ("few", "9"),
-            ("flag", "true"),
-            ("word", "two"),
-            ("since", "1.5"),
-        ]);
-        let expected = Kinds {
-            text: Some(String::new()),
-            topic: Some("a/b".to_owned()),
-            number: Some(u64::MAX),
-            few: Some(9),
-            flag: true,
-            word: Some(2),
-            since: Some(1_500_000),
-        };
-        assert_eq!(read, Ok(expected));
-        let nothing = query(&[]).unwrap();
-        assert_eq!((nothing.text, nothing.flag), (None, false));
-    }
-
-    #[test]
-    fn an_error_names_the_parameter_and_the_accepted_values() {
-        let check = |name: &str, value: &str, expected: &str| {
-            assert_eq!(query(&[(name, value)]).unwrap_err(), expected);
-        };
-        check(
-            "number",
-            "x",
-            "`number` must be a whole number of at least 0, not `x`.",
-        );
-        check(
-            "number",
-            "-1",
-            "`number` must be a whole number of at least 0, not `-1`.",
-        );
-        check(
-            "number",
-            "",
-            "`number` must be a whole number of at least 0, not ``.",
-        );
-        check("few", "0", "`few` must be a whole number from 1 to 9, not `0`.");
-        check("flag", "yes", "`flag` must be `true` or `false`, not `yes`.");
-        check("word", "three", "`word` must be `one` or `two`, not `three`.");
-        check(
-            "since",
-            "yesterday",
-            "`since` must be a time in Unix seconds, such as 1795378200.123456, not `yesterday`.",
-        );
-        check(
-            "topic",
-            "two words",
-            "`topic`: a topic has 1 to 249 bytes and no white space or control characters.",
-        );
-        check(
-            "nubmer",
-            "1",
-            "Unknown parameter `nubmer`: expected `text`, `topic`, `number`, `few`, `flag`, `word` or `since`.",
-        );
-        let twice = query(&[("few", "1"), ("text", "a"), ("few", "1")]);
-        assert_eq!(twice.unwrap_err(), "`few` is given twice.");
-        let long = query(&[("few", &"ü".repeat(10_000))]).unwrap_err();
-        assert_eq!(long.chars().filter(|sign| *sign == 'ü').count(), MAX_SHOWN_CHARS);
-    }
-
-    #[test]
-    fn a_route_without_parameters_rejects_every_parameter() {
-        let read = |pairs: &[(&str, &str)]| {
-            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-            let params = Params::of_query(pairs.iter().map(owned).collect());
-            params
-                .read::<NoParams>()
-                .map(|NoParams| ())
-                .map_err(ApiError::into_detail)
-        };
-        assert_eq!(read(&[]), Ok(()));
-        let refused = Err("Unknown parameter `dry_run`: no parameter is allowed here.".to_owned());
-        assert_eq!(read(&[("dry_run", "1")]), refused);
-        assert_eq!(read(&[("dry_run", "1"), ("dry_run", "1")]), refused);
-    }
-
-    #[derive(Debug, PartialEq)]
-    struct Body {
-        offset: u64,
-        text: String,
-        more: Option<String>,
-    }
-
-    from_params!(Body {
-        offset: required_number(),
-        text: required_text(),
-        more: text(),
-    });
-
-    #[test]
-    fn a_json_object_is_read_by_key_and_its_numbers_must_be_numbers() {
-        let read = |json: &str| Params::read_json::<Body>(json.as_bytes()).map_err(ApiError::into_detail);
-        let expected = Body {
-            offset: 3,
-            text: "hi".to_owned(),
-            more: None,
-        };
-        assert_eq!(read(r#" {"text":"hi","more":null,"offset":3}"#), Ok(expected));
-        let check = |json: &str, expected: &str| assert_eq!(read(json).unwrap_err(), expected);
-        check(
-            "{}",
-            "`offset` is missing: it must be a whole number of at least 0.",
-        );
-        check(
-            r#"{"offset":null}"#,
-            "`offset` is missing: it must be a whole number of at least 0.",
-        );
-        check(r#"{"offset":1}"#, "`text` is missing: it must be a string.");
-        check(
-            r#"{"offset":"1"}"#,
-            "`offset` must be a whole number of at least 0, not `1`.",
-        );
-        check(
-            r#"{"offset":1.5}"#,
-            "`offset` must be a whole number of at least 0, not `1.5`.",
-        );
-        check(
-            r#"{"offset":1,"text":[1]}"#,
-            "`text` must be a string, not `[1]`.",
-        );
-        check(r#"{"offset":1,"offset":2}"#, "`offset` is given twice.");
-        check(
-            r#"{"to":1}"#,
-            "Unknown key `to`: expected `offset`, `text` or `more`.",
-        );
-        let no_object = "Expected a JSON object with `offset`, `text` and `more`";
-        check("[1]", &format!("{no_object}."));
-        let cut_off = read("{\"offset\":").unwrap_err();
-        assert!(
-            cut_off.starts_with(&format!("{no_object} (EOF while parsing")),
-            "{cut_off}"
-        );
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 //! Memory use is limited. While the browser does not read, no new frames are produced. While earlier messages of the
 //! browser wait to be handled, no new ones are read.
 
-use std::time::Duration;
+use std::{error::Error as _, time::Duration};
 
 use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, close_code};
 use futures_util::{SinkExt as _, Stream, StreamExt as _, future::BoxFuture};
@@ -12,6 +12,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval_at, timeout},
 };
 use tokio_util::sync::CancellationToken;
+use tungstenite::error::CapacityError;
 
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// If the browser sends nothing for this long, not even an answer to a ping, the connection is closed. The timeout must
@@ -19,6 +20,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Timeout for sending frames. After it, the connection to the browser is closed.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of frames that are written to the socket together.
 const MAX_BATCH: usize = 64;
 
@@ -66,6 +68,11 @@ pub(super) async fn pump(
                     }
                     continue;
                 }
+                Some(Err(error)) if let Some(refusal) = too_large(&error) => {
+                    // An error is ignored, because the connection is closed next.
+                    let _ = timeout(CLOSE_TIMEOUT, sink.feed(refusal)).await;
+                    break (close_code::SIZE, "the message is too large");
+                }
                 // The connection was lost, or the browser violated the protocol.
                 Some(Err(_)) | None => return,
             },
@@ -108,7 +115,25 @@ pub(super) async fn pump(
         reason: reason.into(),
     }));
     // An error is ignored, because the connection is closed next.
-    let _ = timeout(Duration::from_millis(500), sink.send(close)).await;
+    let _ = timeout(CLOSE_TIMEOUT, sink.send(close)).await;
+    if code == close_code::SIZE {
+        // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
+    }
+}
+
+/// Returns the refusal if `error` is about the size of a message.
+fn too_large(error: &axum::Error) -> Option<Message> {
+    let tungstenite::Error::Capacity(CapacityError::MessageTooLong { max_size, .. }) =
+        error.source()?.downcast_ref()?
+    else {
+        return None;
+    };
+    let detail =
+        format!("A message to this socket has at most {max_size} bytes. Send larger ones over HTTP.");
+    Some(Message::Text(super::json(
+        &serde_json::json!({"event": "error", "detail": detail, "code": "too_large"}),
+    )))
 }
 
 async fn is_busy(input: Option<&Input>, last_received: Instant) -> bool {

@@ -7,7 +7,7 @@ use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
     home::Home,
-    http::connect,
+    http::{ask, connect},
     socket::{Socket, upgrade},
 };
 
@@ -62,5 +62,27 @@ fn connections_beyond_the_limit_get_503_and_leave_the_gateway_working() {
             socket.json_where(|frame| frame["event"] == "record")["payload"]["offset"],
             1
         );
+    }
+}
+
+#[test]
+fn a_head_beyond_its_limits_is_refused_in_json() {
+    let home = Home::new(1);
+    let with = |count, bytes| {
+        ask(
+            home.port,
+            "GET",
+            "/api/cluster",
+            &vec![("x", &*"x".repeat(bytes)); count],
+            "",
+        )
+    };
+    assert_eq!([with(1, 32_600).status, with(98, 1).status], [200; 2]);
+    for answer in [
+        with(1, 32_768),
+        with(99, 1),
+        home.get(&format!("/api/{}", "x".repeat(200_000))),
+    ] {
+        assert!(answer.refusal(431).contains("32 KiB"));
     }
 }

@@ -13,6 +13,7 @@ mod access;
 mod fake_node;
 mod faults;
 mod files;
+mod functions;
 mod groups;
 mod home;
 mod http;

@@ -1,7 +1,7 @@
 //! A minimal WebSocket client (RFC 6455) that writes and parses frames itself.
 
 use std::{
-    io::{ErrorKind, Read as _, Write as _},
+    io::{Read as _, Write as _},
     net::TcpStream,
     time::Duration,
 };
@@ -116,19 +116,6 @@ impl Socket {
         let silent = self.bytes.is_empty() && !read_some(&mut self.stream, &mut self.bytes);
         self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         silent
-    }
-
-    /// Returns whether the gateway closes the connection without sending another frame.
-    pub(crate) fn ends_without_a_frame(&mut self) -> bool {
-        self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut byte = [0];
-        self.bytes.is_empty()
-            && match self.stream.read(&mut byte) {
-                Ok(length) => length == 0,
-                // The gateway may close the connection before it has read everything that the test sent. The read then
-                // fails with this error.
-                Err(error) => error.kind() == ErrorKind::ConnectionReset,
-            }
     }
 
     /// Sends a text frame. The frame is masked, as RFC 6455 requires of clients.

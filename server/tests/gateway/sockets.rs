@@ -332,14 +332,15 @@ fn a_slow_reader_misses_no_line_of_a_burst() {
 
 /// `docs/http.md` promises that the connection is closed after a message over the size limit.
 #[test]
-fn a_message_over_the_limit_ends_the_connection_without_a_close_frame() {
+fn a_message_over_the_limit_is_refused_and_ends_the_connection() {
     let home = Home::new(1);
     home.post("/cluster/start", "");
     for (query, limit) in [("", 16 << 10), ("?group=g", 256 << 10)] {
         let mut socket = Socket::open(home.port, &format!("/live/records/t{query}"));
         socket.json_where(|frame| frame["event"] == "connected");
         socket.announce(limit + 1);
-        assert!(socket.ends_without_a_frame(), "{query}");
+        assert_eq!(socket.json()["code"], "too_large");
+        assert_eq!(socket.close_code(), 1009);
     }
 }
 

@@ -38,6 +38,7 @@ where
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(limits.timeout)
+        .max_header_size(limits.bytes)
         .max_buf_size(limits.bytes);
     let connection = http
         .serve_connection(TokioIo::new(stream), service)

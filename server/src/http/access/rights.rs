@@ -4,6 +4,8 @@
 use axum::http::Method;
 use wiber_api::role::UserRole;
 
+use crate::openapi::function_route;
+
 /// The routes that show no message and change nothing. The pages leave out messages for the role `look`.
 const LOOK: &[(&str, &str)] = &[
     ("GET", "/"),
@@ -78,6 +80,10 @@ pub(super) fn needed(method: &Method, route: Option<&str>) -> UserRole {
     } else {
         method.as_str()
     };
+    // A server function needs the role of its route.
+    let (method, route) = route
+        .and_then(function_route)
+        .map_or((method, route), |(method, route)| (method, Some(route)));
     match route {
         None => UserRole::Look,
         Some(route) if LOOK.contains(&(method, route)) => UserRole::Look,

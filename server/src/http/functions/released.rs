@@ -1,4 +1,4 @@
-//! Makes the server functions treat a script as the REST routes do.
+//! Makes the eight functions of `wiber_app::api` treat a script as the REST routes do.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,29 @@ use axum::{
 use serde::de::IgnoredAny;
 use url::form_urlencoded;
 
-use super::{
+use crate::http::{
+    access::accepts_html,
     body::RawBody,
+    message::Content,
     records::{PublishQuery, ReadQuery},
 };
 use crate::request::{ApiError, FromParams as _};
 
-/// Refuses a key that the function would ignore although REST acts on it. Leptos redirects whoever accepts HTML, so a request
-/// with JSON does not accept it.
-pub(super) async fn check(request: Request, next: Next) -> Result<Response, ApiError> {
+/// Refuses a key that the function would ignore although REST acts on it. Leptos redirects whoever accepts HTML, which
+/// only suits the form of a page.
+pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Response, ApiError> {
     let Some(name) = request.uri().path().strip_prefix("/api/fn/") else {
         return Ok(next.run(request).await);
     };
-    let (of_rest, method) = match name {
-        "publish" => ([PublishQuery::NAMES, &["headers", "data"]].concat(), "POST"),
-        "history" => (ReadQuery::NAMES.to_vec(), "GET"),
+    let (of_rest, successor) = match name {
+        "publish" => (
+            [PublishQuery::NAMES, Content::NAMES, &["topic"]].concat(),
+            "publish_record",
+        ),
+        "history" => ([ReadQuery::NAMES, &["topic"]].concat(), "read_records"),
         _ => (Vec::new(), ""),
     };
+    let is_page = accepts_html(&request);
     let (mut head, body) = request.into_parts();
     let RawBody(body) = RawBody::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let of_form = |form: &[u8]| {
@@ -37,9 +43,12 @@ pub(super) async fn check(request: Request, next: Next) -> Result<Response, ApiE
             .collect::<Vec<_>>()
     };
     let mut keys = of_form(head.uri.query().unwrap_or_default().as_bytes());
-    if body.trim_ascii_start().starts_with(b"{") {
+    let is_json = body.trim_ascii_start().starts_with(b"{");
+    if is_json || !is_page {
         head.headers
             .insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+    }
+    if is_json {
         // The function itself reports invalid JSON.
         let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(&body).unwrap_or_default();
         keys.extend(fields.into_iter().filter_map(|(key, value)| value.map(|_| key)));
@@ -54,9 +63,8 @@ pub(super) async fn check(request: Request, next: Next) -> Result<Response, ApiE
         keys.push("headers".to_owned());
     }
     if let Some(key) = keys.iter().find(|key| of_rest.contains(&key.as_str())) {
-        let reason = format!(
-            "This function does not take `{key}`, so nothing was done. Use {method} /api/topics/{{topic}}/records."
-        );
+        let reason =
+            format!("This function does not take `{key}`, so nothing was done. Use /api/fn/{successor}.");
         return Err(ApiError::invalid(reason).with("status", 422));
     }
     Ok(next.run(Request::from_parts(head, Body::from(body))).await)

@@ -1,0 +1,72 @@
+//! Serves the server functions: each call is passed on to the handler of its REST route.
+
+pub(super) mod released;
+
+use std::sync::Arc;
+
+use axum::{
+    Extension, Router,
+    body::Body,
+    extract::{Request, State},
+    http::request::Parts,
+    response::Response,
+    routing::post,
+};
+use tower::ServiceExt as _;
+use wiber_api::{role::UserRole, words::encoded};
+
+use super::body::RawBody;
+use crate::{
+    openapi::Function,
+    request::{ApiError, Arguments, GatewayState, Params, TextRule},
+};
+
+/// What fits into a path. Each route checks its own, lower limit.
+const NAME: TextRule = ("a name", |text| (1..=4_096).contains(&text.len()));
+
+pub(super) fn routes(functions: Vec<Function>, rest: &Router) -> Router<GatewayState> {
+    functions
+        .into_iter()
+        .map(Arc::new)
+        .fold(Router::new(), |router, function| {
+            router.route(
+                &function.path,
+                post(call).with_state((function.clone(), rest.clone())),
+            )
+        })
+}
+
+async fn call(
+    State((function, rest)): State<(Arc<Function>, Router)>,
+    Extension(role): Extension<UserRole>,
+    head: Parts,
+    RawBody(body): RawBody,
+) -> Result<Response, ApiError> {
+    if head.uri.query().is_some_and(|query| !query.is_empty()) {
+        return Err(ApiError::invalid(
+            "A server function takes no query: send its arguments as a JSON object in the body.",
+        ));
+    }
+    let keys: Vec<&str> = function.keys.iter().map(String::as_str).collect();
+    let arguments = Params::of_json(if body.is_empty() { b"{}" } else { &body }, &keys)?;
+    arguments.check_names(&keys, false)?;
+    let fill = |part: &str| match part.strip_prefix('{').and_then(|part| part.strip_suffix('}')) {
+        Some(name) => Params::given(name, arguments.text_that(name, NAME)?).map(|text| encoded(&text)),
+        None => Ok(part.to_owned()),
+    };
+    let path = function
+        .route
+        .split('/')
+        .map(fill)
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut request = Request::builder()
+        .method(&function.method)
+        .uri(path.join("/"))
+        .extension(role)
+        .extension(Arguments(Arc::new(arguments)))
+        .body(Body::empty())
+        .expect("short, encoded names make a valid path");
+    *request.headers_mut() = head.headers;
+    let Ok(response) = rest.oneshot(request).await;
+    Ok(response)
+}

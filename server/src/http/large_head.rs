@@ -1,0 +1,107 @@
+//! Refuses a request with too large a head in JSON. hyper answers such a request by itself, without a body, and has no hook for
+//! that answer. So it is replaced on its way to the socket.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf as _, Bytes};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Sleep, sleep},
+};
+
+use crate::request::ErrorKind;
+
+const STATUS_LINE: &str = "HTTP/1.1 431 Request Header Fields Too Large\r\n";
+/// The rest of the request is discarded for this long. Closing at once would reset the connection before the client reads.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct ExplainLargeHead<S> {
+    stream: S,
+    /// The unsent part of the refusal, and the end of discarding.
+    refusal: Option<(Bytes, Pin<Box<Sleep>>)>,
+}
+
+impl<S> ExplainLargeHead<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self {
+            stream,
+            refusal: None,
+        }
+    }
+}
+
+fn refusal() -> Bytes {
+    let ErrorKind { code, meaning, .. } = ErrorKind::of(431);
+    let body = serde_json::json!({"detail": meaning, "code": code}).to_string();
+    let length = body.len();
+    format!("{STATUS_LINE}content-type: application/json\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}").into()
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ExplainLargeHead<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, into)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ExplainLargeHead<S> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        // No body ends with the header `date`, so a user's text cannot be taken for this head.
+        if let [head] = parts
+            && head.starts_with(STATUS_LINE.as_bytes())
+            && head.ends_with(b"GMT\r\n\r\n")
+        {
+            self.refusal = Some((refusal(), Box::pin(sleep(DISCARD_TIMEOUT))));
+            return Poll::Ready(Ok(head.len()));
+        }
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, refusal } = self.get_mut();
+        while let Some((unsent, _)) = refusal
+            && !unsent.is_empty()
+        {
+            match ready!(Pin::new(&mut *stream).poll_write(context, unsent))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => unsent.advance(count),
+            }
+        }
+        Pin::new(stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, refusal } = self.get_mut();
+        while let Some((_, end)) = refusal
+            && end.as_mut().poll(context).is_pending()
+        {
+            let mut rest = [0; 4_096];
+            let mut rest = ReadBuf::new(&mut rest);
+            ready!(Pin::new(&mut *stream).poll_read(context, &mut rest))?;
+            if rest.filled().is_empty() {
+                break;
+            }
+        }
+        Pin::new(stream).poll_shutdown(context)
+    }
+}
