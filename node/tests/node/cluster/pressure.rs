@@ -127,7 +127,7 @@ fn an_idle_subscriber_needs_little_memory() {
 }
 
 fn metric(cluster: &Cluster, name: &str) -> u64 {
-    let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
+    let (_, metrics) = wait_for("the metrics", TIMEOUT, || cluster.get(0, "/metrics"));
     let value = metrics
         .lines()
         .find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
