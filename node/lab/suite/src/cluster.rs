@@ -26,8 +26,7 @@ use super::{
 
 /// Timeout for a node to stop, and for all nodes to follow the same leader. Both take less time even on a busy machine.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Timeout for a node to start and catch up. A node reads its whole log at start, which takes long with millions of
-/// messages.
+/// Timeout for a node to start and catch up. That takes long with millions of keys.
 const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Additional command-line options of each node, by position.

@@ -45,6 +45,13 @@ impl Home {
         Ok(Self { folder, node_binary })
     }
 
+    pub(super) fn with_binary(&self, node_binary: &Path) -> Self {
+        Self {
+            folder: self.folder.clone(),
+            node_binary: node_binary.to_owned(),
+        }
+    }
+
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }

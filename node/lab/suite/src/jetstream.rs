@@ -27,7 +27,7 @@ use super::{
     say, speed, wait_for,
 };
 
-const SERVER: &str = "nats-server";
+pub(super) const SERVER: &str = "nats-server";
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Servers without a leader do not answer. After this time, the request is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,17 +87,7 @@ fn measure_nats_port(
     theirs: &[(Row, f64)],
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let free = (0..home::NODES)
-        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
-        .collect::<Result<Vec<_>, _>>()?;
-    let ports = free
-        .into_iter()
-        .map(|listener| Ok(listener.local_addr()?.port()))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports)?;
-    cluster.await_settled()?;
-    let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
-    let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();
+    let (cluster, nodes) = start_wiber(home, guard)?;
     for &(row, theirs) in theirs {
         let load = speed::load_of(row, plan);
         let outcome =
@@ -120,15 +110,31 @@ fn measure_nats_port(
     cluster.end()
 }
 
+/// Starts a cluster, and returns it with its NATS ports.
+pub(super) fn start_wiber(home: &Arc<Home>, guard: &Arc<Guard>) -> anyhow::Result<(Cluster, Vec<NodeSpec>)> {
+    let free = (0..home::NODES)
+        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let ports = free
+        .into_iter()
+        .map(|listener| Ok(listener.local_addr()?.port()))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports)?;
+    cluster.await_settled()?;
+    let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
+    let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();
+    Ok((cluster, nodes))
+}
+
 /// Three running servers. Dropping this value kills them.
-struct Servers<'a> {
+pub(super) struct Servers<'a> {
     guard: &'a Guard,
-    nodes: Vec<NodeSpec>,
-    running: Vec<Child>,
+    pub(super) nodes: Vec<NodeSpec>,
+    pub(super) running: Vec<Child>,
 }
 
 impl<'a> Servers<'a> {
-    fn start(folder: &Path, guard: &'a Guard, flushes: bool) -> anyhow::Result<Self> {
+    pub(super) fn start(folder: &Path, guard: &'a Guard, flushes: bool) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
         let mut servers = Self {
             guard,

@@ -4,6 +4,7 @@
 //! The suite also measures the disk and the loopback interface without a cluster (the floor). Results relative to the
 //! floor can be compared between machines.
 
+mod applications;
 mod clocks;
 mod cluster;
 mod conn;
@@ -66,6 +67,9 @@ struct SuiteOptions {
     /// The wiber-node executable [default: the one beside this executable]
     #[arg(long, env = "WIBER_NODE_BIN", value_name = "FILE")]
     node_binary: Option<PathBuf>,
+    /// Another wiber-node, as a further column of the row `applications`
+    #[arg(long, value_name = "FILE")]
+    base: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -110,7 +114,14 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
     let mut results = Results::new(floor, scale);
     let mut ended = Ok(());
     for session in plan.sessions() {
-        ended = measure_session(&session, &plan, home, &guard, &mut results);
+        ended = measure_session(
+            &session,
+            options.base.as_deref(),
+            &plan,
+            home,
+            &guard,
+            &mut results,
+        );
         if ended.is_err() {
             break;
         }
@@ -126,20 +137,21 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
 /// Starts a cluster, measures the rows that share it, and then reads all records back.
 fn measure_session(
     rows: &[Row],
+    base: Option<&std::path::Path>,
     plan: &Plan,
     home: &Arc<Home>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    if rows == [Row::Jetstream] {
-        say(format_args!(
-            "{}: {}",
-            Row::Jetstream.name(),
-            Row::Jetstream.about()
-        ));
-        if let Err(error) = jetstream::measure(plan, home, guard, results) {
+    if let &[row @ (Row::Jetstream | Row::Applications)] = rows {
+        say(format_args!("{}: {}", row.name(), row.about()));
+        let measured = match row {
+            Row::Jetstream => jetstream::measure(plan, home, guard, results),
+            _ => applications::measure(plan, base, home, guard, results),
+        };
+        if let Err(error) = measured {
             say(format_args!("  FAILED: {error:#}"));
-            results.failed(Row::Jetstream, format!("{error:#}"));
+            results.failed(row, format!("{error:#}"));
         }
         return Ok(());
     }
@@ -169,7 +181,7 @@ fn measure_session(
             }
             Row::Groups => groups::measure(&mut bench),
             Row::Work => groups::work(&mut bench),
-            Row::Jetstream => unreachable!("this row has a session of its own"),
+            Row::Jetstream | Row::Applications => unreachable!("this row has a session of its own"),
             Row::History => history::measure(&mut bench),
             Row::Subscribers => subscribers::measure(&mut bench),
             Row::Failover => failover::killed_and_stopped(&mut bench),

@@ -23,6 +23,8 @@ pub(super) enum Row {
     Subscribers,
     /// The same loads on NATS, if nats-server is installed.
     Jetstream,
+    /// What applications do with a NATS client, on Wiber and on nats-server.
+    Applications,
     /// Reads, restarts and publishes with millions of stored messages.
     History,
     /// The leader is killed, or stopped with SIGTERM.
@@ -49,6 +51,7 @@ impl Row {
             Self::Large => "large",
             Self::Groups => "groups",
             Self::Jetstream => "jetstream",
+            Self::Applications => "applications",
             Self::Subscribers => "subscribers",
             Self::History => "history",
             Self::Failover => "failover",
@@ -72,6 +75,7 @@ impl Row {
             Self::Jetstream => {
                 "NATS JetStream with three replicas, without and with fsync, and Wiber's NATS port"
             }
+            Self::Applications => "eight jobs of a NATS client, on each system in turn",
             Self::Subscribers => "100 and 1,000 subscribers on one topic",
             Self::History => "many messages: reads, restarts, memory, publish speed afterwards",
             Self::Topics => "many topics: memory, restart, publish speed afterwards",
@@ -103,7 +107,8 @@ impl Row {
             // These rows are measured last, because they write the most data.
             Self::Keys => 5,
             Self::Work => 6,
-            Self::History => 7,
+            Self::Applications => 7,
+            Self::History => 8,
         }
     }
 }
@@ -158,6 +163,8 @@ pub(super) struct Plan {
     pub(super) clock_faults: usize,
     /// The number of records whose cluster times are compared.
     pub(super) stamps: usize,
+    /// How often each job of an application runs on each system.
+    pub(super) rounds: usize,
 }
 
 impl Plan {
@@ -190,6 +197,7 @@ impl Plan {
             clocks_load: Duration::from_secs(10),
             clock_faults: 10,
             stamps: 300,
+            rounds: 7,
         };
         match scale {
             Scale::Full => full,
@@ -211,6 +219,7 @@ impl Plan {
                 clocks_load: Duration::from_secs(5),
                 clock_faults: 3,
                 stamps: 90,
+                rounds: 3,
                 ..full
             },
             Scale::Smoke => Self {
@@ -233,6 +242,7 @@ impl Plan {
                 clocks_load: Duration::from_millis(500),
                 clock_faults: 1,
                 stamps: 12,
+                rounds: 1,
                 ..full
             },
         }
@@ -242,7 +252,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=7).map(|session| {
+        let sessions = (0..=8).map(|session| {
             wanted
                 .iter()
                 .copied()

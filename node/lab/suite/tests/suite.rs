@@ -23,6 +23,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "topics",
             "keys",
             "work",
+            "applications",
         ])
         .arg("--dir")
         .arg(folder.path())
@@ -53,7 +54,8 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "clocks",
             "topics",
             "keys",
-            "work"
+            "work",
+            "applications"
         ]
     );
     let met = |name: &str| {

@@ -1,0 +1,285 @@
+//! The jobs of one round. Every answer is checked.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, ensure};
+use async_nats::{
+    Client, HeaderMap,
+    jetstream::{
+        self, Context,
+        consumer::{PullConsumer, pull},
+        kv, stream,
+    },
+};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join};
+use tokio::time::{sleep, timeout};
+use wiber_protocol::config::NodeSpec;
+
+use crate::plan::Plan;
+
+/// The name and the unit of each job in the order of a round, and the goal for Wiber's lead.
+pub(super) const JOBS: [(&str, &str, f64); 8] = [
+    ("core messages", "msg/s", 1.5),
+    ("request and reply, p50", "µs", 1.5),
+    ("publish with an id", "msg/s", 4.0),
+    ("consume and acknowledge", "msg/s", 3.0),
+    ("pull one, confirmed ack", "msg/s", 2.5),
+    ("to a waiting worker, p50", "µs", 2.2),
+    ("key put, p50", "µs", 1.6),
+    ("key get, p50", "µs", 0.9),
+];
+const BODY: Bytes = Bytes::from_static(&[b'x'; 256]);
+const SUBJECTS: u64 = 1_000;
+const IN_FLIGHT: usize = 256;
+/// Core messages are sent in bursts of this size, so that no server drops them for a slow reader.
+const BURST: u64 = 5_000;
+
+#[derive(Clone)]
+pub(super) struct Measured {
+    pub(super) value: f64,
+    /// The processor time of the three servers for one message.
+    pub(super) processor_us: f64,
+}
+
+struct Round<'a> {
+    processor_time: &'a dyn Fn() -> Duration,
+    /// The number of messages in a job with one in flight, and in one with many.
+    few: u64,
+    many: u64,
+    measured: Vec<Measured>,
+}
+
+pub(super) fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+pub(super) fn run(
+    nodes: &[NodeSpec],
+    number: usize,
+    plan: &Plan,
+    processor_time: &dyn Fn() -> Duration,
+) -> anyhow::Result<Vec<Measured>> {
+    let mut round = Round {
+        processor_time,
+        few: plan.latency_messages.min(500),
+        many: (plan.messages / 4).min(100_000),
+        measured: Vec::new(),
+    };
+    let connect = |at: usize| {
+        let node = &nodes[at % nodes.len()];
+        async_nats::connect(format!("{}:{}", node.host, node.port))
+    };
+    let jobs = async {
+        let (producer, worker) = (
+            patiently(async || connect(number).await).await?,
+            patiently(async || connect(number + 1).await).await?,
+        );
+        round.core(&producer, &worker).await?;
+        let (producer, worker) = (jetstream::new(producer), jetstream::new(worker));
+        round.stream(&producer, &worker).await?;
+        round.keys(&producer, &worker).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let ended = runtime.block_on(async { timeout(Duration::from_mins(3), Box::pin(jobs)).await? });
+    ended
+        .with_context(|| JOBS[round.measured.len()].0)
+        .map(|()| round.measured)
+}
+
+/// Repeats a step of the setup while the servers find each other.
+async fn patiently<T, E: Into<anyhow::Error>>(step: impl AsyncFn() -> Result<T, E>) -> anyhow::Result<T> {
+    for _ in 0..200 {
+        if let Ok(Ok(done)) = timeout(Duration::from_millis(500), step()).await {
+            return Ok(done);
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    step().await.map_err(Into::into)
+}
+
+async fn next<T>(messages: &mut (impl futures_util::Stream<Item = T> + Unpin)) -> anyhow::Result<T> {
+    messages.next().await.context("the messages have ended")
+}
+
+fn check(message: &jetstream::Message, sequence: u64) -> anyhow::Result<()> {
+    let found = message.info().map_err(|error| anyhow!(error))?.stream_sequence;
+    ensure!(
+        found == sequence && message.payload == BODY,
+        "got message {found} instead of {sequence}"
+    );
+    Ok(())
+}
+
+impl Round<'_> {
+    async fn rate(
+        &mut self,
+        count: u64,
+        job: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<&mut Measured> {
+        let (used, began, count) = (
+            (self.processor_time)(),
+            Instant::now(),
+            f64::from(u32::try_from(count)?),
+        );
+        job.await?;
+        Ok(self.measured.push_mut(Measured {
+            value: count / began.elapsed().as_secs_f64(),
+            processor_us: (self.processor_time)().saturating_sub(used).as_secs_f64() * 1e6 / count,
+        }))
+    }
+
+    /// `step` returns when the measured part of it has ended.
+    async fn latency(
+        &mut self,
+        count: u64,
+        mut step: impl AsyncFnMut(u64) -> anyhow::Result<Instant>,
+    ) -> anyhow::Result<()> {
+        let mut times = Vec::new();
+        let measured = self
+            .rate(count, async {
+                for at in 0..count {
+                    let began = Instant::now();
+                    times.push((step(at).await? - began).as_secs_f64() * 1e6);
+                }
+                Ok(())
+            })
+            .await?;
+        measured.value = median(times);
+        Ok(())
+    }
+
+    async fn core(&mut self, producer: &Client, worker: &Client) -> anyhow::Result<()> {
+        let (mut messages, mut requests) = (worker.subscribe("core").await?, worker.subscribe("ask").await?);
+        let replier = worker.clone();
+        tokio::spawn(async move {
+            while let Some(async_nats::Message {
+                reply: Some(reply),
+                payload,
+                ..
+            }) = requests.next().await
+            {
+                replier.publish(reply, payload).await?;
+            }
+            anyhow::Ok(())
+        });
+        patiently(async || producer.request("ask", BODY).await).await?;
+        let bursts = 4 * self.many / BURST;
+        self.rate(bursts * BURST, async {
+            for _ in 0..bursts {
+                for _ in 0..BURST {
+                    producer.publish("core", BODY).await?;
+                }
+                for _ in 0..BURST {
+                    ensure!(next(&mut messages).await?.payload == BODY);
+                }
+            }
+            Ok(())
+        })
+        .await?;
+        self.latency(4 * self.few, async |_| {
+            ensure!(producer.request("ask", BODY).await?.payload == BODY);
+            Ok(Instant::now())
+        })
+        .await
+    }
+
+    async fn stream(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
+        let (few, many) = (self.few, self.many);
+        let config = stream::Config {
+            name: "JOBS".to_owned(),
+            subjects: vec!["jobs.>".to_owned()],
+            num_replicas: 3,
+            ..Default::default()
+        };
+        patiently(async || producer.create_stream(&config).await).await?;
+        let publish = async |at: u64| {
+            let mut headers = HeaderMap::new();
+            headers.insert("Nats-Msg-Id", at.to_string());
+            let stored = producer
+                .publish_with_headers(format!("jobs.{}", at % SUBJECTS), headers, BODY)
+                .await?
+                .await?;
+            ensure!(!stored.duplicate);
+            anyhow::Ok(())
+        };
+        self.rate(
+            many,
+            futures_util::stream::iter(0..many)
+                .map(&publish)
+                .buffer_unordered(IN_FLIGHT)
+                .try_collect(),
+        )
+        .await?;
+
+        let consumer = async |name: &str| -> anyhow::Result<PullConsumer> {
+            let config = pull::Config {
+                durable_name: Some(name.to_owned()),
+                ..Default::default()
+            };
+            patiently(async || worker.create_consumer_on_stream(config.clone(), "JOBS").await).await
+        };
+        let (all, single) = (consumer("all").await?, consumer("single").await?);
+        let mut messages = all.messages().await?;
+        self.rate(many, async {
+            for sequence in 1..=many {
+                let message = next(&mut messages).await??;
+                check(&message, sequence)?;
+                if sequence < many {
+                    message.ack().await
+                } else {
+                    message.double_ack().await
+                }
+                .map_err(|error| anyhow!(error))?;
+            }
+            Ok(())
+        })
+        .await?;
+        self.rate(few, async {
+            for sequence in 1..=few {
+                let message = next(&mut single.fetch().max_messages(1).messages().await?)
+                    .await?
+                    .map_err(|error| anyhow!(error))?;
+                check(&message, sequence)?;
+                message.double_ack().await.map_err(|error| anyhow!(error))?;
+            }
+            Ok(())
+        })
+        .await?;
+        self.latency(few, async |at| {
+            let arrival = async { Ok((next(&mut messages).await??, Instant::now())) };
+            let ((), (message, arrived)) = try_join(publish(many + at), arrival).await?;
+            check(&message, many + at + 1)?;
+            message
+                .double_ack()
+                .await
+                .map_err(|error| anyhow!(error))
+                .map(|()| arrived)
+        })
+        .await
+    }
+
+    async fn keys(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
+        let config = kv::Config {
+            bucket: "keys".to_owned(),
+            num_replicas: 3,
+            ..Default::default()
+        };
+        let written = patiently(async || producer.create_key_value(config.clone()).await).await?;
+        let few = self.few;
+        self.latency(few, async |at| {
+            ensure!(written.put(at.to_string(), BODY).await? == at + 1);
+            Ok(Instant::now())
+        })
+        .await?;
+        let read = worker.get_key_value("keys").await?;
+        self.latency(4 * few, async |at| {
+            ensure!(read.get((at % few).to_string()).await? == Some(BODY));
+            Ok(Instant::now())
+        })
+        .await
+    }
+}
