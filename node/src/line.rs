@@ -10,8 +10,9 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, atomic::AtomicUsize};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Broker, read::render::Renderer};
 use wiber_net::{
@@ -26,8 +27,7 @@ pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 /// What all connections of the port share.
 pub struct Clients {
     broker: Arc<Broker>,
-    /// The number of running subscriptions.
-    cursors: AtomicUsize,
+    pace: Mutex<subscription::pace::Pace>,
     /// The lines for `SUB`, and those for `SUBSCRIBE`.
     messages: Renderer,
     records: Renderer,
@@ -43,7 +43,7 @@ impl Clients {
         ]);
         Arc::new(Self {
             broker,
-            cursors: AtomicUsize::new(0),
+            pace: Mutex::default(),
             messages,
             records,
             lag_records,

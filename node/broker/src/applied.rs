@@ -2,6 +2,8 @@
 
 pub(crate) mod deliveries;
 pub(crate) mod news;
+pub(crate) mod outlines;
+pub(crate) mod patterns;
 pub(crate) mod seats;
 pub(crate) mod summary;
 pub(crate) mod watermark;

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
-pub(crate) use open::{Opened, open};
+pub(crate) use open::{Opened, open, saved_end};
 pub(crate) use writer::IndexWriter;
 
 use wiber_folder::{

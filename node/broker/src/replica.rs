@@ -16,7 +16,9 @@ use wiber_protocol::{config::NodeSpec, ids::RaftId, line::NodesLine, membership:
 use wiber_state::State;
 
 use crate::{
-    applied::{deliveries::Deliveries, seats::Seats, summary::Summary, watermark::Watermarks},
+    applied::{
+        deliveries::Deliveries, outlines::Outlines, seats::Seats, summary::Summary, watermark::Watermarks,
+    },
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
     history::Histories,
     index::Index,
@@ -41,6 +43,7 @@ pub struct Replica {
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) seats: Arc<Seats>,
     pub(crate) summary: Mutex<Arc<Summary>>,
+    pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) publisher: Publisher,
     pub(crate) links: Arc<Links>,

@@ -77,6 +77,12 @@ impl Reader {
         Ok(self.buf.split_to(len))
     }
 
+    pub fn skip(&mut self, what: &'static str, len: usize) -> Result<(), DecodeError> {
+        self.need(what, len)?;
+        self.buf.advance(len);
+        Ok(())
+    }
+
     // The integer functions do not call `take`, because creating its slices would take most of the decoding time.
 
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
@@ -119,14 +125,21 @@ impl Reader {
     /// Reads an unsigned LEB128 integer of at most 64 bits.
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8(what)?;
+        for (at, shift) in (0..64).step_by(7).enumerate() {
+            let Some(&byte) = self.buf.get(at) else {
+                return Err(DecodeError::Short {
+                    what,
+                    need: 1,
+                    have: 0,
+                });
+            };
             let bits = u64::from(byte & 0x7f);
             if shift == 63 && bits > 1 {
                 break;
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
+                self.buf.advance(at + 1);
                 return Ok(value);
             }
         }

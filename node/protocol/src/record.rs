@@ -19,6 +19,7 @@
 
 mod extras;
 mod form;
+mod skim;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
 use self::form::{Names, put_record, read_record};
+pub use self::skim::Skimmed;
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
@@ -180,18 +182,8 @@ impl Batch {
     /// Decodes only the records at the positions for which `is_wanted` returns true.
     pub fn decode_some(bytes: Bytes, is_wanted: impl Fn(u32) -> bool) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let version = reader.u8("batch version")?;
-        if version != VERSION {
-            return Err(DecodeError::Unknown {
-                what: "batch version",
-                found: u64::from(version),
-            });
-        }
-        let clock_ms = reader.u64("batch clock")?;
-        let mut names = Vec::new();
-        for _ in 0..reader.count("batch names")? {
-            names.push(reader.string("batch name")?.into());
-        }
+
+        let (clock_ms, names) = read_head(&mut reader)?;
         let count = reader.count("batch records")?;
         let mut records = Vec::with_capacity(count);
         for ordinal in (0_u32..).take(count) {
@@ -214,4 +206,21 @@ impl Batch {
         }
         reader.varint("batch records")
     }
+}
+
+/// Reads the clock and the names of a batch.
+fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
+    let version = reader.u8("batch version")?;
+    if version != VERSION {
+        return Err(DecodeError::Unknown {
+            what: "batch version",
+            found: u64::from(version),
+        });
+    }
+    let clock_ms = reader.u64("batch clock")?;
+    let mut names = Vec::new();
+    for _ in 0..reader.count("batch names")? {
+        names.push(reader.string("batch name")?.into());
+    }
+    Ok((clock_ms, names))
 }

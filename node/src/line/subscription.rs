@@ -5,14 +5,9 @@
 
 mod lag;
 mod ordered;
+pub(super) mod pace;
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_broker::{
@@ -35,12 +30,6 @@ use super::{
 };
 
 pub use self::lag::LAG_RECORDS;
-
-/// A subscription pauses between two pages for this time multiplied by the number of subscriptions on the node. Pauses
-/// shorter than [`SHORTEST_PAUSE`] are skipped.
-const PAUSE_PER_CURSOR: Duration = Duration::from_micros(50);
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The output format of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,8 +54,6 @@ impl Subscription {
     /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next
     /// records. With `order`, holds each record back for so long, to sort the records by publish time.
     pub(super) async fn run(self, cursor: Cursor, order: Option<Duration>) {
-        self.clients.cursors.fetch_add(1, Ordering::Relaxed);
-        let _counted = CountedCursor(&self.clients.cursors);
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
             None => self.run_in_log_order(cursor).await,
@@ -81,7 +68,7 @@ impl Subscription {
             Form::Record => &self.clients.records,
         };
         let mut lag = Lag::new(self.clients.lag_records);
-        let mut next_index = None;
+        let (mut next_index, mut counted_in) = (None, None);
         loop {
             let is_in_table = matches!(cursor.next(), Next::Table { .. });
             cursor.mark_unchanged();
@@ -101,11 +88,7 @@ impl Subscription {
                     continue;
                 }
                 cursor.changed().await?;
-                if matches!(cursor.next(), Next::After(_)) {
-                    // Every new log entry wakes a pattern subscription. The pause limits how often the subscription
-                    // searches the index.
-                    self.pause().await;
-                }
+
                 continue;
             };
             let mut lines = page.lines;
@@ -125,7 +108,7 @@ impl Subscription {
                 }
             });
             if !page.is_full && !is_in_table {
-                self.pause().await;
+                self.pause(&mut counted_in).await;
             }
         }
     }
@@ -175,12 +158,9 @@ impl Subscription {
         self.deliveries.send(delivery).await
     }
 
-    /// Pauses if the node has many subscriptions. Meanwhile, more records arrive and share a page, which saves CPU
-    /// time.
-    async fn pause(&self) {
-        let cursors = u32::try_from(self.clients.cursors.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        let pause = PAUSE_PER_CURSOR.saturating_mul(cursors).min(LONGEST_PAUSE);
-        if pause >= SHORTEST_PAUSE {
+    async fn pause(&self, counted_in: &mut Option<Instant>) {
+        let pause = self.clients.pace.lock().after_page(counted_in, Instant::now());
+        if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
         }
     }
@@ -199,14 +179,5 @@ impl Subscription {
                 fill(event);
             },
         );
-    }
-}
-
-/// Counts one running subscription, until this value is dropped.
-struct CountedCursor<'a>(&'a AtomicUsize);
-
-impl Drop for CountedCursor<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

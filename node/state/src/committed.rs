@@ -11,7 +11,7 @@ use wiber_protocol::{
     entry::{Entry, EntryKind},
     ids::LogId,
     line::RecordView,
-    record::{Batch, Record},
+    record::{Batch, Record, Skimmed},
     upkeep::Copied,
 };
 
@@ -58,15 +58,66 @@ impl Committed {
     }
 }
 
+/// The accepted records of one topic in a log entry. Each is decoded only when it is needed.
+pub struct Outline {
+    batch: Skimmed,
+    log_id: LogId,
+    base_offset: u64,
+    /// The position in the batch and the Lamport time of each record.
+    records: Vec<(usize, u64)>,
+}
+
+impl Outline {
+    pub fn of(
+        entry: &Entry,
+        Position { base_offset, note }: &Position,
+        topic: &str,
+    ) -> Result<Self, DecodeError> {
+        let (mut records, mut lamport, mut ordinal) = (Vec::new(), note.lamport_before, 0);
+        let batch = Skimmed::new(entry.payload(), topic, |received, position| {
+            if note.rejected.binary_search(&ordinal).is_err() {
+                lamport = next_lamport(lamport, received);
+                records.extend(position.map(|position| (position, lamport)));
+            }
+            ordinal += 1;
+        })?;
+        Ok(Self {
+            batch,
+            log_id: entry.log_id,
+            base_offset: *base_offset,
+            records,
+        })
+    }
+
+    pub fn count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Returns `None` if the entry has no record with this offset.
+    pub fn record(&self, offset: u64) -> Option<Result<Committed, DecodeError>> {
+        let &(position, lamport) = self
+            .records
+            .get(usize::try_from(offset.checked_sub(self.base_offset)?).ok()?)?;
+        Some(self.batch.record(position).map(|record| Committed {
+            record,
+            offset,
+            lamport,
+            log_id: self.log_id,
+        }))
+    }
+
+    /// See [`Skimmed::detach`].
+    pub fn detach(&mut self) -> usize {
+        self.batch.detach() + self.records.capacity() * size_of::<(usize, u64)>()
+    }
+}
+
 /// Returns the accepted records of `topic` in one log entry, with their offsets and Lamport times.
 pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Committed>, DecodeError> {
-    let mut next = position.base_offset;
-    expand_each(entry, &position.note, |of| {
-        (**of == *topic).then(|| {
-            next += 1;
-            next - 1
-        })
-    })
+    let outline = Outline::of(entry, position, topic)?;
+    (position.base_offset..)
+        .map_while(|offset| outline.record(offset))
+        .collect()
 }
 
 /// Returns the accepted records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns

@@ -59,7 +59,7 @@ pub use ages::{Age, Ages};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
-pub use committed::{Committed, expand, expand_each};
+pub use committed::{Committed, Outline, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
     AdvisoryKind, Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,

@@ -30,6 +30,9 @@ pub struct LogOptions {
     pub must_exist: bool,
     /// Returns the term of a saved vote. No entry in the log has a higher term. It limits a [`LostTail`].
     pub term_of_vote: fn(&[u8]) -> u64,
+    /// If set, sealed segments get summaries, and opening does not check the entries of a summarised segment below this index. They
+    /// must be committed. Their damage then shows in reads and in [`crate::Log::scrub`].
+    pub unchecked_below: Option<u64>,
 }
 
 impl LogOptions {
@@ -47,6 +50,7 @@ impl LogOptions {
             stamp,
             must_exist: false,
             term_of_vote: |_| u64::MAX,
+            unchecked_below: None,
         }
     }
 }

@@ -18,7 +18,7 @@
 //!
 //! All integers are little-endian; `crc32c` is the Castagnoli checksum. A folder holds one log: the files `vote`,
 //! `start` and `committed`, and segments named by their first index in 20 digits, `00000000000000000000.seg`. The
-//! `vote` file is created last, so if it exists, all other files do.
+//! `vote` file is created last, so if it exists, all other files do. A sealed segment may have a summary, `<index>.sum` (`summary.rs`).
 //!
 //! A segment is a header, followed by frames without gaps up to the end of the file. The header is durable before the
 //! first frame is written. All earlier entries are durable before a new segment is created.
@@ -95,6 +95,7 @@ mod segment;
 mod shared;
 mod state;
 mod stats;
+mod summary;
 mod tail;
 mod terms;
 mod truncation;

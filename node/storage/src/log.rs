@@ -4,6 +4,7 @@
 
 mod check;
 mod mark;
+mod read;
 mod version;
 
 use std::{
@@ -22,11 +23,8 @@ use crate::{
     disk::Disk,
     entry::StoredEntry,
     error::OpenError,
-    format::FrameSeed,
-    reader::{FrameRange, read_entries},
     recovery::{Plan, examine},
     repair::apply_plan,
-    segment::{SegmentId, position_of, segment_path},
     shared::{Phase, Shared, Task},
     state::State,
     writer::Writer,
@@ -98,7 +96,7 @@ impl Log {
             return Err(OpenError::Missing { dir: dir.to_owned() });
         }
         let ready = apply_plan(plan, dir, &options, &*disk)?;
-        let recovered = ready.recovered;
+        let (recovered, terms) = (ready.recovered, ready.state.terms.clone());
         let shared = Arc::new(Shared::new(ready.state));
         shared
             .open_files
@@ -116,6 +114,7 @@ impl Log {
             lost: recovered.lost,
             flushed_end: ready.tail.end_index,
             tail: ready.tail,
+            terms,
             next_segment_id: ready.next_segment_id,
             waiting: VecDeque::new(),
             staged: VecDeque::new(),
@@ -272,113 +271,6 @@ impl Log {
         self.inner.shared.lock().spare_bytes
     }
 
-    /// Reads entries `from..to` from memory. Returns `None` if the range is empty or `from` is not in memory. Returns
-    /// at most `max_bytes` of entry data, but at least one entry.
-    pub fn read_hot(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<StoredEntry>> {
-        if from >= to {
-            return None;
-        }
-        self.inner.shared.lock().state.hot.get(from, to, max_bytes)
-    }
-
-    /// Reads the entries `from..to`, as far as the log contains them. May block. Returns at most `max_bytes` of entry
-    /// data, but at least one entry if there is any. The result never mixes entries from before and after a truncation.
-    /// For errors, see [`is_damage`].
-    pub fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
-        loop {
-            let (generation, read) = self.read_once(from, to, max_bytes);
-            // If the log was truncated or purged during the read, read again.
-            if self.inner.shared.lock().state.generation == generation {
-                return read;
-            }
-        }
-    }
-
-    fn read_once(&self, from: u64, to: u64, max_bytes: usize) -> (u64, io::Result<Vec<StoredEntry>>) {
-        let mut next = from;
-        let mut entries: Vec<StoredEntry> = Vec::new();
-        let mut left_bytes = max_bytes;
-        let mut generation = None;
-        loop {
-            let (now, step) = self.plan(next, to, left_bytes);
-            let generation = *generation.get_or_insert(now);
-            if now != generation {
-                return (generation, Ok(entries));
-            }
-            let part = match step {
-                Step::Nothing => return (generation, Ok(entries)),
-                Step::Hot(part) => part,
-                Step::File {
-                    id,
-                    base_index,
-                    index,
-                    position,
-                    end_position,
-                    from,
-                    to,
-                } => {
-                    let path = segment_path(&self.inner.dir, base_index);
-                    let seed = FrameSeed::new(self.inner.options.stamp, base_index);
-                    let range = FrameRange {
-                        path: &path,
-                        seed,
-                        index,
-                        position,
-                        end_position,
-                    };
-                    let file = self.inner.shared.open_files.get(&*self.inner.disk, id, &path);
-                    match file.and_then(|file| read_entries(&*file, range, from, to, left_bytes)) {
-                        Ok(part) => part,
-                        Err(error) => return (generation, Err(self.suspect(generation, from, error))),
-                    }
-                }
-            };
-            // The first entry is returned even if it exceeds the limit.
-            for entry in part {
-                if !entries.is_empty() && entry.bytes.len() > left_bytes {
-                    return (generation, Ok(entries));
-                }
-                left_bytes = left_bytes.saturating_sub(entry.bytes.len());
-                next = entry.index + 1;
-                entries.push(entry);
-            }
-            if left_bytes == 0 {
-                return (generation, Ok(entries));
-            }
-        }
-    }
-
-    fn plan(&self, from: u64, to: u64, max_bytes: usize) -> (u64, Step) {
-        let locked = self.inner.shared.lock();
-        let state = &locked.state;
-        let from = from.max(state.first_index);
-        let to = to.min(state.end_index);
-        let step = if from >= to {
-            Step::Nothing
-        } else if let Some(part) = state.hot.get(from, to, max_bytes) {
-            Step::Hot(part)
-        } else if let Some(at) = position_of(&state.segments, from) {
-            let segment = &state.segments[at];
-            let (index, position) = segment.nearest(from);
-            let next_base = state
-                .segments
-                .get(at + 1)
-                .map_or(u64::MAX, |next| next.base_index);
-            Step::File {
-                id: segment.id,
-                base_index: segment.base_index,
-                index,
-                position,
-                end_position: segment.len_bytes,
-                from,
-                to: to.min(next_base).min(state.hot.start_index()),
-            }
-        } else {
-            Step::Nothing
-        };
-        (state.generation, step)
-    }
-
     /// Returns `(term, index)` of the last entry, whether it is flushed or not. For an empty log, returns
     /// [`Log::purged`].
     pub fn last(&self) -> Option<(u64, u64)> {
@@ -437,20 +329,6 @@ impl Log {
     pub fn close(&self) {
         self.inner.close();
     }
-}
-
-enum Step {
-    Nothing,
-    Hot(Vec<StoredEntry>),
-    File {
-        id: SegmentId,
-        base_index: u64,
-        index: u64,
-        position: u64,
-        end_position: u64,
-        from: u64,
-        to: u64,
-    },
 }
 
 impl Inner {

@@ -17,6 +17,29 @@ use crate::{
 /// Maximum size of one file read, in bytes. A single larger frame is still read at once.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 
+/// The entries `from..to`, or `only` some of them.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted<'a> {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) only: Option<&'a [u64]>,
+}
+
+impl Wanted<'_> {
+    pub(crate) fn range(from: u64, to: u64) -> Self {
+        Self { from, to, only: None }
+    }
+
+    /// Returns the first listed index from `index` on.
+    pub(crate) fn next(&self, index: u64) -> u64 {
+        self.only.map_or(index, |only| {
+            only.get(only.partition_point(|listed| *listed < index))
+                .copied()
+                .unwrap_or(u64::MAX)
+        })
+    }
+}
+
 /// A range of frames in one segment.
 #[derive(Clone, Copy)]
 pub(crate) struct FrameRange<'a> {
@@ -68,13 +91,12 @@ impl<'a> FrameRange<'a> {
     }
 }
 
-/// Reads the entries `from..to`, which must lie in `range`. Returns at least one entry, and stops before an entry that
+/// Reads the wanted entries, which must lie in `range`. Returns at least one entry, and stops before an entry that
 /// would exceed `max_bytes` or does not fit in the same file read.
 pub(crate) fn read_entries(
     file: &dyn DiskFile,
     range: FrameRange<'_>,
-    from: u64,
-    to: u64,
+    wanted @ Wanted { from, to, .. }: Wanted<'_>,
     max_bytes: usize,
 ) -> io::Result<Vec<StoredEntry>> {
     let spacing = usize::try_from(SPARSE_INDEX_SPACING_BYTES).unwrap_or(MAX_CHUNK_BYTES);
@@ -98,7 +120,7 @@ pub(crate) fn read_entries(
                 );
                 return Err(range.mismatch(position, &mismatch));
             }
-            if index >= from {
+            if index >= from && wanted.next(index) == index {
                 let entry_len = header.entry_len as usize;
                 if at + frame_bytes > chunk.len() {
                     // The read ended inside this frame. If there is no earlier entry to return, the next read gets the

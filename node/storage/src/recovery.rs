@@ -21,6 +21,7 @@ use crate::{
     format::{Mismatch, SEGMENT_HEADER_BYTES},
     scan::Scanned,
     segment::{Segment, parse_name, segment_path},
+    summary,
     terms::TermRuns,
     vote::{Committed, SlotKind, Slots, Start},
 };
@@ -29,6 +30,7 @@ use crate::{
 struct Listing {
     /// The base indexes of all segments, sorted.
     segments: Vec<u64>,
+    summaries: Vec<u64>,
     temps: Vec<PathBuf>,
     has_vote: bool,
     has_start: bool,
@@ -58,6 +60,8 @@ pub(crate) struct Resume {
     pub(crate) restart: bool,
     /// Files to delete: purged segments, an incomplete new segment and temporary files.
     pub(crate) leftovers: Vec<PathBuf>,
+    /// The positions of the sealed segments that were scanned.
+    pub(crate) unsummarised: Vec<usize>,
 }
 
 fn io(op: &'static str, file: &Path) -> impl FnOnce(std::io::Error) -> OpenError {
@@ -104,6 +108,7 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         start,
         version: start_slots.version,
         committed,
+        unchecked_below: options.unchecked_below.unwrap_or(0),
         voted_term: if vote.is_empty() {
             0
         } else {
@@ -121,12 +126,19 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         .saturating_sub(1);
     leftovers.extend(bases.drain(..kept_from).map(|base| segment_path(dir, base)));
 
+    let orphans = listing
+        .summaries
+        .into_iter()
+        .filter(|base| bases.binary_search(base).is_err());
+    leftovers.extend(orphans.map(|base| summary::path(dir, base)));
+
     let Examined {
         segments,
         terms,
         scanned,
         cut_bytes,
         lost: lost_now,
+        unsummarised,
     } = examiner.examine(&bases, torn)?;
     let restart = scanned.end_index < start.first_index;
     let last = if scanned.end_index > start.first_index {
@@ -158,6 +170,7 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         scanned,
         restart,
         leftovers,
+        unsummarised,
     })))
 }
 
@@ -185,6 +198,7 @@ fn list(dir: &Path, disk: &dyn Disk) -> Result<Listing, OpenError> {
     };
     Ok(Listing {
         segments: bases_of(&names),
+        summaries: names.iter().filter_map(|name| summary::base_of(name)).collect(),
         temps: names.iter().filter(is_temp).map(|name| dir.join(name)).collect(),
         has_vote: has(SlotKind::Vote),
         has_start: has(SlotKind::Start),

@@ -119,6 +119,10 @@ impl Resuming<'_> {
                 .collect();
             unlink_all(&void, self.dir, self.disk)?;
             found.terms.clear();
+        } else if self.options.unchecked_below.is_some() {
+            for at in found.unsummarised {
+                crate::summary::write(self.disk, self.dir, &found.segments[at], &found.terms);
+            }
         }
         found.terms.purge(found.start.first_index);
         let state = State::new(

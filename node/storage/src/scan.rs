@@ -66,8 +66,12 @@ impl Window {
     }
 
     /// Returns the bytes of the segment's header, or `None` if the file is too short.
-    pub(crate) fn segment_header(&mut self) -> io::Result<Option<[u8; SEGMENT_HEADER_BYTES]>> {
-        Ok(self.get(0, SEGMENT_HEADER_BYTES)?.try_into().ok())
+    pub(crate) fn segment_header(&self) -> io::Result<Option<[u8; SEGMENT_HEADER_BYTES]>> {
+        let mut header = [0; SEGMENT_HEADER_BYTES];
+        if self.size_bytes < SEGMENT_HEADER_BYTES as u64 {
+            return Ok(None);
+        }
+        self.file.read_at(&mut header, 0).map(|()| Some(header))
     }
 
     /// Returns the first valid frame header at or after `position`, with its position.

@@ -95,6 +95,26 @@ impl Segment {
         }
     }
 
+    /// Returns the first known position behind the entries below `end_index`.
+    pub(crate) fn end_of_stretch(&self, end_index: u64) -> u64 {
+        let after = self
+            .sparse_index
+            .partition_point(|point| self.base_index + u64::from(point.index_from_base) < end_index);
+        self.sparse_index
+            .get(after)
+            .map_or(self.len_bytes, |point| point.position.into())
+    }
+
+    /// Returns the index and the position of each frame in the sparse index.
+    pub(crate) fn points(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.sparse_index.iter().map(|point| {
+            (
+                self.base_index + u64::from(point.index_from_base),
+                point.position.into(),
+            )
+        })
+    }
+
     /// Shortens the segment to `len_bytes`, and removes all later frames from the sparse index.
     pub(crate) fn truncate(&mut self, len_bytes: u64) {
         self.len_bytes = len_bytes;

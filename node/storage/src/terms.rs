@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct TermRuns {
     /// `(first index, term)` of each run. A run ends where the next one begins.
     runs: VecDeque<(u64, u64)>,

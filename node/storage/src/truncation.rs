@@ -28,6 +28,7 @@ impl Writer {
         let end_index = end_index.max(self.start.first_index);
         if end_index < self.tail.end_index {
             self.truncate_files(end_index)?;
+            self.terms.truncate(end_index);
             self.flushed_end = end_index;
         }
         let mut locked = self.shared.lock();
@@ -56,8 +57,7 @@ impl Writer {
         while let Some(removed) = removed.pop() {
             self.shared.open_files.forget(removed.id);
             let path = segment_path(&self.dir, removed.base_index);
-            with_context("unlink", &path, self.disk.unlink(&path))?;
-            with_context("fsync", &self.dir, self.disk.sync_dir(&self.dir))?;
+            self.unlink_segment(&path)?;
         }
         with_context("truncate", &path, file.set_len(len_bytes)).map_err(Failure::of_repeatable_write)?;
         with_context("fsync", &path, file.sync_all())?;
@@ -102,6 +102,7 @@ impl Writer {
             return self.restart(start);
         }
         self.save_start(start)?;
+        self.terms.purge(first_index);
         let mut locked = self.shared.lock();
         let kept_from = position_of(&locked.state.segments, first_index).unwrap_or(0);
         let removed: Vec<Segment> = locked.state.segments.drain(..kept_from).collect();
@@ -139,6 +140,7 @@ impl Writer {
             opened => opened?,
         }
         self.flushed_end = index;
+        self.terms.clear();
         self.shared.lock().state.flushed(&self.tail, &[]);
         self.forget(removed);
         Ok(())
@@ -152,13 +154,22 @@ impl Writer {
         }
     }
 
+    fn unlink_segment(&self, path: &Path) -> Result<(), Failure> {
+        if self.options.unchecked_below.is_some() {
+            with_context(
+                "unlink the summary of",
+                path,
+                crate::summary::remove(&*self.disk, path),
+            )?;
+        }
+        with_context("unlink", path, self.disk.unlink(path))?;
+        with_context("fsync", &self.dir, self.disk.sync_dir(&self.dir))
+    }
+
     pub(crate) fn unlink_purged(&mut self) -> Result<(), Failure> {
-        for path in self
-            .purged_files
-            .drain(..self.purged_files.len().min(UNLINKS_PER_TURN))
-        {
-            with_context("unlink", &path, self.disk.unlink(&path))?;
-            with_context("fsync", &self.dir, self.disk.sync_dir(&self.dir))?;
+        let count = self.purged_files.len().min(UNLINKS_PER_TURN);
+        for path in self.purged_files.drain(..count).collect::<Vec<_>>() {
+            self.unlink_segment(&path)?;
         }
         Ok(())
     }

@@ -20,7 +20,9 @@ use crate::{
     lost_tail::LostTail,
     segment::{Segment, SegmentId},
     shared::{Command, DISK_SPACE_CHECK_INTERVAL, Phase, Shared, Task},
+    summary,
     tail::{End, Tail},
+    terms::TermRuns,
     vote::{Committed, SLOT_BYTES, Slots, Start},
 };
 
@@ -37,6 +39,8 @@ pub struct Writer {
     pub(crate) start: Start,
     pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
+    /// The terms of the entries in the files. Those of the shared state can be ahead of a truncation.
+    pub(crate) terms: TermRuns,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
     /// damaged entry from an entry that a crash cut off.
@@ -192,6 +196,7 @@ impl Writer {
                 self.reserve_disk_space()?;
             }
             self.tail.stage(entry, self.flushed_end)?;
+            self.terms.push(entry.index, entry.term);
         }
         Ok(())
     }
@@ -203,6 +208,10 @@ impl Writer {
         match self.open_segment(self.tail.end(), self.options.reserve_bytes) {
             Ok(()) => {
                 unused.release()?;
+                let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
+                if let Some(sealed) = sealed.filter(|_| self.options.unchecked_below.is_some()) {
+                    summary::write(&*self.disk, &self.dir, &sealed, &self.terms);
+                }
                 Ok(true)
             }
             Err(failure) if failure.is_full() => Ok(false),

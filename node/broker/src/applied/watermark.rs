@@ -2,10 +2,14 @@
 //!
 //! A slow task does not delay other tasks. It gets only the newest position, not every position in between.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use wiber_protocol::{record::Record, stream_op::StreamOp};
+use wiber_state::{Command, Key};
+
+use super::patterns::{PatternWatch, Patterns, Scope};
 
 /// Topics that no task watches are removed from the table, but only when it has at least this many topics.
 const FIRST_SWEEP: usize = 1024;
@@ -14,6 +18,7 @@ const FIRST_SWEEP: usize = 1024;
 pub(crate) struct Watermarks {
     applied: watch::Sender<u64>,
     topics: Mutex<Watched>,
+    patterns: Arc<Mutex<Patterns>>,
 }
 
 struct Watched {
@@ -32,6 +37,7 @@ impl Default for Watermarks {
         Self {
             applied: watch::Sender::new(0),
             topics: Mutex::new(watched),
+            patterns: Arc::default(),
         }
     }
 }
@@ -50,6 +56,44 @@ impl Watermarks {
         }
     }
 
+    /// Notifies the readers whose patterns match one of the `records` of the entry `log_index`.
+    pub(crate) fn touch_patterns(&self, log_index: u64, records: &[Record]) {
+        let roots = &self.patterns.lock().roots;
+        for run in records
+            .chunk_by(|a, b| a.topic == b.topic)
+            .take_while(|_| !roots.is_empty())
+        {
+            let topic = &run[0].topic;
+            if let Some(topics) = roots.get(&Scope::Topics)
+                && run.iter().any(Record::is_message)
+            {
+                topics.touch(topic, log_index);
+            }
+            let [Some(subjects), Some(consumers)] =
+                [Scope::Subjects, Scope::Consumers].map(|scope| roots.get(&scope(topic.clone())))
+            else {
+                continue;
+            };
+            let touch_group = |group| consumers.touch(&Key::listed(topic.clone(), group).name, log_index);
+            for record in run {
+                match Command::of(record) {
+                    Command::Stream(StreamOp::Consumer(name, _)) => consumers.touch(name, log_index),
+                    Command::Work(op) => touch_group(&op.group),
+                    Command::Group(op) => touch_group(&op.group),
+                    Command::Stream(_) | Command::Topic(_) => consumers.touch_all(log_index),
+                    Command::Publish | Command::Release | Command::DeadLetter { .. } => {
+                        subjects.touch(record.extras().key.as_deref().unwrap_or(topic), log_index);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Like [`Self::topic`], for patterns.
+    pub(crate) fn patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
+        PatternWatch::new(&self.patterns, patterns)
+    }
+
     /// Notifies the receivers of [`Self::applied`] that the entry at `log_index` is applied.
     pub(crate) fn advance(&self, log_index: u64) {
         self.applied.send_replace(log_index);
@@ -59,6 +103,9 @@ impl Watermarks {
     pub(crate) fn reset(&self, log_index: u64) {
         for sender in self.topics.lock().by_topic.values() {
             sender.send_modify(|_| {});
+        }
+        for root in self.patterns.lock().roots.values() {
+            root.touch_all(0);
         }
         self.applied.send_replace(log_index);
     }

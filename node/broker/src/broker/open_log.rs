@@ -15,12 +15,14 @@ impl Broker {
         &self,
         observer: Arc<dyn Observer>,
         cluster_id: ClusterId,
+        unchecked_below: u64,
     ) -> anyhow::Result<(Log, Recovered)> {
         let identity = &self.local.identity;
         let options = LogOptions {
             stamp: identity.log_stamp(),
             must_exist: identity.log_started(),
             term_of_vote,
+            unchecked_below: Some(unchecked_below),
             ..self.log_options.clone()
         };
         let others = self

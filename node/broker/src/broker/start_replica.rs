@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use wiber_folder::atomic_file::DiskFiles;
-use wiber_protocol::status::Formation;
+use wiber_protocol::status::{Formation, TAIL_ENTRIES};
 use wiber_state::State;
 use wiber_storage::LostTail;
 
@@ -36,8 +36,30 @@ struct Files {
 }
 
 impl Broker {
-    /// Opens the log and its index. Logs every torn log tail and damaged index segment that was found.
+    /// Opens the log and its index. The engine reads the entries behind the index before anything can repair them, so these are
+    /// checked now. The scrubber checks the others.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
+        let (dir, disk, stamp) = (
+            self.index_dir.clone(),
+            self.machine.disk.clone(),
+            self.local.identity.log_stamp(),
+        );
+        let saved_end = runtime::blocking(move || index::saved_end(&dir, &*disk, stamp)).await?;
+        let unchecked_below = saved_end.unwrap_or(0).saturating_sub(TAIL_ENTRIES as u64);
+        match self.open_checking(fatal.clone(), unchecked_below).await {
+            Ok(files) if files.opened.state.next_index() < unchecked_below => {
+                runtime::blocking(move || files.store.log().close()).await?;
+            }
+            Err(error)
+                if unchecked_below > 0 && error.downcast_ref().is_some_and(wiber_storage::is_damage) => {}
+            opened => return opened,
+        }
+        tracing::info!(target: "storage", "checking the whole log, because the index needs older entries");
+        self.open_checking(fatal, 0).await
+    }
+
+    /// Checks the log from the entry `from` on. Logs every torn log tail and damaged index segment that was found.
+    async fn open_checking(&self, fatal: mpsc::Sender<String>, from: u64) -> anyhow::Result<Files> {
         let identity = &self.local.identity;
         let formed = identity
             .formed()
@@ -57,9 +79,11 @@ impl Broker {
         let shared = identity.clone();
         let names = self.names.clone();
         let (machine, log_dir) = (self.machine.clone(), self.log_dir.clone());
-        let (log, mut recovered) = self.open_log(observer, formed.cluster_id).await?;
+        let (log, mut recovered) = self.open_log(observer, formed.cluster_id, from).await?;
         let (index_dir, limits) = (self.index_dir.clone(), self.state_limits);
         let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
+            // The engine also reads the first entry when it starts.
+            log.read(0, from, 1)?;
             if let Some(continued) = continued {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             }
@@ -159,9 +183,9 @@ impl Broker {
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
-        let candidacy = network.candidacy.clone();
+        let (candidacy, backups) = (network.candidacy.clone(), watch::Sender::new(0));
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
-        let backups = watch::Sender::new(0);
+
         let purging = purge::run(raft.clone(), histories.clone(), cuts, backups.subscribe());
         spawn_until(ended, purge_log(purging, fatal));
         let (publisher, queues) = Publisher::new();
@@ -197,6 +221,7 @@ impl Broker {
             deliveries,
             seats,
             summary: Mutex::default(),
+            outlines: Arc::default(),
             copy_turn: tokio::sync::Semaphore::new(1),
             rates,
             publisher,

@@ -32,6 +32,18 @@ struct IndexSegment {
     delta: Delta,
 }
 
+/// Returns the log index behind the newest segment's file, or `None` if that cannot be read. [`open`] reports why.
+pub(crate) fn saved_end(dir: &Path, disk: &dyn Disk, stamp: Stamp) -> Option<u64> {
+    let newest = disk
+        .list(dir)
+        .ok()?
+        .iter()
+        .filter_map(|name| super::first_index_in_name(name))
+        .max()?;
+    let file = disk.open(&dir.join(segment_file_name(newest))).ok()?;
+    Some(file::read_header(&*file, stamp).ok()?.meta.last.index + 1)
+}
+
 /// Opens the index in the directory `dir`. Deletes damaged segments, which the caller then rebuilds from `log`.
 ///
 /// Fails if the snapshot is unusable and the log no longer has the entries that the snapshot replaces.

@@ -234,6 +234,22 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
+    /// Returns the last entry of each term, as the engine's own version does, whatever its documentation says. That one reads old
+    /// entries, which may be damaged.
+    async fn get_key_log_ids(
+        &mut self,
+        range: std::ops::RangeInclusive<LogId>,
+    ) -> Result<Vec<LogId>, io::Error> {
+        let runs = self.log.terms(range.start().index(), range.end().index() + 1);
+        let ends = runs.array_windows().map(|&[(_, term), (next, _)]| {
+            convert::log_id(ids::LogId {
+                term,
+                index: next - 1,
+            })
+        });
+        Ok(ends.chain([*range.end()]).collect())
+    }
+
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         Ok(*self.shared.vote.read())
     }

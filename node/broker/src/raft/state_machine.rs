@@ -110,6 +110,7 @@ impl StateMachine {
             self.deliveries
                 .news
                 .add(at, entry.bytes().len(), std::mem::take(&mut applied.news));
+
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
             let touched = published(batch, &applied);
             self.rates
@@ -122,6 +123,8 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
+            // This comes second, so that a reader misses nothing while it changes from a topic to a pattern.
+            self.watermarks.touch_patterns(at.index, &batch.records);
         }
         self.seats.applied(&applied.woken);
         self.watermarks.advance(at.index);

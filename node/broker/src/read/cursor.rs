@@ -65,7 +65,7 @@ impl Cursor {
     fn changes(&mut self) -> &mut watch::Receiver<u64> {
         match &mut self.of {
             Followed::Topic(cursor) => &mut cursor.changed,
-            Followed::Pattern(cursor) => &mut cursor.changed,
+            Followed::Pattern(cursor) => &mut cursor.watch.changed,
         }
     }
 

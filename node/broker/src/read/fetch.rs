@@ -108,7 +108,7 @@ impl Replica {
             share_thread().await;
             return Ok((Vec::new(), selection));
         }
-        let mut page = Page::new(topic, selection, max_bytes);
+        let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
         tokio::task::yield_now().await;
         while !page.is_full() {

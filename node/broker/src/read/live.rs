@@ -10,7 +10,7 @@ use wiber_protocol::{
     upkeep::{Copied, Upkeep},
 };
 use wiber_state::{Change, ChunkPlace, Committed, NoteAt, State, next_lamport};
-use wiber_storage::Log;
+use wiber_storage::{Log, StoredEntry};
 
 use crate::{index::Index, replica::Replica};
 
@@ -36,13 +36,12 @@ impl LiveReader {
     /// Reads the entries from `first` up to `last`, until they reach `max_bytes`. Fails with `NotFound` if the first one
     /// is deleted.
     pub(crate) fn entries(&self, first: u64, last: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        let read = self.log.read(first, last + 1, max_bytes)?;
-        if read.first().is_none_or(|entry| entry.index != first) {
-            return Err(deleted(first));
-        }
-        read.into_iter()
-            .map(|stored| Entry::decode(stored.bytes).map_err(invalid))
-            .collect()
+        decode(first, self.log.read(first, last + 1, max_bytes)?)
+    }
+
+    /// Like [`Self::entries`], for at least one of these rising indexes.
+    pub(crate) fn listed(&self, indexes: &[u64], max_bytes: usize) -> io::Result<Vec<Entry>> {
+        decode(indexes[0], self.log.read_listed(indexes, max_bytes)?)
     }
 
     pub(crate) fn entry(&self, log_index: u64) -> io::Result<Entry> {
@@ -122,6 +121,15 @@ impl LiveReader {
         }
         Ok(live)
     }
+}
+
+fn decode(first: u64, read: Vec<StoredEntry>) -> io::Result<Vec<Entry>> {
+    if read.first().is_none_or(|entry| entry.index != first) {
+        return Err(deleted(first));
+    }
+    read.into_iter()
+        .map(|stored| Entry::decode_stored(stored.bytes).map_err(invalid))
+        .collect()
 }
 
 fn deleted(log_index: u64) -> io::Error {

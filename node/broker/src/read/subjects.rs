@@ -5,9 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::task::yield_now;
 use wiber_protocol::{pattern::Pattern, record::Record};
-use wiber_state::{Filter, Query, Selector, Start, Topic, Versions};
+use wiber_state::{Filter, Key, Query, Selector, Start, Topic, Versions};
 
-use crate::{read::fetch::FetchError, replica::Replica};
+use crate::{
+    applied::patterns::{PatternWatch, Scope},
+    read::fetch::FetchError,
+    replica::Replica,
+};
 
 /// One step visits at most this many subjects or records.
 const STEP: usize = 4_096;
@@ -57,6 +61,21 @@ impl Replica {
             }
         }
         steps
+    }
+
+    /// Watches for new messages with these subjects, and for requests that change the stream or this consumer.
+    pub fn watch_subjects(&self, consumer: &Key, filters: &[Pattern]) -> PatternWatch {
+        let subjects = filters
+            .iter()
+            .map(|filter| (Scope::Subjects(consumer.topic.clone()), filter.to_string()));
+        self.watermarks.patterns(
+            subjects
+                .chain([(
+                    Scope::Consumers(consumer.topic.clone()),
+                    consumer.name.to_string(),
+                )])
+                .collect(),
+        )
     }
 
     /// Counts the wanted messages from the offset `from` on. Also returns whether that took several steps.
@@ -122,7 +141,7 @@ impl Replica {
     pub async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
         loop {
             let (offset, size) = self.in_topic(selector.stream, |topic| {
-                let mut visited = selector.scan(topic, from).enumerate();
+                let mut visited = selector.scan(topic, selector.leap(topic, from)).enumerate();
                 visited
                     .find(|(at, (_, size))| size.is_some() || *at == STEP)
                     .map(|(_, found)| found)

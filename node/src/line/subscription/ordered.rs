@@ -90,6 +90,7 @@ impl Subscription {
             start: Instant::now(),
             buffer: Buffer::new(hold, self.clients.broker.input().for_order()),
         };
+        let mut counted_in = None;
         let mut lag = Lag::new(self.clients.lag_records);
         loop {
             cursor.mark_unchanged();
@@ -121,7 +122,7 @@ impl Subscription {
             if is_at_end {
                 ordered.wait(&mut cursor).await?;
                 if matches!(cursor.next(), Next::After(_)) {
-                    self.pause().await;
+                    self.pause(&mut counted_in).await;
                 }
             }
         }

@@ -4,6 +4,10 @@ use wiber_protocol::pattern::Pattern;
 
 use crate::{Row, Topic, Versions};
 
+/// A leap looks up one key for so many records that it may spare, and at most [`MAX_KEYS`].
+const RECORDS_PER_KEY: u64 = 16;
+const MAX_KEYS: usize = 64;
+
 /// The records of a stream that a consumer or a request wants.
 #[derive(Clone, Copy, Debug)]
 pub struct Selector<'a> {
@@ -39,6 +43,31 @@ impl<'a> Selector<'a> {
     /// Returns whether every record from the offset `from` on is wanted.
     pub fn wants_all_from(&self, from: u64) -> bool {
         self.filters.is_empty() && from >= self.newest_below
+    }
+
+    /// Returns an offset from `from` on, below which no record is wanted. If the filters match few subjects, it is that of
+    /// their next record.
+    pub fn leap(&self, topic: &Topic, from: u64) -> u64 {
+        let end = topic.high_watermark + 1;
+        let most = usize::try_from(end.saturating_sub(from) / RECORDS_PER_KEY)
+            .map_or(MAX_KEYS, |keys| keys.min(MAX_KEYS));
+        if self.filters.len() > most || self.matches_without_key() {
+            return from;
+        }
+        let mut keys = self
+            .filters
+            .iter()
+            .flat_map(|filter| topic.keys_matching(filter, None));
+        let first = keys
+            .by_ref()
+            .take(most)
+            .filter_map(|(_, versions)| versions?.within(from..end).next())
+            .min();
+        if keys.next().is_some() {
+            from
+        } else {
+            first.unwrap_or(end)
+        }
     }
 
     /// Visits the stored records from `from` on. Returns the offset of each, and its size if it is wanted.

@@ -17,7 +17,7 @@ use crate::{
     failure::Failure,
     format::{SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::{Gap, Patch},
-    reader::{FrameRange, read_entries},
+    reader::{FrameRange, Wanted, read_entries},
     scan::{Window, scan_frames},
     segment::{Segment, position_of, segment_path},
     shared::Task,
@@ -111,7 +111,7 @@ impl Log {
             return Err(named(io::Error::other("the header is damaged")));
         }
         let range = FrameRange::from(segment, &path, from);
-        let entries = read_entries(&*file, range, from, segment.end_index, max_bytes)?;
+        let entries = read_entries(&*file, range, Wanted::range(from, segment.end_index), max_bytes)?;
         let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
         let next = from + entries.len() as u64;
         // The next check must read the disk, not the cache.

@@ -12,6 +12,7 @@ use crate::{
     lost_tail::{LostTail, last_frame},
     scan::{Scanned, Window, flushed_end_after, is_zero_from, scan_frames},
     segment::{Segment, SegmentId, segment_path},
+    summary,
     terms::TermRuns,
     vote::{Committed, Start},
 };
@@ -25,6 +26,7 @@ pub(super) struct Examiner<'a> {
     pub(super) version: u32,
     pub(super) committed: Option<Committed>,
     pub(super) voted_term: u64,
+    pub(super) unchecked_below: u64,
 }
 
 /// A last segment without a valid header and without valid frames.
@@ -43,6 +45,8 @@ pub(super) struct Examined {
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     pub(super) cut_bytes: u64,
     pub(super) lost: Option<LostTail>,
+    /// The positions of the sealed segments that were scanned.
+    pub(super) unsummarised: Vec<usize>,
 }
 
 impl Examiner<'_> {
@@ -63,11 +67,30 @@ impl Examiner<'_> {
     /// Scans the segments in `bases`, and checks that no entry is missing. `torn` follows them.
     pub(super) fn examine(&self, bases: &[u64], torn: Option<Torn>) -> Result<Examined, OpenError> {
         let (mut segments, mut terms) = (Vec::<Segment>::new(), TermRuns::default());
+        let mut unsummarised = Vec::new();
         let mut newest: Option<(Window, Scanned)> = None;
         for (at, &base) in bases.iter().enumerate() {
             let before = segments.last().zip(newest.as_ref().map(|(_, scanned)| scanned));
             let (header, mut window) = self.joined_header(base, before)?;
             let mut segment = Segment::new(SegmentId(at as u64), header);
+            if let Some(&next) = bases.get(at + 1) {
+                if next <= self.unchecked_below
+                    && let (Ok(next), _) = self.open(next)?
+                    && let Some(scanned) = summary::read(
+                        self.disk,
+                        self.dir,
+                        &mut segment,
+                        window.size_bytes(),
+                        &next,
+                        &mut terms,
+                    )
+                {
+                    segments.push(segment);
+                    newest = Some((window, scanned));
+                    continue;
+                }
+                unsummarised.push(at);
+            }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
             let scanned = scanned.map_err(io("read", window.path()))?;
             // This segment was flushed before the next one was created, so it must contain all entries below `next`.
@@ -112,13 +135,14 @@ impl Examiner<'_> {
             scanned,
             cut_bytes,
             lost,
+            unsummarised,
         })
     }
 
     /// Opens a segment and reads its header. The inner result is an error if the header is invalid.
     fn open(&self, base: u64) -> Result<(Result<SegmentHeader, Mismatch>, Window), OpenError> {
         let file = segment_path(self.dir, base);
-        let mut window = Window::open(self.disk, &file).map_err(io("open", &file))?;
+        let window = Window::open(self.disk, &file).map_err(io("open", &file))?;
         let Some(bytes) = window.segment_header().map_err(io("read", &file))? else {
             let found = format!("a file of {} bytes", window.size_bytes());
             return Ok((Err(Mismatch::new("a segment header", found)), window));
@@ -145,7 +169,7 @@ impl Examiner<'_> {
         base: u64,
         before: Option<(&Segment, &Scanned)>,
     ) -> Result<(SegmentHeader, Window), OpenError> {
-        let (header, mut window) = self.open(base)?;
+        let (header, window) = self.open(base)?;
         let path = window.path().to_owned();
         let header_of = |base_index| SegmentHeader {
             version: self.version,

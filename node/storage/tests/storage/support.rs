@@ -48,6 +48,7 @@ pub(crate) fn options(segment_bytes: u64, hot_tail_bytes: usize) -> LogOptions {
         fill_bytes: 0,
         stamp: STAMP,
         must_exist: false,
+        unchecked_below: None,
         term_of_vote: |_| u64::MAX,
     }
 }

@@ -1,4 +1,3 @@
-
 use wiber_protocol::line::check_topic;
 
 use super::*;

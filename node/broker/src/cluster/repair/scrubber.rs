@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
 use wiber_storage::Log;
 
@@ -15,23 +16,30 @@ const STEP_PAUSE: Duration = Duration::from_millis(125);
 const REST_PER_PASS: u32 = 3;
 const SHORTEST_REST: Duration = Duration::from_secs(10);
 
-/// Runs forever. Opening the log has checked everything, so the first pass follows a rest.
+/// Runs forever.
 pub(crate) async fn run(log: Log, repairs: Arc<Repairs>) {
     let mut rest = SHORTEST_REST;
     loop {
         sleep(rest).await;
         let began = Instant::now();
         // A pass that followed new entries might never end.
-        let (mut next, last) = (Some(0), log.flushed_index());
-        while let Some(from) = next.filter(|from| Some(*from) <= last) {
-            let log = log.clone();
-            let Ok(step) = runtime::blocking(move || log.scrub(from, STEP_BYTES as usize)).await else {
-                // The runtime is shutting down.
-                return;
-            };
-            repairs.0.lock().scrubbed_bytes += step.bytes;
-            next = step.next;
-            sleep(STEP_PAUSE * u32::try_from(step.bytes).unwrap_or(STEP_BYTES) / STEP_BYTES).await;
+        let end = log.flushed_index().map_or(0, |last| last + 1);
+        // A start does not check old segments. With a fixed beginning, a node that restarts often would never reach some of them.
+        let first = log
+            .segments()
+            .choose(&mut runtime::rng())
+            .map_or(0, |(base_index, _)| *base_index);
+        for mut entries in [first..end, 0..first] {
+            while !entries.is_empty() {
+                let (log, from) = (log.clone(), entries.start);
+                let Ok(step) = runtime::blocking(move || log.scrub(from, STEP_BYTES as usize)).await else {
+                    // The runtime is shutting down.
+                    return;
+                };
+                repairs.0.lock().scrubbed_bytes += step.bytes;
+                entries.start = step.next.unwrap_or(u64::MAX);
+                sleep(STEP_PAUSE * u32::try_from(step.bytes).unwrap_or(STEP_BYTES) / STEP_BYTES).await;
+            }
         }
         repairs.0.lock().scrubs += 1;
         rest = SHORTEST_REST.max(began.elapsed() * REST_PER_PASS);

@@ -5,12 +5,12 @@
 
 use std::collections::VecDeque;
 
-use tokio::sync::watch;
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{Committed, Matched, State, Topic};
 
 use super::{PAGE_BYTES, PAGE_RECORDS, Page};
 use crate::{
+    applied::patterns::{PatternWatch, Scope},
     platform::pauses::share_thread,
     read::{
         fetch::{FetchError, LogPlace},
@@ -41,12 +41,15 @@ pub(in crate::read) struct PatternCursor {
     progress: Option<(u64, u64, u64)>,
     /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
-    pub(super) changed: watch::Receiver<u64>,
+    pub(super) watch: PatternWatch,
 }
 
 impl PatternCursor {
     pub(in crate::read) fn new(replica: &Replica, pattern: Pattern, place: LogPlace) -> Self {
         Self {
+            watch: replica
+                .watermarks
+                .patterns(vec![(Scope::Topics, pattern.to_string())]),
             pattern,
             place,
             found: VecDeque::new(),
@@ -54,7 +57,6 @@ impl PatternCursor {
             is_end: false,
             delivered: 0,
             progress: None,
-            changed: replica.watermarks.applied(),
         }
     }
 
@@ -129,6 +131,13 @@ impl PatternCursor {
         share_thread().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
+        }
+        // In this order: an entry touches the watch before it counts as applied.
+        let applied = *replica.watermarks.applied().borrow();
+        let first_match = self.watch.take_first();
+        if std::mem::take(&mut self.is_end) {
+            // Retention may have deleted the entries that came while the cursor slept. It has missed nothing in them.
+            self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
         }
         let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
         self.is_end = matches.is_end;

@@ -155,16 +155,12 @@ impl Replica {
     ) -> Result<Vec<Vec<Committed>>, FetchError> {
         let first = entries.first().map_or(0, |matched| matched.note.log_index);
         let read = move |reader: &LiveReader| {
-            let (mut all, mut bytes) = (Vec::new(), 0);
-            for matched in &entries {
-                let entry = reader.entry(matched.note.log_index)?;
-                bytes += entry.bytes().len();
-                all.push(expand_matched(&entry, matched)?);
-                if bytes >= max_bytes {
-                    break;
-                }
-            }
-            Ok(all)
+            let indexes: Vec<u64> = entries.iter().map(|matched| matched.note.log_index).collect();
+            let read = reader.listed(&indexes, max_bytes)?;
+            read.iter()
+                .zip(&entries)
+                .map(|(entry, matched)| expand_matched(entry, matched))
+                .collect()
         };
         Ok(self.read_files(first, read).await?.unwrap_or_default())
     }

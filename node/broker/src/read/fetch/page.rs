@@ -1,13 +1,13 @@
 //! Fills a page with selected records, from their original log entries or from a chunk.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use wiber_protocol::entry::Entry;
-use wiber_state::{ChunkPlace, Found, Position, Selection, State};
+use wiber_state::{ChunkPlace, Found, Outline, Position, Selection, State};
 use wiber_storage::Log;
 
-use super::{Committed, POSITIONS, READ_BYTES, damaged, expand, hot};
-use crate::read::live::LiveReader;
+use super::{Committed, POSITIONS, READ_BYTES, damaged, hot};
+use crate::{applied::outlines::Outlines, read::live::LiveReader};
 
 /// Where the next records of a page are.
 pub(super) enum Source {
@@ -17,16 +17,18 @@ pub(super) enum Source {
 
 /// A page of records that is being filled.
 pub(super) struct Page {
-    topic: String,
+    topic: Arc<str>,
+    outlines: Arc<Outlines>,
     pub unread: Selection,
     left_bytes: usize,
     pub records: Vec<Committed>,
 }
 
 impl Page {
-    pub(super) fn new(topic: &str, unread: Selection, max_bytes: usize) -> Self {
+    pub(super) fn new(topic: &str, unread: Selection, max_bytes: usize, outlines: Arc<Outlines>) -> Self {
         Self {
-            topic: topic.to_owned(),
+            topic: topic.into(),
+            outlines,
             unread,
             left_bytes: max_bytes.max(1),
             records: Vec::new(),
@@ -63,6 +65,9 @@ impl Page {
             if self.is_full() {
                 break;
             }
+            if self.add_kept(position)? {
+                continue;
+            }
             let Some(bytes) = hot(log, position.note.log_index) else {
                 return Ok(Some(Source::Entries(Found::Positions(
                     positions.split_off(taken),
@@ -96,14 +101,16 @@ impl Page {
         }
     }
 
-    /// Reads consecutive entries together.
     fn add_entries(&mut self, reader: &LiveReader, mut positions: &[Position]) -> io::Result<()> {
-        while !positions.is_empty() && !self.is_full() {
-            let first = positions[0].note.log_index;
-            let consecutive = (first..)
-                .zip(positions)
-                .take_while(|(index, position)| position.note.log_index == *index);
-            let entries = reader.entries(first, first + consecutive.count() as u64 - 1, READ_BYTES)?;
+        while let [first, rest @ ..] = positions
+            && !self.is_full()
+        {
+            if self.add_kept(first)? {
+                positions = rest;
+                continue;
+            }
+            let indexes: Vec<u64> = positions.iter().map(|position| position.note.log_index).collect();
+            let entries = reader.listed(&indexes, self.left_bytes.saturating_mul(2).min(READ_BYTES))?;
             for (entry, position) in entries.iter().zip(positions) {
                 self.add_entry(entry, position)?;
             }
@@ -114,13 +121,34 @@ impl Page {
 
     fn add_entry(&mut self, entry: &Entry, position: &Position) -> io::Result<()> {
         if !self.is_full() {
-            self.add(expand(entry, position, &self.topic).map_err(damaged)?);
+            let outline = Outline::of(entry, position, &self.topic).map_err(damaged)?;
+            if self.add_outline(&outline)? < outline.count() {
+                self.outlines
+                    .put((position.note.log_index, self.topic.clone()), outline);
+            }
         }
         Ok(())
     }
 
+    /// Returns whether the entry was kept from an earlier read.
+    fn add_kept(&mut self, position: &Position) -> io::Result<bool> {
+        let kept = self.outlines.get(&(position.note.log_index, self.topic.clone()));
+        kept.map_or(Ok(false), |outline| self.add_outline(&outline).map(|_| true))
+    }
+
+    /// Returns the number of added records.
+    fn add_outline(&mut self, outline: &Outline) -> io::Result<usize> {
+        let before = self.records.len();
+        while !self.is_full()
+            && let Some(record) = outline.record(self.unread.next_offset())
+        {
+            self.add([record.map_err(damaged)?]);
+        }
+        Ok(self.records.len() - before)
+    }
+
     /// Takes a record only if it is the next selected one, so a missing record is never passed.
-    fn add(&mut self, records: Vec<Committed>) {
+    fn add(&mut self, records: impl IntoIterator<Item = Committed>) {
         for committed in records {
             if committed.offset == self.unread.next_offset() && !self.is_full() {
                 self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());

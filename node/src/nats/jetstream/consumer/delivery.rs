@@ -7,15 +7,22 @@
 
 mod sending;
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout},
 };
 use wiber_broker::Grants;
-use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
-use wiber_state::{Advisory, AdvisoryKind, Grant, Plan, Wanted};
+use wiber_protocol::{
+    record::Record,
+    stream_op::{ConsumerDefinition, DeliveryRequest},
+};
+use wiber_state::{Advisory, AdvisoryKind, Grant, Plan, Selector, Wanted};
 
 use super::{Served, pace::Pace, pull::Pull, pulls::Demand};
 use crate::nats::jetstream::error::ApiError;
@@ -45,6 +52,8 @@ struct Round {
     /// With the replay policy `original`, the time of the consumer's creation.
     replays_until_us: Option<i64>,
 
+    /// The consumer's definition, if it has a filter and nothing left to do.
+    idle: Option<Arc<ConsumerDefinition>>,
     /// The number of pulls that were added before the plan.
     added: u64,
 }
@@ -187,6 +196,15 @@ impl Courier<'_> {
             .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
         // Other streams can free the cluster's room for pending messages, and that wakes nobody here.
         let longest = round.due_in.unwrap_or(Duration::MAX).min(Duration::from_secs(5));
+        // Without pending messages, nothing but its own subjects and requests concerns a consumer.
+        let narrow = round
+            .idle
+            .map(|definition| served.replica.watch_subjects(&served.name, &definition.filters));
+        if let Some(narrow) = &narrow
+            && matches!(changed.has_changed(), Ok(false))
+        {
+            changed = narrow.changed.clone();
+        }
         self.wait(async { drop(timeout(longest, changed.changed()).await) })
             .await
     }
@@ -214,12 +232,18 @@ impl Courier<'_> {
             );
             // A pause may have begun since the configuration was read.
             let (mut plan, is_outdated) = (Plan::default(), consumer.revision != inner.config.1);
+            let definition = &consumer.definition;
+            let is_narrow = !definition.filters.is_empty() && consumer.pending_count() == 0;
             if pause.is_none() && !is_outdated {
                 let known = if self.searched.0 == consumer.revision {
                     self.searched.1
                 } else {
                     inner.searched(consumer)
                 };
+                let topic = state.topics.get(&served.key.0).filter(|_| is_narrow);
+                let known = topic.map_or(known, |topic| {
+                    Selector::of(&served.key.0, &definition.filters).leap(topic, known.max(consumer.next))
+                });
                 plan = state.plan(&served.name, consumer, now_ms, Wanted::records(demand, known));
                 self.searched = (consumer.revision, plan.skip_to);
                 // A later filter can want the messages that arrive while a request waits in vain.
@@ -248,6 +272,7 @@ impl Courier<'_> {
                     .map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms)))),
                 turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
                 added: inner.pulls.added,
+                idle: (is_narrow && plan.is_at_end).then(|| definition.clone()),
                 replays_until_us: inner.config.0.replays().then_some(consumer.created_us),
                 plan,
             }

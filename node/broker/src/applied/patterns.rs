@@ -1,0 +1,176 @@
+//! Wakes the readers whose patterns match a new record. The patterns form a tree of their parts, so that a record costs nothing
+//! for the readers of other names.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// A longer pattern is cut here, and is then woken too often.
+const MAX_PARTS: usize = 16;
+
+/// The names that a pattern is matched against.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Topics,
+    /// The subjects of a stream.
+    Subjects(Arc<str>),
+    /// The NATS consumers of a stream.
+    Consumers(Arc<str>),
+}
+
+/// Has the first log index with a match since the reader last asked, or `u64::MAX`.
+type Bell = watch::Sender<u64>;
+
+#[derive(Default)]
+pub(crate) struct Branch {
+    bells: BTreeMap<u64, Bell>,
+    children: BTreeMap<Box<str>, Branch>,
+}
+
+#[derive(Default)]
+pub(crate) struct Patterns {
+    pub roots: BTreeMap<Scope, Branch>,
+    last_id: u64,
+}
+
+/// A reader's place in [`Patterns`], until it is dropped.
+pub struct PatternWatch {
+    all: Arc<Mutex<Patterns>>,
+    id: u64,
+    patterns: Vec<(Scope, String)>,
+    bell: Bell,
+    pub changed: watch::Receiver<u64>,
+}
+
+fn parts(pattern: &str) -> impl Iterator<Item = &str> {
+    (0..=MAX_PARTS)
+        .zip(pattern.split('.'))
+        .map(|(at, part)| if at == MAX_PARTS { ">" } else { part })
+}
+
+impl Branch {
+    /// Wakes the readers of `name`, which occurs in the entry `log_index`.
+    pub(crate) fn touch(&self, name: &str, log_index: u64) {
+        let (part, rest) = name
+            .split_once('.')
+            .map_or((name, None), |(part, rest)| (part, Some(rest)));
+        for key in [">", "*"]
+            .into_iter()
+            .chain(Some(part).filter(|part| !matches!(*part, ">" | "*")))
+        {
+            match (self.children.get(key), rest) {
+                (Some(child), Some(rest)) if key != ">" => child.touch(rest, log_index),
+                (Some(child), _) => child.ring(log_index),
+                (None, _) => {}
+            }
+        }
+    }
+
+    pub(crate) fn touch_all(&self, log_index: u64) {
+        self.ring(log_index);
+        for child in self.children.values() {
+            child.touch_all(log_index);
+        }
+    }
+
+    fn ring(&self, log_index: u64) {
+        for bell in self.bells.values() {
+            bell.send_if_modified(|first| log_index < std::mem::replace(first, log_index.min(*first)));
+        }
+    }
+
+    /// Returns whether the branch is empty afterwards.
+    fn remove(&mut self, parts: &mut dyn Iterator<Item = &str>, id: u64) -> bool {
+        match parts.next() {
+            None => drop(self.bells.remove(&id)),
+            Some(part) => {
+                if self
+                    .children
+                    .get_mut(part)
+                    .is_some_and(|child| child.remove(parts, id))
+                {
+                    self.children.remove(part);
+                }
+            }
+        }
+        self.bells.is_empty() && self.children.is_empty()
+    }
+}
+
+impl PatternWatch {
+    pub(super) fn new(all: &Arc<Mutex<Patterns>>, patterns: Vec<(Scope, String)>) -> Self {
+        let ((bell, changed), mut locked) = (watch::channel(u64::MAX), all.lock());
+        locked.last_id += 1;
+        let id = locked.last_id;
+        for (scope, pattern) in &patterns {
+            let root = locked.roots.entry(scope.clone()).or_default();
+            let end = parts(pattern).fold(root, |branch, part| {
+                branch.children.entry(part.into()).or_default()
+            });
+            end.bells.insert(id, bell.clone());
+        }
+        Self {
+            all: all.clone(),
+            id,
+            patterns,
+            bell,
+            changed,
+        }
+    }
+
+    /// Returns the first log index with a match since the last call, or `u64::MAX`. Only the first match after this call wakes
+    /// the reader.
+    pub(crate) fn take_first(&self) -> u64 {
+        let mut taken = u64::MAX;
+        self.bell.send_if_modified(|first| {
+            std::mem::swap(first, &mut taken);
+            false
+        });
+        taken
+    }
+}
+
+impl Drop for PatternWatch {
+    fn drop(&mut self) {
+        let roots = &mut self.all.lock().roots;
+        for (scope, pattern) in &self.patterns {
+            if roots
+                .get_mut(scope)
+                .is_some_and(|root| root.remove(&mut parts(pattern), self.id))
+            {
+                roots.remove(scope);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::pattern::Pattern;
+
+    use super::*;
+
+    #[test]
+    fn exactly_the_matching_readers_learn_of_the_first_entry() {
+        let (all, long) = (Arc::default(), ["a"; 40].join("."));
+        let names = [
+            "a", "b", "*", ">", "a.b", "a.*", "*.b", "a.>", "a..", "a.b.c", "*.*.>", &long,
+        ];
+        let watches = names.map(|name| PatternWatch::new(&all, vec![(Scope::Topics, name.to_owned())]));
+        for name in names {
+            for log_index in [7, 8] {
+                all.lock().roots[&Scope::Topics].touch(name, log_index);
+            }
+            for (pattern, watch) in names.iter().zip(&watches) {
+                assert_eq!(
+                    watch.take_first() == 7,
+                    Pattern::new(pattern).unwrap().matches(name),
+                    "{pattern} {name}"
+                );
+            }
+        }
+        drop(watches);
+        assert!(all.lock().roots.is_empty());
+    }
+}

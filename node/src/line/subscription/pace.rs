@@ -1,0 +1,51 @@
+//! With many busy subscriptions, each pauses between two pages. Meanwhile more records arrive and share a page, which saves
+//! processor time. Idle subscriptions do not count. Reads no clock.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
+/// A shorter pause is skipped.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// A subscription is busy if it has sent a page in this period or the one before.
+const PERIOD: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(in crate::line) struct Pace {
+    began: Option<Instant>,
+    /// The number of busy subscriptions in the current period, and in the one before.
+    busy: [u32; 2],
+}
+
+impl Pace {
+    /// Returns the pause after a page. `counted_in` is the subscription's note of the last period that has counted it.
+    pub(super) fn after_page(&mut self, counted_in: &mut Option<Instant>, now: Instant) -> Option<Duration> {
+        let age = self.began.map_or(Duration::MAX, |began| now - began);
+        if age >= PERIOD {
+            (self.began, self.busy) = (Some(now), [0, if age < 2 * PERIOD { self.busy[0] } else { 0 }]);
+        }
+        self.busy[0] += u32::from(std::mem::replace(counted_in, self.began) != self.began);
+        Some(LONGEST_PAUSE.min(PAUSE_PER_SUBSCRIPTION * self.busy[0].max(self.busy[1])))
+            .filter(|pause| *pause >= SHORTEST_PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_other_busy_subscriptions_cause_a_pause() {
+        let (mut pace, mut own, now) = (Pace::default(), None, Instant::now());
+        assert!((0..500).all(|_| pace.after_page(&mut own, now).is_none()));
+        for _ in 0..500 {
+            pace.after_page(&mut None, now);
+        }
+        assert_eq!(
+            [1, 2].map(|periods| pace.after_page(&mut own, now + periods * PERIOD)),
+            [Some(LONGEST_PAUSE), None]
+        );
+    }
+}

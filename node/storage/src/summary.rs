@@ -1,0 +1,105 @@
+//! The summary of a sealed segment: what a scan of its frames would find. With it, opening the log need not read them.
+//!
+//! A summary is a cache, and is not synced. It counts only if the next segment's header continues it, whose hash covers every
+//! entry. Otherwise the segment is scanned, and the summary is written again.
+//!
+//! ```text
+//! the segment's header · pairs of u64 · crc32c u32 of all before
+//! pairs = (end_index, end_hash) · (len_bytes, count of terms) · { (first index, term) }* · { (index, position) }*
+//! ```
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    disk::Disk,
+    format::{SegmentHeader, u64_at},
+    scan::Scanned,
+    segment::{Segment, parse_name, segment_path},
+    terms::TermRuns,
+};
+
+/// A larger file is ignored.
+const MAX_BYTES: usize = 16 << 20;
+
+pub(crate) fn path(dir: &Path, base_index: u64) -> PathBuf {
+    segment_path(dir, base_index).with_extension("sum")
+}
+
+/// Returns the base index from a summary's file name.
+pub(crate) fn base_of(name: &str) -> Option<u64> {
+    parse_name(&format!("{}.seg", name.strip_suffix(".sum")?))
+}
+
+/// Deletes the summary of the segment file `segment`, if it has one.
+pub(crate) fn remove(disk: &dyn Disk, segment: &Path) -> io::Result<()> {
+    match disk.unlink(&segment.with_extension("sum")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &TermRuns) {
+    let terms = terms.within(segment.base_index, segment.end_index);
+    let ends = [
+        (segment.end_index, segment.end_hash),
+        (segment.len_bytes, terms.len() as u64),
+    ];
+    let pairs = ends.into_iter().chain(terms).chain(segment.points());
+    let mut bytes = segment.header.encode().to_vec();
+    bytes.extend(pairs.flat_map(<[u64; 2]>::from).flat_map(u64::to_le_bytes));
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    let path = path(dir, segment.base_index);
+    if let Err(error) = remove(disk, &path).and_then(|()| disk.create(&path)?.write_at(&bytes, 0)) {
+        tracing::warn!(target: "storage", "cannot write {}, so the next start reads its segment: {error}", path.display());
+    }
+}
+
+/// Does what [`crate::scan::scan_frames`] does, for a segment in a file of `file_bytes`. Returns `None`, and changes nothing, if
+/// the summary is unreadable or does not fit.
+pub(crate) fn read(
+    disk: &dyn Disk,
+    dir: &Path,
+    segment: &mut Segment,
+    file_bytes: u64,
+    next: &SegmentHeader,
+    terms: &mut TermRuns,
+) -> Option<Scanned> {
+    let file = disk.open(&path(dir, segment.base_index)).ok()?;
+    let mut bytes = vec![
+        0;
+        usize::try_from(file.size_bytes().ok()?)
+            .ok()
+            .filter(|len| *len <= MAX_BYTES)?
+    ];
+    file.read_at(&mut bytes, 0).ok()?;
+    let (bytes, _) = bytes
+        .split_last_chunk()
+        .filter(|(bytes, crc)| crc32c::crc32c(bytes).to_le_bytes() == **crc)?;
+    let mut pairs = bytes
+        .strip_prefix(&segment.header.encode())?
+        .chunks_exact(16)
+        .map(|pair| (u64_at(pair, 0), u64_at(pair, 8)));
+    let (end, (len_bytes, count)) = (pairs.next()?, pairs.next()?);
+    if end != (next.base_index, next.prefix_hash) || len_bytes > file_bytes {
+        return None;
+    }
+    for (at, (index, value)) in (0..).zip(pairs) {
+        if at < count {
+            terms.push(index, value);
+        } else {
+            segment.push_index_point(index, value);
+        }
+    }
+    (segment.len_bytes, (segment.end_index, segment.end_hash)) = (len_bytes, end);
+    Some(Scanned {
+        end_index: next.base_index,
+        len_bytes,
+        last_term: next.base_term,
+        prefix_hash: next.prefix_hash,
+        flushed_end: next.base_index,
+        stop: None,
+    })
+}
