@@ -105,6 +105,16 @@ impl State {
             .then(|| self.dedup.known_outcome(record, scope))?
     }
 
+    /// See [`crate::Row::is_light`].
+    pub(super) fn is_light(&self, record: &Record) -> bool {
+        let extras = record.extras();
+        self.is_format_3
+            && extras.key.is_some()
+            && extras.ttl_ms.is_none()
+            && !extras.ends_key
+            && self.streams.get(&record.topic).is_some()
+    }
+
     pub(super) fn exceeded_limit<'a>(
         &self,
         record: &'a Record,
@@ -128,8 +138,11 @@ impl State {
         }) && displaced.is_none()
         {
             claims.tracked += 1;
-            if self.topics.totals().tracked_records + claims.tracked > limits.tracked_records {
-                return Some(PublishOutcome::TooManyTracked);
+            if self.topics.totals().limited_records + claims.tracked > limits.tracked_records {
+                let known = topic.and_then(|topic| topic.table()?.of_key(extras.key.as_deref()?));
+                if known.is_none() || !self.is_light(record) {
+                    return Some(PublishOutcome::TooManyTracked);
+                }
             }
         }
         let is_full = !Command::of(record).is_dead_letter() && !fits(record, topic?, displaced, claims);

@@ -223,10 +223,15 @@ impl Sum {
         let mut known = None;
         while let Some(Reverse((name, at))) = self.next.pop() {
             let reader = &mut self.readers[at];
+            let before = reader.remaining();
             if reader.flag("topic is known")? {
                 known.get_or_insert_with(|| Topic::new(0)).read_changes(reader)?;
             } else {
                 known = None;
+            }
+            if reader.remaining() < before / 2 {
+                // A copy of the rest frees the delta, so that a large topic is not in memory twice.
+                *reader = Reader::new(Bytes::copy_from_slice(&reader.clone().rest()));
             }
             self.read_name(at)?;
             let is_last = self.next.peek().is_none_or(|Reverse((next, _))| *next != name);

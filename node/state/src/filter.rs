@@ -28,8 +28,8 @@ pub(super) struct Stored {
     pub address: Option<u64>,
 }
 
-impl From<&Row> for Stored {
-    fn from(row: &Row) -> Self {
+impl From<Row<'_>> for Stored {
+    fn from(row: Row<'_>) -> Self {
         Self {
             offsets: row.offset..row.offset + 1,
             address: Some(row.log_index),

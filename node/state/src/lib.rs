@@ -210,6 +210,7 @@ impl State {
             deltas,
         } = snapshot;
         let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
+        drop(deltas);
         let is_format_3 = checkpoint.sweeps.is_some();
         let consumers = if is_format_3 {
             std::mem::take(&mut sum.consumers)

@@ -96,14 +96,14 @@ impl State {
 
     fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
         for _ in 0..self.expiries_per_entry() {
-            let Some((name, row)) =
+            let Some((name, key)) =
                 self.topics
                     .expire_next(self.clock_ms, self.streams.time.downtime_ms, self.is_format_3)
             else {
                 return;
             };
-            if let Some(row) = row {
-                self.mark_expired(&name, row);
+            if let Some(key) = key {
+                self.mark_expired(&name, key);
             }
             trimmed.push(name);
         }
@@ -195,6 +195,7 @@ impl State {
             is_unsure: self.streams.time.is_unsure(),
             is_hurried: self.is_format_3 && self.work.0 == 0,
             sweeps_key: swept_key.is_some(),
+            is_light: self.is_light(record),
         };
         self.announce(record);
         let tracked = self.topics.totals().tracked_records;

@@ -181,7 +181,7 @@ impl Selection {
                 self.fill(rows.map(|row| (row.into(), true)), limit);
             }
             (Filter::Table { tombstones }, Some(table)) => {
-                let is_shown = |row: &Row| tombstones || !row.ends_key;
+                let is_shown = |row: Row<'_>| tombstones || !row.ends_key;
                 if table.key_count() <= selection_steps() && table.records() > table.key_count() {
                     let rows = table.newest_in(first..end);
                     self.fill(rows.map(|row| (row.into(), is_shown(row))), limit);

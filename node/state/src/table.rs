@@ -2,49 +2,36 @@
 //! of a topic, so only they take memory one by one.
 
 mod form;
-mod rows;
+mod keys;
+mod list;
+mod page;
+mod row;
 mod versions;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
-    ops::Range,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, ops::Range};
 
-pub use rows::Row;
-use rows::Rows;
 use wiber_protocol::stream_op::Life;
+
+use self::{
+    keys::Keys,
+    list::List,
+    row::{Numbers, key_id},
+};
+pub use self::{keys::Versions, row::Row};
 
 /// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
 fn few_rows() -> usize {
     if crate::mutant::has_tiny_steps() { 2 } else { 256 }
 }
 
-/// The offsets of the stored records of one key.
-#[derive(Clone, Debug)]
-pub struct Versions {
-    pub newest: u64,
-    /// Oldest first.
-    #[expect(
-        clippy::box_collection,
-        reason = "most keys have one record, and the box saves them 24 bytes"
-    )]
-    older: Option<Box<VecDeque<u64>>>,
-}
-
-/// The ways to find a row other than by its offset.
-#[derive(Clone, Debug, Default)]
-struct Lookup {
-    keys: BTreeMap<Arc<str>, Versions>,
-    /// The time at which each record with a time to live expires, and its offset.
-    expiries: BTreeSet<(u64, u64)>,
-}
-
 /// The tracked records of a topic.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    rows: Rows,
-    lookup: Lookup,
+    rows: List<7, false>,
+    keys: Keys,
+    /// The time at which each record with a time to live expires, and its offset.
+    expiries: BTreeSet<(u64, u64)>,
+    light_rows: u64,
     /// The sum of [`Row::bytes`].
     bytes: u64,
     key_bytes: u64,
@@ -69,46 +56,52 @@ impl Table {
 
     /// Returns the number of keys that have stored records, including tombstones.
     pub fn key_count(&self) -> u64 {
-        self.lookup.keys.len() as u64
+        self.keys.len()
     }
 
-    pub fn get(&self, offset: u64) -> Option<&Row> {
-        self.before(offset.saturating_add(1))
-            .filter(|row| row.offset == offset)
+    /// Returns how many rows count for the limit of tracked records.
+    pub(super) fn limited_rows(&self) -> u64 {
+        self.records() - self.light_rows.saturating_sub(self.key_count())
+    }
+
+    fn row(&self, numbers: Numbers) -> Row<'_> {
+        Row::of(numbers, &self.keys)
+    }
+
+    pub fn get(&self, offset: u64) -> Option<Row<'_>> {
+        Some(self.row(self.rows.get(offset)?))
     }
 
     /// Returns the rows from `offset` on.
-    pub fn starting_at(&self, offset: u64) -> impl Iterator<Item = &Row> {
-        self.rows.starting_at(offset)
+    pub fn starting_at(&self, offset: u64) -> impl Iterator<Item = Row<'_>> {
+        self.rows
+            .within(offset..u64::MAX)
+            .map(|numbers| self.row(numbers))
     }
 
     /// Returns the offsets of the stored records of `key`, oldest first.
     pub fn versions(&self, key: &str) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
-        let versions = self.lookup.keys.get(key);
-        let older = versions.and_then(|versions| versions.older.as_deref());
-        older
+        self.keys
+            .get(key)
             .into_iter()
-            .flatten()
-            .copied()
-            .chain(versions.map(|versions| versions.newest))
+            .flat_map(|versions| versions.within(0..u64::MAX))
     }
 
     pub fn version_count(&self, key: &str) -> u64 {
-        self.lookup.keys.get(key).map_or(0, Versions::count)
+        self.keys.get(key).map_or(0, Versions::count)
     }
 
     /// Returns the newest record of `key`, unless that is a tombstone.
-    pub fn value(&self, key: &str) -> Option<&Row> {
-        self.get(self.versions(key).next_back()?)
-            .filter(|row| !row.ends_key)
+    pub fn value(&self, key: &str) -> Option<Row<'_>> {
+        self.get(self.keys.get(key)?.newest).filter(|row| !row.ends_key)
     }
 
-    pub(super) fn first(&self) -> Option<&Row> {
-        self.rows.first()
+    pub(super) fn first(&self) -> Option<Row<'_>> {
+        Some(self.row(self.rows.first()?))
     }
 
-    pub(super) fn before(&self, offset: u64) -> Option<&Row> {
-        self.rows.before(offset)
+    pub(super) fn before(&self, offset: u64) -> Option<Row<'_>> {
+        Some(self.row(self.rows.within(0..offset).next_back()?))
     }
 
     pub(super) fn count(&self, offsets: Range<u64>) -> u64 {
@@ -125,7 +118,7 @@ impl Table {
 
     /// Returns the time and the offset of the record that expires next.
     pub(super) fn next_expiry(&self) -> Option<(u64, u64)> {
-        self.lookup.expiries.first().copied()
+        self.expiries.first().copied()
     }
 
     /// Checks the next row of a sweep: if its key has more than `keep` records, deletes the oldest one. Returns false if
@@ -134,54 +127,60 @@ impl Table {
         let Some(offset) = self.sweep_offset else {
             return false;
         };
-        let row = self.starting_at(offset).next().cloned();
-        self.sweep_offset = row.as_ref().map(|row| row.offset + 1);
-        if let Some(Row {
-            key: Some(key),
-            offset,
-            ..
-        }) = row
-        {
+        let row = self
+            .starting_at(offset)
+            .next()
+            .map(|row| (row.offset, row.key.cloned()));
+        self.sweep_offset = row.as_ref().map(|(offset, _)| offset + 1);
+        if let Some((offset, Some(key))) = row {
             self.trim_key(&key, offset + 1, keep);
         }
         true
     }
 
-    pub(super) fn push(&mut self, mut row: Row) {
-        self.lookup.add(&mut row);
-        self.push_row(row);
+    pub(super) fn push(&mut self, row: Row<'_>) {
+        let key = row.key.map(|key| self.keys.add(key.clone(), row.offset));
+        self.push_row(row.numbers(key));
     }
 
-    fn push_row(&mut self, row: Row) {
+    /// Adds a row whose key knows it already.
+    fn push_row(&mut self, numbers: Numbers) {
+        let row = Row::of(numbers, &self.keys);
+        self.expiries.extend(row.expiry());
+        self.light_rows += u64::from(row.is_light);
         self.bytes += u64::from(row.bytes);
-        self.key_bytes += row.key.as_ref().map_or(0, |key| key.len() as u64);
+        self.key_bytes += row.key.map_or(0, |key| key.len() as u64);
         self.lasting_rows += u64::from(row.life == Life::Lasting);
         // A row with a corrected date is read twice.
         self.lasting_below = self.lasting_below.min(row.offset);
-        self.rows.push(row);
+        self.rows.push(numbers);
         self.pass_lasting();
     }
 
     /// See [`crate::Topic::redate`].
     pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         let mut unsaved = self.saved_offset + 1;
-        for row in self
-            .rows
-            .iter_mut()
-            .rev()
-            .take_while(|row| row.log_index >= first_index)
-        {
+        let newest = self.rows.within(0..u64::MAX).rev();
+        let newest: Vec<_> = newest
+            .take_while(|numbers| self.row(*numbers).log_index >= first_index)
+            .collect();
+        for [offset, ..] in &newest {
+            self.rows.remove(*offset);
+        }
+        for numbers in newest.into_iter().rev() {
+            let mut row = Row::of(numbers, &self.keys);
             let clock_ms = correct(row.log_index, row.clock_ms);
             if clock_ms != row.clock_ms {
                 if let Some(expiry) = row.expiry() {
-                    self.lookup.expiries.remove(&expiry);
+                    self.expiries.remove(&expiry);
                 }
                 (row.clock_ms, unsaved) = (clock_ms, unsaved.min(row.offset));
-                self.lookup.expiries.extend(row.expiry());
+                self.expiries.extend(row.expiry());
             }
+            self.rows.push(row.numbers(key_id(numbers)));
         }
         // The next checkpoint replaces the saved rows from the first changed one on.
-        let offsets = self.rows.starting_at(unsaved).map(|row| row.offset);
+        let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
         self.saved_offset = unsaved - 1;
@@ -192,12 +191,12 @@ impl Table {
     }
 
     /// Returns the oldest row that can expire, provided that the very oldest cannot.
-    pub(super) fn first_mortal(&self) -> Option<&Row> {
+    pub(super) fn first_mortal(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }
 
     fn pass_lasting(&mut self) {
-        if self.first().is_some_and(|row| row.life == Life::Lasting) {
+        if self.has_lasting() && self.first().is_some_and(|row| row.life == Life::Lasting) {
             let lasting = self
                 .starting_at(self.lasting_below)
                 .take_while(|row| row.life == Life::Lasting);
@@ -206,7 +205,7 @@ impl Table {
     }
 
     /// Deletes a record and leaves a gap in the offsets.
-    pub(super) fn remove(&mut self, offset: u64) -> Option<Row> {
+    pub(super) fn remove(&mut self, offset: u64) -> Option<()> {
         if offset <= self.saved_offset {
             self.removed.push(offset);
         }
@@ -241,7 +240,7 @@ impl Table {
             ..Self::default()
         };
         for row in self.starting_at(start) {
-            kept.push(row.clone());
+            kept.push(row);
         }
         Some(std::mem::replace(self, kept))
     }
@@ -255,63 +254,20 @@ impl Table {
         }
     }
 
-    fn take(&mut self, offset: u64) -> Option<Row> {
-        let row = self.rows.remove(offset)?;
+    fn take(&mut self, offset: u64) -> Option<()> {
+        let numbers = self.rows.remove(offset)?;
+        let row = Row::of(numbers, &self.keys);
         self.bytes -= u64::from(row.bytes);
-        self.key_bytes -= row.key.as_ref().map_or(0, |key| key.len() as u64);
+        self.key_bytes -= row.key.map_or(0, |key| key.len() as u64);
         self.lasting_rows -= u64::from(row.life == Life::Lasting);
-        self.lookup.remove(&row);
-        self.pass_lasting();
-        Some(row)
-    }
-}
-
-impl Versions {
-    pub fn count(&self) -> u64 {
-        1 + self.older.as_ref().map_or(0, |older| older.len() as u64)
-    }
-}
-
-impl Lookup {
-    /// Adds the newest row. Afterwards, the row shares the memory of its key with the older rows.
-    fn add(&mut self, row: &mut Row) {
-        self.expiries.extend(row.expiry());
-        let Some(key) = &mut row.key else { return };
-        match self.keys.entry(key.clone()) {
-            Entry::Vacant(place) => {
-                place.insert(Versions {
-                    newest: row.offset,
-                    older: None,
-                });
-            }
-            Entry::Occupied(known) => {
-                *key = known.key().clone();
-                let versions = known.into_mut();
-                versions.older.get_or_insert_default().push_back(versions.newest);
-                versions.newest = row.offset;
-            }
-        }
-    }
-
-    fn remove(&mut self, row: &Row) {
+        self.light_rows -= u64::from(row.is_light);
         if let Some(expiry) = row.expiry() {
             self.expiries.remove(&expiry);
         }
-        let Some(Entry::Occupied(mut known)) = row.key.clone().map(|key| self.keys.entry(key)) else {
-            return;
-        };
-        let versions = known.get_mut();
-        let Some(older) = &mut versions.older else {
-            known.remove();
-            return;
-        };
-        if let Ok(at) = older.binary_search(&row.offset) {
-            older.remove(at);
-        } else if let Some(previous) = older.pop_back() {
-            versions.newest = previous;
+        if let Some(id) = key_id(numbers) {
+            self.keys.remove(id, offset);
         }
-        if older.is_empty() {
-            versions.older = None;
-        }
+        self.pass_lasting();
+        Some(())
     }
 }

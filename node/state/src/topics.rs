@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Row, Table, Topic, topic::Since, weight::weight};
+use super::{Table, Topic, topic::Since, weight::weight};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{codec::put_bytes, pattern::Pattern, status::STATUS_TOPICS};
 
@@ -29,6 +29,8 @@ pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
 pub struct Totals {
     /// The stored records with a key or a time to live.
     pub tracked_records: u64,
+    /// Those of them that count for the limit. See [`crate::Row::is_light`].
+    pub limited_records: u64,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
 }
@@ -75,6 +77,7 @@ impl Facts {
         Self {
             totals: Totals {
                 tracked_records: topic.table().map_or(0, Table::records),
+                limited_records: topic.table().map_or(0, Table::limited_rows),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -107,6 +110,7 @@ impl Summary {
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
             tracked_records: sum(|totals| totals.tracked_records),
+            limited_records: sum(|totals| totals.limited_records),
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
@@ -266,7 +270,7 @@ impl Topics {
         clock_ms: u64,
         downtime_ms: u64,
         in_steps: bool,
-    ) -> Option<(Arc<str>, Option<Row>)> {
+    ) -> Option<(Arc<str>, Option<Arc<str>>)> {
         let name = self
             .next_due(downtime_ms)
             .filter(|(due_ms, _)| *due_ms <= clock_ms)?
@@ -322,7 +326,7 @@ impl FromIterator<(Arc<str>, Topic)> for Topics {
     fn from_iter<I: IntoIterator<Item = (Arc<str>, Topic)>>(read: I) -> Self {
         let mut summary = Summary::default();
         let topics = read.into_iter().map(|(name, mut topic)| {
-            topic.finish_reading();
+            topic.mark_saved();
             summary.update(&name, Facts::default(), Facts::of(&name, &topic));
             (name, Box::new(topic))
         });

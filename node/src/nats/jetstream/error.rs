@@ -152,7 +152,7 @@ impl JetStream {
             PublishOutcome::TooManyTracked => fixed(
                 503,
                 10077,
-                "maximum messages of the cluster exceeded: delete some, or raise limits.max_tracked_records in cluster.yaml",
+                "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
             ),
             PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
             PublishOutcome::NeedsFormat2 | PublishOutcome::NeedsFormat3 => ApiError::unavailable(

@@ -173,7 +173,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
-        let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key.as_ref();
+        let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key;
         key(self.topic, offset).or_else(|| key(self.dead?, copy?))
     }
 }

@@ -83,7 +83,7 @@ impl<'a> Selector<'a> {
         from: u64,
     ) -> impl Iterator<Item = (u64, Option<&'t str>, Option<u64>)> + use<'a, 't> {
         topic.records_from(from).map(move |(offset, row)| {
-            let key = row.and_then(|row| row.key.as_deref());
+            let key = row.and_then(|row| row.key());
             let is_newest = || {
                 let newest = key
                     .zip(topic.table())
@@ -93,7 +93,7 @@ impl<'a> Selector<'a> {
             let is_wanted = key.map_or_else(|| self.matches_without_key(), |key| self.matches(key))
                 && (offset >= self.newest_below || is_newest());
             let bytes = || {
-                row.map(|Row { bytes, .. }| u64::from(*bytes))
+                row.map(|Row { bytes, .. }| u64::from(bytes))
                     .or_else(|| topic.average_bytes(offset))
             };
             (offset, key, is_wanted.then(|| bytes().unwrap_or(0)))

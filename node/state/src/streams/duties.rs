@@ -6,14 +6,11 @@ mod form;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use wiber_protocol::{
-    record::Record,
-    stream_op::{DutyKind, Life},
-};
+use wiber_protocol::{record::Record, stream_op::DutyKind};
 
 use super::Advisory;
 use crate::{
-    Row, State,
+    State,
     journal::Journaled,
     mutant::{self, Mutant},
     topic::Work,
@@ -128,13 +125,12 @@ impl State {
         self.duties.by_name.insert(name, duty);
     }
 
-    /// Asks for a marker if the expired `row` was the last message of its subject.
-    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, row: Row) {
-        if let Some(key) = row.key.filter(|_| row.life != Life::Marker)
-            && self
-                .streams
-                .get(name)
-                .is_some_and(|stream| stream.definition.rules.has_markers)
+    /// Asks for a marker if an expired message was the last one of its subject.
+    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>) {
+        if self
+            .streams
+            .get(name)
+            .is_some_and(|stream| stream.definition.rules.has_markers)
             && self
                 .topics
                 .get(name)

@@ -72,7 +72,7 @@ impl State {
             return true;
         }
         let row = self.topics.get(name).and_then(|topic| topic.table()?.get(offset));
-        let subject = row.and_then(|row| row.key.as_deref()).unwrap_or(name);
+        let subject = row.and_then(|row| row.key()).unwrap_or(name);
         self.consumers
             .filters
             .covering(name, subject, after.unwrap_or_default())

@@ -3,16 +3,22 @@
 //! ```text
 //! table = sweep_offset option · count · { removed offset }* · count · { row }*
 //! row = offset · log_index · clock_ms      each as the difference to the previous row
-//!     · ttl_ms · bytes · 2 × life + ends_key · key option
+//!     · ttl_ms · bytes · 8 × is_light + 2 × life + ends_key · key
+//!     | 0 · bytes · key                    a light row with the next offset, and otherwise like the previous one
+//! key = 0 | 1 · text | 2 + n               none, a text, or the text number n of this table
 //! ```
+//!
+//! Only log format 3 has light rows, and only they use the short forms.
 
-use bytes::{BufMut, BytesMut};
-use wiber_protocol::{
-    codec::{DecodeError, Reader, put_option, put_optional_text, put_varint},
-    stream_op::Life,
+use std::collections::HashMap;
+
+use bytes::BytesMut;
+use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints};
+
+use super::{
+    Table,
+    row::{Numbers, key_id, key_number},
 };
-
-use super::{Row, Table};
 use crate::mutant::{self, Mutant};
 
 impl Table {
@@ -27,15 +33,29 @@ impl Table {
             put_varint(out, *offset);
         }
         put_varint(out, self.count(first..u64::MAX));
-        let mut previous = [0; 3];
-        for row in self.starting_at(first) {
-            for (previous, number) in previous.iter_mut().zip([row.offset, row.log_index, row.clock_ms]) {
-                put_varint(out, number.wrapping_sub(std::mem::replace(previous, number)));
+        let (mut previous, mut numbered, mut texts) = (Numbers::default(), HashMap::new(), 0);
+        for numbers in self.rows.within(first..u64::MAX) {
+            let row = self.row(numbers);
+            if row.is_light
+                && row.offset == previous[0] + 1
+                && [1, 2, 3, 5].iter().all(|at| numbers[*at] == previous[*at])
+            {
+                put_varints(out, &[0, row.bytes.into()]);
+            } else {
+                put_varints(out, &[0, 1, 2].map(|at| numbers[at].wrapping_sub(previous[at])));
+                put_varints(out, &[row.ttl_ms, row.bytes.into(), row.kind().into()]);
             }
-            put_varint(out, row.ttl_ms);
-            put_varint(out, row.bytes.into());
-            out.put_u8((row.life as u8) << 1 | u8::from(row.ends_key));
-            put_optional_text(out, row.key.as_deref());
+            let repeated = key_id(numbers).filter(|id| row.is_light && self.keys.versions(*id).count() > 1);
+            if let Some(number) = repeated
+                .map(|id| *numbered.entry(id).or_insert(texts))
+                .filter(|number| *number < texts)
+            {
+                put_varint(out, 2 + number);
+            } else {
+                put_optional_text(out, row.key());
+                texts += u64::from(row.key.is_some());
+            }
+            previous = numbers;
         }
     }
 
@@ -44,49 +64,85 @@ impl Table {
         self.removed = Vec::new();
     }
 
-    /// Applies the changes that [`Self::put`] wrote. Keys and expiries are found only after [`Self::build_lookup`].
+    /// Applies the changes that [`Self::put`] wrote.
     pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.sweep_offset = reader.option("sweep offset")?;
         for _ in 0..reader.count("removed rows")? {
             self.take(reader.varint("removed row")?);
         }
-        let mut rising = [0_u64; 3];
+        let ([mut offset, mut log_index, mut clock_ms, mut ttl_ms, mut kind], mut texts) =
+            ([0_u64; 5], Vec::new());
         for _ in 0..reader.count("rows")? {
-            for number in &mut rising {
-                *number = number.wrapping_add(reader.varint("row position")?);
+            let step = reader.varint("row position")?;
+            offset = offset.wrapping_add(step.max(1));
+            if step > 0 {
+                log_index = log_index.wrapping_add(reader.varint("row entry")?);
+                clock_ms = clock_ms.wrapping_add(reader.varint("row clock")?);
+                ttl_ms = reader.varint("row time to live")?;
             }
-            let [offset, log_index, clock_ms] = rising;
-            let (ttl_ms, bytes) = (
-                reader.varint("row time to live")?,
-                reader.varint_u32("row bytes")?,
-            );
-            let kind = reader.u8("row kind")?;
-            self.push_row(Row {
-                offset,
-                log_index,
-                clock_ms,
-                ttl_ms,
-                bytes,
-                ends_key: kind & 1 == 1,
-                life: *Life::ALL
-                    .get(usize::from(kind >> 1))
-                    .ok_or(DecodeError::unknown("row kind", kind))?,
-                key: reader.optional_text("row key")?.map(Into::into),
-            });
+            let bytes = reader.varint_u32("row bytes")?.into();
+            if step > 0 {
+                kind = reader.varint("row kind")?;
+            }
+            if kind >= 16 {
+                return Err(DecodeError::unknown("row kind", kind));
+            }
+            let key = match reader.varint_u32("row key")? {
+                0 => None,
+                1 => Some(*texts.push_mut(self.keys.add(reader.string("row key")?.into(), offset))),
+                number => {
+                    let id = *texts
+                        .get(number as usize - 2)
+                        .ok_or(DecodeError::unknown("row key", number))?;
+                    self.keys.add_version(id, offset);
+                    Some(id)
+                }
+            };
+            self.push_row([offset, log_index, clock_ms, ttl_ms, bytes, kind, key_number(key)]);
         }
         Ok(())
-    }
-
-    pub(crate) fn build_lookup(&mut self) {
-        for row in self.rows.iter_mut() {
-            self.lookup.add(row);
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use wiber_protocol::stream_op::Life;
+
     use super::*;
+    use crate::Row;
+
+    #[test]
+    fn only_light_rows_have_a_short_form_and_spare_the_limit() {
+        let keys = ["orders.europe.new", "orders.america.new", "orders.asia.new"].map(Into::into);
+        for (light_from, limited, sizes) in [
+            (0, 3, 4_000..5_000),
+            (501, 503, 14_000..16_000),
+            (1_001, 1_000, 25_000..27_000),
+        ] {
+            let (mut table, mut restored, mut saved) = (Table::default(), Table::default(), BytesMut::new());
+            for (offset, key) in (1..=1_000).zip(keys.iter().cycle()) {
+                table.push(Row {
+                    offset,
+                    log_index: offset / 50,
+                    clock_ms: 9,
+                    ttl_ms: 0,
+                    bytes: 300,
+                    key: Some(key),
+                    ends_key: offset == 700,
+                    life: Life::Plain,
+                    is_light: offset >= light_from,
+                });
+            }
+            table.put(&mut saved, true);
+            assert!(sizes.contains(&saved.len()), "{}", saved.len());
+            restored.read_changes(&mut Reader::new(saved.freeze())).unwrap();
+            assert!(
+                restored.starting_at(0).eq(table.starting_at(0))
+                    && restored.versions(&keys[1]).eq((2..1_000).step_by(3))
+            );
+            assert_eq!(restored.limited_rows(), limited);
+        }
+    }
 
     #[test]
     fn a_corrected_date_of_a_saved_row_outlives_a_restart() {
@@ -101,6 +157,7 @@ mod tests {
                 key: None,
                 ends_key: false,
                 life,
+                is_light: false,
             });
         }
         table.put(&mut saved, false);

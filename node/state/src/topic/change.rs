@@ -22,6 +22,7 @@ const HURRIED_STEPS: u64 = 2;
 
 /// The log entry that is being applied.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Now {
     pub log_index: u64,
     /// The first log index of the growing segment.
@@ -35,6 +36,8 @@ pub(crate) struct Now {
     pub is_hurried: bool,
     /// Whether the caller deletes the older records of a tombstone's key.
     pub sweeps_key: bool,
+    /// See [`Row::is_light`].
+    pub is_light: bool,
 }
 
 impl Topic {
@@ -95,7 +98,8 @@ impl Topic {
             clock_ms: now.clock_ms,
             ttl_ms: extras.ttl_ms.or(default_ttl).unwrap_or(0),
             bytes,
-            key: extras.key.as_deref().map(Into::into),
+            key: extras.key.as_deref().map(Into::into).as_ref(),
+            is_light: now.is_light,
             ends_key: extras.ends_key,
             life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
         });

@@ -1,5 +1,7 @@
 //! Deletes the records of a topic by `max_age` and by their time to live.
 
+use std::sync::Arc;
+
 use wiber_protocol::{record::Record, stream_op::Life};
 
 use super::Topic;
@@ -49,7 +51,7 @@ impl Topic {
 
     /// Returns the table if the oldest record never expires.
     fn behind_lasting(&self) -> Option<&Table> {
-        let is_oldest = |row: &Row| self.spans.front().is_none_or(|span| row.offset < span.first);
+        let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
             table
                 .first()
@@ -67,8 +69,8 @@ impl Topic {
     }
 
     /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
-    /// stays due until they are deleted one by one. Returns the row whose time was over.
-    pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Row> {
+    /// stays due until they are deleted one by one. Returns [`to_mark`] of the row whose time was over.
+    pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_next() {
             return None;
         }
@@ -80,7 +82,7 @@ impl Topic {
         let row = table.get(table.next_expiry()?.1)?;
         // An older value must not become current again.
         let takes_older = row.life == Life::Plain && (keeps_values || row.ends_key);
-        let (offset, key) = (row.offset, row.key.clone().filter(|_| takes_older));
+        let (offset, key, marked) = (row.offset, row.key.filter(|_| takes_older).cloned(), to_mark(row));
         if let Some(key) = key {
             let oldest = table.versions(&key).next();
             if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
@@ -89,21 +91,26 @@ impl Topic {
             }
             table.trim_key(&key, offset, 0);
         }
-        table.remove(offset)
+        table.remove(offset).and(marked)
     }
 
-    fn expire_oldest(&mut self) -> Option<Row> {
+    fn expire_oldest(&mut self) -> Option<Arc<str>> {
         if let Some(table) = self.behind_lasting() {
-            let offset = table.first_mortal()?.offset;
-            return self.table_mut()?.remove(offset);
+            let (offset, marked) = table.first_mortal().map(|row| (row.offset, to_mark(row)))?;
+            return self.table_mut()?.remove(offset).and(marked);
         }
         let oldest = self.oldest()?;
-        let row = self
+        let marked = self
             .table()
             .and_then(Table::first)
             .filter(|row| row.offset == oldest.first)
-            .cloned();
+            .and_then(to_mark);
         self.trim(oldest.end());
-        row
+        marked
     }
+}
+
+/// Returns the key that may get a marker when `row` expires.
+fn to_mark(row: Row<'_>) -> Option<Arc<str>> {
+    row.key.filter(|_| row.life != Life::Marker).cloned()
 }

@@ -122,14 +122,6 @@ impl Topic {
         }
     }
 
-    /// Prepares a topic for use after all its changes are read.
-    pub(crate) fn finish_reading(&mut self) {
-        self.mark_saved();
-        if let Some(table) = self.table_mut() {
-            table.build_lookup();
-        }
-    }
-
     /// Applies the changes that [`Self::put`] wrote.
     pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         let created_index = reader.varint("topic creation")?;

@@ -61,8 +61,8 @@ impl Purge {
         }
     }
 
-    fn selects(&self, row: &Row) -> bool {
-        match (&self.keys, row.key.as_deref()) {
+    fn selects(&self, row: Row<'_>) -> bool {
+        match (&self.keys, row.key()) {
             (Keys::All, _) => true,
             (Keys::One(wanted), key) => key == Some(wanted),
             (Keys::Matching(filter), key) => key.is_some_and(|key| filter.matches(key)),

@@ -40,7 +40,7 @@ impl Topic {
     }
 
     /// Returns the offset of each stored record from `offset` on, with its row if it is tracked.
-    pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<&Row>)> {
+    pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<Row<'_>>)> {
         let mut rows = self
             .table()
             .into_iter()

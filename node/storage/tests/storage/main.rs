@@ -11,5 +11,6 @@ mod preallocation;
 mod races;
 mod recovery;
 mod repairs;
+mod summaries;
 mod support;
 mod truncation;

@@ -17,7 +17,7 @@ impl LogFormat {
         let of = |used, max| LimitUse { used, max };
         LimitsStatus {
             topics: of(state.topics.len() as u64, max.topics),
-            tracked_records: of(state.topics.totals().tracked_records, max.tracked_records),
+            tracked_records: of(state.topics.totals().limited_records, max.tracked_records),
             delayed_records: of(state.delayed.count(), max.delayed_records),
         }
     }

@@ -229,3 +229,15 @@ fn a_wrong_clock_after_a_start_neither_prolongs_nor_shortens_a_life() {
         );
     }
 }
+
+#[test]
+fn the_limit_of_tracked_records_counts_the_subjects_of_a_stream() {
+    let mut case = Case::switched(|_, _| {});
+    case.state.format_2 = Some(ClusterLimits {
+        tracked_records: 2,
+        ..ClusterLimits::default()
+    });
+    case.fill("aaaababab");
+    assert_eq!(case.after(1).len(), 9);
+    assert_eq!(case.publish("s.c", ""), PublishOutcome::TooManyTracked);
+}

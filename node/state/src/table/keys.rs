@@ -1,0 +1,143 @@
+//! The keys of a table, with the offsets of their records. A row names its key by a small number. These ids differ between nodes,
+//! so no decision and no file may depend on them.
+
+use std::{
+    collections::BTreeMap,
+    ops::{Bound, Range},
+    sync::Arc,
+};
+
+use super::list::List;
+
+pub(super) type KeyId = u32;
+
+/// The offsets of the stored records of one key.
+#[derive(Clone, Debug)]
+pub struct Versions {
+    pub newest: u64,
+    /// Most keys have one record, and need no list.
+    older: Option<Box<List<1, true>>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Keys {
+    ids: BTreeMap<Arc<str>, KeyId>,
+    by_id: Vec<Option<(Arc<str>, Versions)>>,
+    free: Vec<KeyId>,
+}
+
+const IN_USE: &str = "an id stays in use while a row has it";
+
+impl Versions {
+    pub fn count(&self) -> u64 {
+        1 + self.older.as_deref().map_or(0, List::len)
+    }
+
+    /// Counts the records from the offset `from` on.
+    pub fn count_from(&self, from: u64) -> u64 {
+        if self.newest < from {
+            return 0;
+        }
+        1 + self
+            .older
+            .as_deref()
+            .map_or(0, |older| older.count(from..u64::MAX))
+    }
+
+    pub(crate) fn count_below(&self, offset: u64) -> u64 {
+        self.count() - self.count_from(offset)
+    }
+
+    /// Returns those of the `offsets` that have a record, oldest first.
+    pub fn within(&self, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
+        let newest = Some(self.newest).filter(|newest| offsets.contains(newest));
+        self.older
+            .iter()
+            .flat_map(move |older| older.within(offsets.clone()))
+            .map(|[offset]| offset)
+            .chain(newest)
+    }
+}
+
+impl Keys {
+    pub(super) fn len(&self) -> u64 {
+        self.ids.len() as u64
+    }
+
+    pub(super) fn name(&self, id: KeyId) -> &Arc<str> {
+        &self.by_id[id as usize].as_ref().expect(IN_USE).0
+    }
+
+    pub(super) fn versions(&self, id: KeyId) -> &Versions {
+        &self.by_id[id as usize].as_ref().expect(IN_USE).1
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Versions> {
+        Some(self.versions(*self.ids.get(key)?))
+    }
+
+    pub(super) fn starting_at<'a>(
+        &'a self,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> + use<'a> {
+        self.ids
+            .range::<str, _>((start, Bound::Unbounded))
+            .map(|(key, id)| (key, self.versions(*id)))
+    }
+
+    /// Adds the newest record of `key`.
+    pub(super) fn add(&mut self, key: Arc<str>, offset: u64) -> KeyId {
+        let mut is_known = true;
+        let id = *self.ids.entry(key).or_insert_with_key(|key| {
+            is_known = false;
+            let id = self.free.pop().unwrap_or_else(|| {
+                // Many topics have one key.
+                self.by_id.reserve_exact(self.by_id.is_empty().into());
+                self.by_id.push(None);
+                KeyId::try_from(self.by_id.len() - 1).expect("memory ends before the ids do")
+            });
+            self.by_id[id as usize] = Some((
+                key.clone(),
+                Versions {
+                    newest: offset,
+                    older: None,
+                },
+            ));
+            id
+        });
+        if is_known {
+            self.add_version(id, offset);
+        }
+        id
+    }
+
+    pub(super) fn add_version(&mut self, id: KeyId, offset: u64) {
+        let (_, versions) = self.by_id[id as usize].as_mut().expect(IN_USE);
+        versions
+            .older
+            .get_or_insert_default()
+            .push([std::mem::replace(&mut versions.newest, offset)]);
+    }
+
+    pub(super) fn remove(&mut self, id: KeyId, mut offset: u64) {
+        let (key, versions) = self.by_id[id as usize].as_mut().expect(IN_USE);
+        let Some(older) = &mut versions.older else {
+            self.ids.remove(key);
+            self.by_id[id as usize] = None;
+            self.free.push(id);
+            if self.ids.is_empty() {
+                *self = Self::default();
+            }
+            return;
+        };
+        if offset == versions.newest
+            && let Some([previous]) = older.within(0..offset).next_back()
+        {
+            (versions.newest, offset) = (previous, previous);
+        }
+        older.remove(offset);
+        if older.len() == 0 {
+            versions.older = None;
+        }
+    }
+}

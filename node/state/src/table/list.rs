@@ -1,0 +1,269 @@
+//! A list of items of `N` numbers, sorted by the first, its *key*. All but the newest items are packed into pages, and no change
+//! moves more than one page of them.
+
+use std::{collections::VecDeque, ops::Range};
+
+use super::page::{MAX_ITEMS, Page};
+
+fn page_items() -> usize {
+    if crate::mutant::has_tiny_steps() {
+        4
+    } else {
+        MAX_ITEMS
+    }
+}
+
+/// If `RANKED`, counting is quick, and a removal visits the pages up to the nearer end. Otherwise counting visits pages.
+#[derive(Clone, Debug, Default)]
+pub(super) struct List<const N: usize, const RANKED: bool> {
+    /// No page is empty.
+    pages: VecDeque<Listed<N>>,
+    /// The newest items. They count as the page behind the last one.
+    tail: VecDeque<[u64; N]>,
+    len: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Listed<const N: usize> {
+    /// At most the key of the first item, and above those of all earlier items.
+    first: u64,
+    /// If `RANKED`, the difference to the rank of another page is the number of items between their beginnings.
+    rank: usize,
+    len: usize,
+    page: Page<N>,
+}
+
+impl<const N: usize> Listed<N> {
+    fn of(items: &[[u64; N]], rank: usize) -> Self {
+        Self {
+            first: items[0][0],
+            rank,
+            len: items.len(),
+            page: Page::of(items),
+        }
+    }
+}
+
+impl<const N: usize, const RANKED: bool> List<N, RANKED> {
+    pub(super) fn len(&self) -> u64 {
+        self.len as u64
+    }
+
+    /// Adds an item whose key is higher than all others.
+    pub(super) fn push(&mut self, item: [u64; N]) {
+        if self.tail.len() >= page_items() {
+            let listed = Listed::of(
+                std::mem::take(&mut self.tail).make_contiguous(),
+                self.rank(self.pages.len()),
+            );
+            push_sparingly(&mut self.pages, listed);
+        }
+        push_sparingly(&mut self.tail, item);
+        self.len += 1;
+    }
+
+    pub(super) fn first(&self) -> Option<[u64; N]> {
+        self.item(0, self.pages.front().map_or(0, |listed| listed.page.first_live()))
+    }
+
+    pub(super) fn get(&self, key: u64) -> Option<[u64; N]> {
+        self.find(key).map(|(.., item)| item)
+    }
+
+    pub(super) fn within(&self, keys: Range<u64>) -> impl DoubleEndedIterator<Item = [u64; N]> {
+        let (start, end) = (self.place(keys.start), self.place(keys.end));
+        (start.0..=end.0).flat_map(move |number| {
+            let first = if number == start.0 { start.1 } else { 0 };
+            let beyond = if number == end.0 {
+                end.1
+            } else {
+                self.pages[number].page.slots()
+            };
+            (first..beyond).filter_map(move |slot| self.item(number, slot))
+        })
+    }
+
+    pub(super) fn count(&self, keys: Range<u64>) -> u64 {
+        let (start, end) = (self.place(keys.start), self.place(keys.end));
+        let in_page = |(number, slot)| {
+            self.pages
+                .get(number)
+                .map_or(slot, |listed| listed.page.count(slot))
+        };
+        let whole = if RANKED {
+            self.rank(end.0) - self.rank(start.0)
+        } else {
+            self.pages.range(start.0..end.0).map(|listed| listed.len).sum()
+        };
+        (whole + in_page(end) - in_page(start)) as u64
+    }
+
+    pub(super) fn remove(&mut self, key: u64) -> Option<[u64; N]> {
+        let (number, slot, item) = self.find(key)?;
+        self.len -= 1;
+        if number == self.pages.len() {
+            if self.tail.len() < self.tail.capacity() / 4 {
+                self.tail.shrink_to_fit();
+            }
+            return self.tail.remove(slot);
+        }
+        if RANKED && number < self.pages.len() / 2 {
+            self.pages
+                .range_mut(..=number)
+                .for_each(|listed| listed.rank += 1);
+        } else if RANKED {
+            self.pages
+                .range_mut(number + 1..)
+                .for_each(|listed| listed.rank -= 1);
+        }
+        let listed = &mut self.pages[number];
+        listed.page.remove(slot);
+        listed.len -= 1;
+        if listed.len == 0 {
+            self.pages.remove(number);
+        } else if listed.len <= listed.page.slots() / 4 {
+            self.repack(number);
+        }
+        if self.pages.len() < self.pages.capacity() / 4 {
+            self.pages.shrink_to_fit();
+        }
+        Some(item)
+    }
+
+    /// Drops the removed items of a page. Makes one page of two small ones, so that the number of pages follows that of the items.
+    fn repack(&mut self, number: usize) {
+        let joins = number > 0 && self.pages[number - 1].len + self.pages[number].len <= page_items() / 2;
+        let first = number - usize::from(joins);
+        let items: Vec<_> = self
+            .pages
+            .range(first..=number)
+            .flat_map(|listed| listed.page.items())
+            .collect();
+        self.pages[first] = Listed::of(&items, self.pages[first].rank);
+        if joins {
+            self.pages.remove(number);
+        }
+    }
+
+    fn rank(&self, number: usize) -> usize {
+        self.pages.get(number).map_or_else(
+            || self.pages.back().map_or(0, |last| last.rank + last.len),
+            |listed| listed.rank,
+        )
+    }
+
+    fn item(&self, number: usize, slot: usize) -> Option<[u64; N]> {
+        self.pages
+            .get(number)
+            .map_or_else(|| self.tail.get(slot).copied(), |listed| listed.page.get(slot))
+    }
+
+    fn find(&self, key: u64) -> Option<(usize, usize, [u64; N])> {
+        let (number, after) = self.place(key.checked_add(1)?);
+        let slot = after.checked_sub(1)?;
+        self.item(number, slot)
+            .filter(|item| item[0] == key)
+            .map(|item| (number, slot, item))
+    }
+
+    /// Returns the page and the slot that part the items below `key` from the others.
+    fn place(&self, key: u64) -> (usize, usize) {
+        if self.tail.front().is_some_and(|item| item[0] < key) {
+            return (self.pages.len(), self.tail.partition_point(|item| item[0] < key));
+        }
+        match self
+            .pages
+            .partition_point(|listed| listed.first < key)
+            .checked_sub(1)
+        {
+            Some(number) => (number, self.pages[number].page.slot_from(key)),
+            None => (0, 0),
+        }
+    }
+}
+
+/// There are many lists, so each grows by a quarter instead of doubling.
+fn push_sparingly<T>(list: &mut VecDeque<T>, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact(1 + list.len() / 4);
+    }
+    list.push_back(item);
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn check<const RANKED: bool>(steps: &[(u8, usize, u64)]) {
+        let (mut list, mut model) = (List::<3, RANKED>::default(), Vec::<[u64; 3]>::new());
+        for &(kind, count, seed) in steps {
+            let mut random = seed;
+            for _ in 0..count {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let at = match (kind, model.len()) {
+                    (0, 1..) => 0,
+                    (1, len @ 1..) => len - 1,
+                    (2 | 3, len @ 1..) => usize::try_from(random >> 40).unwrap() % len,
+                    _ => {
+                        let key =
+                            model.last().map_or(0, |last| last[0]) + 1 + (random >> 40) % (1 + seed % 3);
+                        list.push(*model.push_mut([key, random >> (seed % 64), seed]));
+                        continue;
+                    }
+                };
+                let item = model.remove(at);
+                assert_eq!(
+                    [list.get(item[0]), list.remove(item[0]), list.remove(item[0])],
+                    [Some(item), Some(item), None]
+                );
+            }
+            assert_eq!((list.first(), list.len), (model.first().copied(), model.len()));
+            let middle = seed % model.last().map_or(1, |last| last[0] + 2);
+            for keys in [0..middle, middle..u64::MAX, middle..middle + random % 600] {
+                let expected = model.iter().copied().filter(|item| keys.contains(&item[0]));
+                assert!(
+                    list.within(keys.clone()).eq(expected.clone())
+                        && list.within(keys.clone()).rev().eq(expected.clone().rev())
+                );
+                assert_eq!(list.count(keys.clone()), expected.count() as u64);
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_list_behaves_like_a_vector(steps in prop::collection::vec((0_u8..9, 0_usize..700, any::<u64>()), 1..20)) {
+            check::<true>(&steps);
+            check::<false>(&steps);
+        }
+    }
+
+    #[test]
+    fn a_message_over_a_thousand_subjects_takes_less_than_eight_bytes() {
+        fn bytes<const N: usize, const RANKED: bool>(list: &List<N, RANKED>) -> usize {
+            list.pages.capacity() * size_of::<Listed<N>>()
+                + list
+                    .pages
+                    .iter()
+                    .map(|listed| listed.page.heap_bytes())
+                    .sum::<usize>()
+        }
+        let (mut rows, mut versions) = (List::<7, false>::default(), List::<1, true>::default());
+        for at in 0..100_000_u64 {
+            let random = at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+            rows.push([
+                at,
+                at / 2,
+                at + random % 4,
+                0,
+                300 + random % 100,
+                random % 1_000,
+                8,
+            ]);
+            versions.push([at * 1_000 + random % 1_000]);
+        }
+        assert!(bytes(&rows) + bytes(&versions) < 8 * 100_000);
+    }
+}

@@ -1,0 +1,169 @@
+//! Up to 256 items of `N` numbers each, in few bits. Each column is a straight line, and an item stores only its distance from
+//! that line. So a column that is constant or counts up takes no bits.
+
+pub(super) const MAX_ITEMS: usize = 256;
+
+#[derive(Clone, Copy, Debug)]
+struct Column {
+    base: u64,
+    step: u32,
+    /// Where the distance begins within an item, and its width.
+    shift: u16,
+    bits: u16,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Page<const N: usize> {
+    columns: [Column; N],
+    words: Box<[u64]>,
+    /// A bit for each slot whose item is not removed.
+    live: [u64; MAX_ITEMS / 64],
+    item_bits: u16,
+    slots: u16,
+}
+
+impl Column {
+    /// Returns the column for `values` with this slope. The arithmetic wraps, so every value fits.
+    fn fit(values: impl Iterator<Item = u64>, step: u32) -> Self {
+        let distances = (0..)
+            .zip(values)
+            .map(|(at, value)| value.wrapping_sub(at * u64::from(step)).cast_signed());
+        let (least, most) = distances.fold((i64::MAX, i64::MIN), |(least, most), value| {
+            (least.min(value), most.max(value))
+        });
+        let bits = u16::try_from(u64::BITS - most.abs_diff(least).leading_zeros()).expect("at most 64");
+        Self {
+            base: least.cast_unsigned(),
+            step,
+            shift: 0,
+            bits,
+        }
+    }
+
+    fn line(self, slot: usize) -> u64 {
+        self.base.wrapping_add(slot as u64 * u64::from(self.step))
+    }
+}
+
+impl<const N: usize> Page<N> {
+    /// Packs at least one item.
+    pub(super) fn of(items: &[[u64; N]]) -> Self {
+        let (last, mut item_bits) = (items.len() - 1, 0);
+        let columns: [Column; N] = std::array::from_fn(|at| {
+            let fit = |step| Column::fit(items.iter().map(|item| item[at]), step);
+            let step =
+                u32::try_from(items[last][at].saturating_sub(items[0][at]) / last.max(1) as u64).unwrap_or(0);
+            let level = fit(0);
+            let best = (step > 0)
+                .then(|| fit(step))
+                .filter(|sloped| sloped.bits < level.bits)
+                .unwrap_or(level);
+            item_bits += best.bits;
+            Column {
+                shift: item_bits - best.bits,
+                ..best
+            }
+        });
+        let mut page = Self {
+            columns,
+            words: vec![0; (items.len() * usize::from(item_bits)).div_ceil(64)].into(),
+            live: below(items.len()),
+            item_bits,
+            slots: u16::try_from(items.len()).expect("at most MAX_ITEMS"),
+        };
+        for (at, column) in columns
+            .into_iter()
+            .enumerate()
+            .filter(|(_, column)| column.bits > 0)
+        {
+            for (slot, item) in items.iter().enumerate() {
+                let ((word, bit), distance) =
+                    (page.place(slot, column), item[at].wrapping_sub(column.line(slot)));
+                page.words[word] |= distance << bit;
+                if bit + usize::from(column.bits) > 64 {
+                    page.words[word + 1] |= distance >> (64 - bit);
+                }
+            }
+        }
+        page
+    }
+
+    fn place(&self, slot: usize, column: Column) -> (usize, usize) {
+        let bit = slot * usize::from(self.item_bits) + usize::from(column.shift);
+        (bit / 64, bit % 64)
+    }
+
+    /// Returns a number of the item in `slot`, even if that is removed.
+    pub(super) fn number(&self, slot: usize, column: usize) -> u64 {
+        let column = self.columns[column];
+        if column.bits == 0 {
+            return column.line(slot);
+        }
+        let (word, bit) = self.place(slot, column);
+        let mut distance = self.words[word] >> bit;
+        if bit + usize::from(column.bits) > 64 {
+            distance |= self.words[word + 1] << (64 - bit);
+        }
+        column
+            .line(slot)
+            .wrapping_add(distance & (u64::MAX >> (64 - column.bits)))
+    }
+
+    pub(super) fn get(&self, slot: usize) -> Option<[u64; N]> {
+        (self.live[slot / 64] >> (slot % 64) & 1 == 1)
+            .then(|| std::array::from_fn(|column| self.number(slot, column)))
+    }
+
+    pub(super) fn items(&self) -> impl Iterator<Item = [u64; N]> {
+        (0..self.slots()).filter_map(|slot| self.get(slot))
+    }
+
+    pub(super) fn slots(&self) -> usize {
+        self.slots.into()
+    }
+
+    pub(super) fn first_live(&self) -> usize {
+        let word = self.live.iter().position(|word| *word != 0).unwrap_or(0);
+        word * 64 + self.live[word].trailing_zeros() as usize
+    }
+
+    /// Counts the items before `slot`.
+    pub(super) fn count(&self, slot: usize) -> usize {
+        self.live
+            .iter()
+            .zip(below(slot))
+            .map(|(live, mask)| (live & mask).count_ones() as usize)
+            .sum()
+    }
+
+    /// Returns the first slot whose first number is at least `key`.
+    pub(super) fn slot_from(&self, key: u64) -> usize {
+        let (mut first, mut beyond) = (0, self.slots());
+        while first < beyond {
+            let middle = first.midpoint(beyond);
+            if self.number(middle, 0) < key {
+                first = middle + 1;
+            } else {
+                beyond = middle;
+            }
+        }
+        first
+    }
+
+    pub(super) fn remove(&mut self, slot: usize) {
+        self.live[slot / 64] &= !(1 << (slot % 64));
+    }
+
+    #[cfg(test)]
+    pub(super) fn heap_bytes(&self) -> usize {
+        size_of_val(&*self.words)
+    }
+}
+
+/// Returns the bits of the slots before `slot`.
+fn below(slot: usize) -> [u64; MAX_ITEMS / 64] {
+    std::array::from_fn(|word| match slot.saturating_sub(word * 64) {
+        bits @ ..64 => (1 << bits) - 1,
+        _ => u64::MAX,
+    })
+}

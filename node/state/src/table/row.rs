@@ -1,0 +1,80 @@
+//! A row of a table, and its form as numbers.
+
+use std::sync::Arc;
+
+use wiber_protocol::stream_op::Life;
+
+use super::keys::{KeyId, Keys};
+
+/// A tracked record: a stored record that has a key or a time to live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row<'a> {
+    pub offset: u64,
+    /// The log entry to which the record was first written.
+    pub log_index: u64,
+    /// When the record was stored, by its topic's clock.
+    pub clock_ms: u64,
+    /// The time to live, or 0 if the record has none.
+    pub ttl_ms: u64,
+    /// See [`wiber_protocol::record::Record::stored_bytes`].
+    pub bytes: u32,
+    pub key: Option<&'a Arc<str>>,
+    pub ends_key: bool,
+    pub life: Life,
+    /// Whether it is a stream's message with a subject and no time to live, from log format 3 on. The limit of tracked records counts
+    /// only the subjects of such rows.
+    pub is_light: bool,
+}
+
+/// The offset, the log index, the clock, the time to live, the size, [`Row::kind`], and the key's id plus 1 or else 0.
+pub(super) type Numbers = [u64; 7];
+
+impl<'a> Row<'a> {
+    pub fn key(&self) -> Option<&'a str> {
+        self.key.map(|key| &**key)
+    }
+
+    pub(super) fn expiry(&self) -> Option<(u64, u64)> {
+        (self.ttl_ms > 0).then(|| (self.clock_ms.saturating_add(self.ttl_ms), self.offset))
+    }
+
+    pub(super) fn kind(&self) -> u8 {
+        u8::from(self.is_light) << 3 | (self.life as u8) << 1 | u8::from(self.ends_key)
+    }
+
+    pub(super) fn numbers(&self, key: Option<KeyId>) -> Numbers {
+        [
+            self.offset,
+            self.log_index,
+            self.clock_ms,
+            self.ttl_ms,
+            self.bytes.into(),
+            self.kind().into(),
+            key_number(key),
+        ]
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the size came from a u32")]
+    pub(super) fn of(numbers: Numbers, keys: &'a Keys) -> Self {
+        let [offset, log_index, clock_ms, ttl_ms, bytes, kind, _] = numbers;
+        Self {
+            offset,
+            log_index,
+            clock_ms,
+            ttl_ms,
+            bytes: bytes as u32,
+            key: key_id(numbers).map(|id| keys.name(id)),
+            ends_key: kind & 1 == 1,
+            life: Life::ALL[(kind >> 1 & 3) as usize],
+            is_light: kind >> 3 == 1,
+        }
+    }
+}
+
+pub(super) fn key_number(key: Option<KeyId>) -> u64 {
+    key.map_or(0, |id| u64::from(id) + 1)
+}
+
+pub(super) fn key_id([.., key]: Numbers) -> Option<KeyId> {
+    key.checked_sub(1)?.try_into().ok()
+}

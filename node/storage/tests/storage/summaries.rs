@@ -1,0 +1,89 @@
+//! Tests that opening and reading cost what they need, and that a summary never hides a change.
+
+use std::path::Path;
+
+use wiber_storage::{LogOptions, MemoryDisk, is_damage};
+
+use crate::support::{Driven, entries, options};
+
+const FIRST: &str = "/log/00000000000000000000.seg";
+const SEGMENT_BYTES: u64 = 200_000;
+
+fn unchecked(below: u64) -> LogOptions {
+    LogOptions {
+        unchecked_below: Some(below),
+        ..options(SEGMENT_BYTES, 0)
+    }
+}
+
+/// Returns the log, and how many bytes opening has read.
+fn open(disk: &MemoryDisk) -> (Driven, u64) {
+    let before = disk.counts().read_bytes;
+    (
+        Driven::open(disk, unchecked(u64::MAX)).unwrap(),
+        disk.counts().read_bytes - before,
+    )
+}
+
+/// Writes 2,000 entries of 20 terms into 11 segments.
+fn filled() -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    let (mut driven, _) = open(&disk);
+    for term in 0..20 {
+        driven.store(entries(term * 100..term * 100 + 100, term, 1_000));
+    }
+    disk
+}
+
+fn assert_same_as_a_scan(disk: &MemoryDisk) {
+    let (scanned, (summarised, _)) = (Driven::open(&disk.copy(), unchecked(0)).unwrap(), open(disk));
+    assert_eq!(scanned.log.terms(0, u64::MAX), summarised.log.terms(0, u64::MAX));
+    assert!(scanned.read_all() == summarised.read_all());
+    assert!(open(disk).1 < 3 * SEGMENT_BYTES);
+}
+
+#[test]
+fn a_lost_damaged_or_outdated_summary_is_written_again() {
+    let (disk, summary) = (filled(), Path::new(FIRST).with_extension("sum"));
+    assert!(open(&disk).1 < 3 * SEGMENT_BYTES);
+    let old = disk.contents()[&summary].clone();
+    for position in (0..old.len()).step_by(24) {
+        disk.flip_byte(&summary, position);
+        assert_same_as_a_scan(&disk);
+    }
+    let (mut driven, _) = open(&disk);
+    driven.log.truncate_after(Some(49), Box::new(drop));
+    driven.store(entries(50..2_000, 30, 1_000));
+    assert_same_as_a_scan(&disk);
+    disk.put(&summary, old);
+    assert_same_as_a_scan(&disk);
+    disk.crash(1);
+    assert_same_as_a_scan(&disk);
+    let (mut driven, _) = open(&disk);
+    driven.log.purge(30, 999, Box::new(drop));
+    driven.turn();
+    assert!(!disk.contents().contains_key(&summary));
+}
+
+#[test]
+fn unchecked_damage_shows_in_a_read_and_to_the_scrubber() {
+    let disk = filled();
+    disk.flip_byte(Path::new(FIRST), 500);
+    assert!(Driven::open(&disk, unchecked(100)).is_err());
+    assert!(is_damage(&open(&disk).0.log.read(0, 1, 1).unwrap_err()));
+    let log = open(&disk).0.log;
+    log.scrub(0, 1);
+    assert_eq!(log.find_gaps().unwrap().len(), 1);
+}
+
+#[test]
+fn scattered_entries_share_their_reads_and_skip_what_lies_between() {
+    let disk = filled();
+    let (driven, _) = open(&disk);
+    for (step, most_bytes) in [(2, 2_200_000), (500, 4 * 70_000)] {
+        let (indexes, before): (Vec<u64>, _) = ((0..2_000).step_by(step).collect(), disk.counts().read_bytes);
+        let read = driven.log.read_listed(&indexes, usize::MAX).unwrap();
+        assert!(disk.counts().read_bytes - before < most_bytes);
+        assert!(read.into_iter().eq(driven.read_all().into_iter().step_by(step)));
+    }
+}
