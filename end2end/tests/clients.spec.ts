@@ -3,7 +3,6 @@ import { execFile, spawn } from 'node:child_process';
 import { copyFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { until } from '../fixtures/processes.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 const CLIENTS = resolve(import.meta.dirname, '../clients');
@@ -38,14 +37,15 @@ test('the client of openapi-python-client publishes and reads', async ({ cluster
 });
 
 test("behind Vite's proxy, the refusal names the option that makes it work", async ({ cluster, context }) => {
+  test.slow();
   const origin = `http://127.0.0.1:${cluster.ports.proxy}`;
   const proxy = { '/api': cluster.url, '/live': { target: cluster.url, ws: true } };
   const server = { host: '127.0.0.1', port: cluster.ports.proxy, strictPort: true, watch: null, proxy };
   writeFileSync(join(cluster.folder, 'vite.config.mjs'), `export default ${JSON.stringify({ server })}`);
   writeFileSync(join(cluster.folder, 'index.html'), '<title>app</title>');
-  const vite = spawn('vite', { cwd: cluster.folder, env });
+  const vite = spawn('vite', { cwd: cluster.folder, env, stdio: ['pipe', 'ignore', 'inherit'] });
   try {
-    await until('Vite answers', () => fetch(origin).catch(() => undefined));
+    await expect(() => fetch(origin)).toPass({ timeout: 60_000 });
     const page = await context.newPage();
     await page.goto(origin);
     const publish = () =>

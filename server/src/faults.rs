@@ -4,7 +4,7 @@
 mod admin;
 mod player;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all};
 use wiber_api::{
     injected,
     service::{NodeAction, ServiceError},
@@ -68,7 +68,9 @@ impl Faults {
                 .filter(|fault| step_of(fault) == step)
                 .map(|fault| self.set(fault))
                 .collect();
-            errors.extend(join_all(requests).await.into_iter().filter_map(Result::err));
+            // An admin port takes few connections.
+            let results: Vec<_> = futures_util::stream::iter(requests).buffered(16).collect().await;
+            errors.extend(results.into_iter().filter_map(Result::err));
         }
         errors
     }

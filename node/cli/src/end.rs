@@ -17,6 +17,8 @@ pub(crate) struct End {
     hangup: Hangup,
     /// At this time, the command ends as after a signal. It is `None` afterwards.
     pub(crate) deadline: Option<Instant>,
+    /// Whether the command has reached a node.
+    pub(crate) has_connected: bool,
 }
 
 impl End {
@@ -29,6 +31,7 @@ impl End {
             ],
             hangup: Hangup::new()?,
             deadline: None,
+            has_connected: false,
         })
     }
 

@@ -93,6 +93,9 @@ impl SubOptions {
         match (topic::is_pattern(&self.topic), self.group.is_given()) {
             (true, true) => Err(topic::NO_GROUP_OF_PATTERN.to_owned()),
             (_, true) if self.order.is_some() => Err("--order cannot be used with --group".to_owned()),
+            _ if self.timeout.is_some() && self.timeout <= self.order => {
+                Err("--timeout must be longer than --order, which holds the records back".to_owned())
+            }
             (true, _) if self.table => Err("--table needs a single topic, not a pattern".to_owned()),
             (true, false) if of_one_topic => {
                 Err("--offset and --last need a single topic, not a pattern".to_owned())
@@ -122,6 +125,7 @@ async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> a
         .map(|timeout| tokio::time::Instant::now() + timeout);
     follow_until(options, format, nodes, &mut end).await?;
     match (options.count, options.timeout, end.deadline) {
+        (_, Some(timeout), None) if !end.has_connected => Err(anyhow!("no node answered within {timeout:?}")),
         (Some(count), Some(timeout), None) => {
             Err(anyhow!("fewer records than {count} came within {timeout:?}"))
         }
@@ -201,6 +205,7 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
             output.records.write()?;
             return Err(anyhow!(denial));
         }
+        end.has_connected |= !matches!(event, Detailed::Other(SubscriptionEvent::Disconnected { .. }));
         if let Some(restart) = subscription.restart() {
             if !output.records.write()? {
                 return Ok(());

@@ -191,6 +191,25 @@ impl Client {
         self.inner.read_page(read).await
     }
 
+    /// Returns the log index at which the topic's offsets began at 1, or `None` for an unknown topic. A saved offset has lost its
+    /// meaning if this is above the [`RecordLine::log_index`] of its record. A node that is too old to tell gives 0.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn created_index(
+        &self,
+        topic: &str,
+        consistency: Consistency,
+    ) -> Result<Option<u64>, ReadError> {
+        let read = Read::new(topic, ReadFrom::Last).limit(0).consistency(consistency);
+        let (_, source) = self.inner.read_with_source(&read).await?;
+        Ok(self
+            .inner
+            .origin_at(&source, topic)
+            .await?
+            .map_or(Some(0), |line| line.created_index))
+    }
+
     /// Like [`Client::read_page`], with the options as arguments.
     ///
     /// # Errors

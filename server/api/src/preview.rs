@@ -12,6 +12,8 @@ pub const PREVIEW_BYTES: usize = 400;
 const VISIBLE_BYTES: usize = 40;
 /// The preview of a binary body shows this many bytes.
 const BINARY_BYTES: usize = 16;
+/// A search finds text in JSON that was escaped up to this often.
+const MAX_NESTING: usize = 3;
 
 /// The matching records in a range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,9 +122,16 @@ impl Needle {
     fn find_in_json<'a>(&self, text: &'a str) -> (Cow<'a, str>, Option<Range<usize>>) {
         let found = self.find(text);
         if found.is_none() && text.contains('\\') {
-            let plain = unescaped(text);
-            if let found @ Some(_) = self.find(&plain) {
-                return (plain.into(), found);
+            // A string may contain JSON itself, and the needle may have escapes of its own.
+            let (mut plain, plain_needle) = (text.to_owned(), Self::new(&unescaped(&self.0)));
+            for _ in 0..MAX_NESTING {
+                plain = unescaped(&plain);
+                if let found @ Some(_) = self.find(&plain).or_else(|| plain_needle.find(&plain)) {
+                    return (plain.into(), found);
+                }
+                if !plain.contains('\\') {
+                    break;
+                }
             }
         }
         (text.into(), found)
@@ -173,6 +182,7 @@ fn folded(text: &str) -> String {
         letter
             .to_lowercase()
             .next()
+            .map(|lower| if lower == 'ς' { 'σ' } else { lower })
             .filter(|lower| lower.len_utf8() == letter.len_utf8())
     };
     text.chars()

@@ -36,7 +36,7 @@ pub(super) struct Content {
     /// The message in base64, instead of `text`.
     #[schemars(with = "Option<String>")]
     data: Option<Vec<u8>>,
-    /// The headers of the message.
+    /// The headers of the message. A request for a reply cannot have any.
     headers: Option<BTreeMap<String, String>>,
 }
 

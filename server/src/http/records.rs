@@ -293,7 +293,7 @@ async fn request(
 ) -> Result<Json<RecordLine>, ApiError> {
     if !headers.is_empty() {
         return Err(ApiError::invalid(
-            "A request may not have `wiber-header-` headers: it only has those that the reply needs.",
+            "A request may not have `headers` or `wiber-header-` headers: it only has those that the reply needs.",
         ));
     }
     let client = gateway.messages.running_client()?;

@@ -201,9 +201,11 @@ impl Params {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), ToOwned::to_owned);
-        let text = shown(&text);
+        // Otherwise a number in quotes would look right.
+        let is_quoted = self.noun == "key" && value.is_string() && text.parse::<Value>().is_ok();
+        let (kind, text) = (if is_quoted { "the string " } else { "" }, shown(&text));
         Err(ApiError::invalid(format!(
-            "`{name}` must be {accepted}, not `{text}`."
+            "`{name}` must be {accepted}, not {kind}`{text}`."
         )))
     }
 

@@ -1,6 +1,6 @@
 //! `/api/events/{pattern}`: the records of a topic or a pattern as server-sent events.
 //!
-//! The id of an event is `<cluster>:from:<offset>` for a topic, and `<cluster>:after:<Lamport time>` for a pattern. The event
+//! The id of an event is `<cluster>:from:<offset>:<log index>` for a topic, and `<cluster>:after:<Lamport time>` for a pattern. The event
 //! `connected` has one, too, so a client that has got no record yet misses none.
 
 use std::{convert::Infallible, time::Duration};
@@ -15,7 +15,8 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
-use wiber_client::{Subscribe, SubscribeStart};
+use tokio::time::sleep;
+use wiber_client::{Consistency, Subscribe, SubscribeStart};
 
 use super::{
     LiveState, json,
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
-    messages::CLUSTER_REPLACED,
+    messages::{CLUSTER_REPLACED, Messages},
     reach::Grant,
     request::{ApiError, PathOf, QueryOf, from_params},
 };
@@ -66,11 +67,14 @@ pub(super) async fn open(
     let mut start = start_of(query.from, query.start, query.since, query.after)?;
     let mut position = Position {
         source: gateway.cluster,
+        messages: gateway.messages.clone(),
+        topic: pattern.clone(),
+        log_index: 0,
         cluster: String::new(),
         by_offset: true,
     };
     if let Some(id) = request.headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        (position.cluster, start) =
+        (position.cluster, start, position.log_index) =
             id.to_str().ok().and_then(parse_id).ok_or_else(|| {
                 ApiError::invalid("`Last-Event-ID` must be the id of an event of this stream.")
             })?;
@@ -84,13 +88,27 @@ pub(super) async fn open(
             "Too many event streams and WebSockets are open. Try again later.",
         )
     })?;
-    let frames = gateway
-        .messages
-        .subscribe(&Subscribe::new(pattern).start(start))?
-        .map(frame);
-    let events = frames.scan((position, slot), |(position, _), frame| {
-        std::future::ready(position.event(&frame))
-    });
+    let follow = move |start| {
+        gateway
+            .messages
+            .subscribe(&Subscribe::new(&pattern).start(start))
+            .map(|events| events.map(frame).boxed())
+    };
+    let mut frames = follow(start)?;
+    let events = async_stream::stream! {
+        let _slot = slot;
+        while let Some(mut frame) = frames.next().await {
+            if let Frame::Connected { next_offset, .. } = frame
+                && position.has_restarted(next_offset).await
+                && let Ok(from_start) = follow(SubscribeStart::Beginning)
+            {
+                let detail = Some("the topic began at offset 1 again".to_owned());
+                (frames, frame) = (from_start, Frame::Skipped { from: None, to: 1, detail });
+            }
+            let Some(event) = position.event(&frame) else { break };
+            yield event;
+        }
+    };
     let revoked = request
         .extensions
         .get::<Grant>()
@@ -108,10 +126,23 @@ pub(super) async fn open(
         .into_response())
 }
 
-fn parse_id(id: &str) -> Option<(String, SubscribeStart)> {
+fn cluster_id(source: &Cluster) -> Option<String> {
+    source
+        .view()
+        .nodes
+        .iter()
+        .filter(|node| node.takes_part())
+        .find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
+}
+
+fn parse_id(id: &str) -> Option<(String, SubscribeStart, u64)> {
     match id.split(':').collect::<Vec<_>>()[..] {
-        [cluster, "from", offset] => Some((cluster.to_owned(), SubscribeStart::From(offset.parse().ok()?))),
-        [cluster, "after", time] => Some((cluster.to_owned(), SubscribeStart::After(time.parse().ok()?))),
+        [cluster, "from", offset, log_index] => Some((
+            cluster.to_owned(),
+            SubscribeStart::From(offset.parse().ok()?),
+            log_index.parse().ok()?,
+        )),
+        [cluster, "after", time] => Some((cluster.to_owned(), SubscribeStart::After(time.parse().ok()?), 0)),
         _ => None,
     }
 }
@@ -129,18 +160,41 @@ struct Position {
     /// The id of the cluster. Empty while the gateway does not know it.
     cluster: String,
     by_offset: bool,
+    messages: Messages,
+    topic: String,
+    /// A log index at which the topic of the offsets existed, or 0.
+    log_index: u64,
 }
 
 impl Position {
+    /// Returns whether the topic's offsets have begun at 1 again. Waits until that and the cluster's id are known: the gateway may
+    /// reach a node before it has that node's status.
+    async fn has_restarted(&mut self, next_offset: Option<u64>) -> bool {
+        while cluster_id(&self.source).is_none() {
+            sleep(RETRY / 10).await;
+        }
+        if self.is_replaced() || next_offset <= Some(1) {
+            return false;
+        }
+        let mut consistency = Consistency::Strong;
+        let created = loop {
+            if let Ok(client) = self.messages.running_client()
+                && let Ok(created) = client.created_index(&self.topic, consistency).await
+            {
+                break created;
+            }
+            // A subscription needs no majority.
+            consistency = Consistency::Local;
+            sleep(RETRY).await;
+        };
+        let known = self.log_index;
+        self.log_index = known.max(created.unwrap_or(0));
+        known > 0 && created.map_or(consistency == Consistency::Strong, |created| created > known)
+    }
+
     /// Returns whether the stream began in another cluster.
     fn is_replaced(&mut self) -> bool {
-        let view = self.source.view();
-        let now = view
-            .nodes
-            .iter()
-            .filter(|node| node.takes_part())
-            .find_map(|node| node.status.as_ref()?.cluster_id);
-        let Some(now) = now.map(|id| id.to_string()) else {
+        let Some(now) = cluster_id(&self.source) else {
             return false;
         };
         if self.cluster.is_empty() {
@@ -152,11 +206,14 @@ impl Position {
     /// Returns `None` if the stream must end.
     fn event(&mut self, frame: &Frame) -> Option<Event> {
         let (event, offset, time) = match *frame {
-            Frame::Record { ref payload } => (
-                Event::default().data(json(payload).as_str()),
-                Some(payload.offset + 1),
-                Some(payload.logical_time),
-            ),
+            Frame::Record { ref payload } => {
+                self.log_index = payload.log_index;
+                (
+                    Event::default().data(json(payload).as_str()),
+                    Some(payload.offset + 1),
+                    Some(payload.logical_time),
+                )
+            }
             Frame::Connected { .. } if self.is_replaced() => return None,
             Frame::Connected {
                 next_offset,
@@ -168,11 +225,10 @@ impl Position {
             }
             _ => return Some(named(frame)),
         };
-        let (word, number) = if self.by_offset {
-            ("from", offset?)
+        Some(event.id(if self.by_offset {
+            format!("{}:from:{}:{}", self.cluster, offset?, self.log_index)
         } else {
-            ("after", time?)
-        };
-        Some(event.id(format!("{}:{word}:{number}", self.cluster)))
+            format!("{}:after:{}", self.cluster, time?)
+        }))
     }
 }

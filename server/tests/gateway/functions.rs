@@ -26,6 +26,7 @@ fn the_script_of_the_manual_outlives_its_leader() {
         .split("```")
         .find_map(|block| block.strip_prefix("python\n"))
         .unwrap();
+    let script = format!("import signal; signal.alarm(120)\n{script}");
     let output = Command::new("python3")
         .args(["-c", &script.replace("8080", &home.port.to_string())])
         .env("no_proxy", "*")
@@ -192,6 +193,7 @@ fn wrong_arguments_are_named() {
             r#"{"topic":"a","text":"","data":""}"#,
             "exclude each other",
         ),
+        ("stop_cluster", r#"{"node":"n1"}"#, "act_on_node"),
         ("history", "convo=t", "`count`"),
     ] {
         let answer = ask(home.port, "POST", &format!("/api/fn/{path}"), &JAVA, body);

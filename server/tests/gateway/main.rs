@@ -10,6 +10,7 @@
 )]
 
 mod access;
+mod events;
 mod fake_node;
 mod faults;
 mod files;

@@ -1,11 +1,14 @@
 //! `wiber export`: prints topics with their settings and records, for `wiber import`.
 
-use std::{io::IsTerminal as _, process::ExitCode};
+use std::{collections::BTreeMap, io::IsTerminal as _, process::ExitCode};
 
 use anyhow::ensure;
 use clap::Args;
-use wiber_client::{Client, Consistency, Read, ReadFrom, TopicDetails};
-use wiber_protocol::config::NodeSpec;
+use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
+use wiber_protocol::{
+    config::NodeSpec,
+    line::{check_headers, check_key},
+};
 
 use super::progress::Progress;
 use crate::{
@@ -38,6 +41,7 @@ pub(crate) fn run(options: &ExportOptions) -> ExitCode {
 async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     // A follower's list can lack the newest topics.
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
+    let mut is_whole = true;
     let (mut pages, mut is_found) = (client.topic_pages(Some(pattern)), false);
     while let Some(page) = pages.next().await? {
         for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
@@ -49,37 +53,95 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
             };
             let printed = export_topic(&client, topic, &mut progress).await;
             progress.clear();
-            printed?;
+            is_whole &= printed?;
         }
     }
     ensure!(
         is_found,
         "there is no topic `{pattern}`; `wiber topics` lists them"
     );
+    ensure!(
+        is_whole,
+        "the export is incomplete; `wiber backup` copies everything"
+    );
     Ok(())
 }
 
-async fn export_topic(client: &Client, topic: &TopicDetails, progress: &mut Progress) -> anyhow::Result<()> {
+/// Returns whether an import will give the same records.
+async fn export_topic(
+    client: &Client,
+    topic: &TopicDetails,
+    progress: &mut Progress,
+) -> anyhow::Result<bool> {
     if let Some(count @ 1..) = topic.delayed {
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
     }
     if let Some(settings) = &topic.settings {
         print_lines(&[serde_json::json!({"topic": topic.topic, "settings": settings})])?;
     }
-    let (mut pages, mut count) = (
-        client.read_all(
-            Read::new(&topic.topic, ReadFrom::Offset(1))
-                .limit(u64::MAX)
-                .consistency(Consistency::Strong),
-        ),
-        0,
-    );
-    while let Some(records) = pages.next_page_detailed().await? {
-        print_lines(&records)?;
-        count += records.len() as u64;
+    let (name, mut problems) = (&topic.topic, BTreeMap::new());
+    let replaces = topic
+        .settings
+        .as_ref()
+        .is_some_and(|settings| settings.keep_per_key.is_some());
+    let created = client.created_index(name, Consistency::Strong).await?;
+    let (mut next, mut end, mut count) = (1, None, 0);
+    while end.is_none_or(|end| next <= end) {
+        let read = Read::new(name, ReadFrom::Offset(next))
+            .limit(u64::MAX)
+            .consistency(Consistency::Strong);
+        let page = match client.read_page_detailed(&read).await {
+            Err(ReadError::OffsetOutOfRange { start, .. }) if start > next => {
+                if count > 0 {
+                    problems
+                        .entry("records were deleted before they were read")
+                        .or_insert(next);
+                }
+                next = start;
+                continue;
+            }
+            page => page?,
+        };
+        ensure!(
+            page.high_watermark >= end.unwrap_or(0),
+            "{name} was replaced during the export"
+        );
+        // A key that is replaced meanwhile moves behind the first end.
+        (next, end) = (
+            page.next_offset,
+            end.filter(|_| !replaces).or(Some(page.high_watermark)),
+        );
+        for record in &page.records {
+            if let Some(problem) = problem(record) {
+                problems.entry(problem).or_insert(record.offset);
+            }
+        }
+        print_lines(&page.records)?;
+        count += page.records.len() as u64;
         progress.show(count, count);
     }
-    Ok(())
+    ensure!(
+        created == client.created_index(name, Consistency::Strong).await?,
+        "{name} was replaced during the export"
+    );
+    progress.clear();
+    for (problem, offset) in &problems {
+        warn(&format!("{name}, first at offset {offset}: {problem}"));
+    }
+    Ok(problems.is_empty())
+}
+
+/// NATS messages and dead letters can exceed the limits of a publish.
+fn problem(record: &RecordDetails) -> Option<&'static str> {
+    if record.more_headers {
+        Some("some headers are left out, because only NATS clients can read them")
+    } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {
+        Some("an import will refuse the key, because it has more than 256 bytes")
+    } else {
+        check_headers(&Vec::from_iter(record.headers.clone()))
+            .err()
+            .map(|_| "an import will refuse the headers, because there are more than 32, or more than 8 KiB")
+    }
 }
 
 fn print_lines(lines: &[impl serde::Serialize]) -> anyhow::Result<()> {

@@ -23,7 +23,7 @@ use wiber_client::{Client, TopicError, TopicSettings};
 use wiber_protocol::{config::NodeSpec, line::check_topic};
 
 pub(super) use self::mark::MARKS;
-use self::mark::Part;
+use self::mark::{Line, Part};
 use super::{
     batch::input::Batch,
     lines::{Lines, NumberedLine},
@@ -36,8 +36,8 @@ use crate::{
     topic,
 };
 
-/// An atomic batch has up to 1,000 messages, and the next line can add a record and a mark.
-const BATCH_MESSAGES: usize = 999;
+/// An atomic batch has up to 1,000 messages, and the next line can add a record and two marks.
+const BATCH_MESSAGES: usize = 998;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
@@ -48,9 +48,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct ImportOptions {
     /// The output of `wiber export` [default: stdin]
     file: Option<PathBuf>,
-    /// Store all records, even those that an earlier import has stored
-    #[arg(long)]
-    again: bool,
+    /// A name for this import. Under a new name, it also stores the records that an earlier import has stored
+    #[arg(long, value_parser = topic::id)]
+    id: Option<String>,
     #[command(flatten)]
     nodes: NodesOptions,
 }
@@ -64,7 +64,7 @@ struct SettingsLine {
 
 #[derive(Default)]
 struct Import {
-    again: bool,
+    id: String,
     parts: BTreeMap<String, Part>,
     /// The number of records that were read, and of those that an earlier import has stored.
     read: u64,
@@ -94,7 +94,7 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     let (mut lines, mut progress) = (lines.of_json(), Progress::new(bytes).with_verb("imported"));
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let mut import = Import {
-        again: options.again,
+        id: options.id.clone().unwrap_or_default(),
         ..Import::default()
     };
     let result = async {
@@ -104,7 +104,7 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
                     .take(&client, &line)
                     .await
                     .with_context(|| format!("line {}", line.number))?;
-                if import.numbers.len() + import.topics.len() >= BATCH_MESSAGES {
+                if import.numbers.len() + 2 * import.topics.len() >= BATCH_MESSAGES {
                     import.send(&client).await?;
                 }
             }
@@ -133,8 +133,8 @@ impl Import {
         let text = line.text.as_deref().map_err(|reason| anyhow!(*reason))?.trim();
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(text).map_err(|error| {
             anyhow!(
-                "expected one JSON object; the mistake is at column {}",
-                error.column()
+                "expected one JSON object on each line; the mistake is at column {}",
+                error.column().max(1)
             )
         })?;
         if fields.contains_key("settings") {
@@ -147,8 +147,7 @@ impl Import {
             .to_owned();
         check_topic(&topic).context("`topic`")?;
         ensure!(topic != MARKS, "`topic`: {MARKS} is reserved");
-        // Written anew, the line is the same however a tool has formatted it.
-        let record = serde_json::to_vec(&fields)?;
+        let record = Line::of(&fields)?;
         if self.parts.is_empty() {
             mark::create_topic(client)
                 .await
@@ -157,13 +156,13 @@ impl Import {
         let part = match self.parts.entry(topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(
-                Part::find(client, &topic, &record, self.again)
+                Part::find(client, &topic, &record, &self.id)
                     .await
                     .with_context(|| format!("cannot look up earlier imports in {MARKS}"))?,
             ),
         };
         self.read += 1;
-        if part.is_new(&record)? {
+        if part.is_new(record)? {
             fields.remove("id");
             self.batch.add(fields.into(), client.make_id())?;
             self.numbers.push(line.number);
@@ -183,10 +182,10 @@ impl Import {
             return Ok(());
         };
         let topics = std::mem::take(&mut self.topics);
-        messages.extend(topics.iter().map(|topic| self.parts[topic].mark()));
+        messages.extend(topics.iter().flat_map(|topic| self.parts[topic].marks()));
         let failure = match client.send_batch(&messages, TIMEOUT).await {
             Ok(stored) => {
-                for (topic, mark) in topics.into_iter().zip(&stored[numbers.len()..]) {
+                for (topic, mark) in topics.into_iter().zip(stored[numbers.len()..].iter().step_by(2)) {
                     let offset = mark
                         .offset
                         .context("the node did not name the offset of a mark")?;
@@ -200,7 +199,7 @@ impl Import {
         };
         match failure.index.map_or(Some(first), |at| numbers.get(at)) {
             Some(number) => bail!(
-                "line {number}: {}; run the command again to continue",
+                "line {number}: {}; remove the cause or the line, and run the command again to continue",
                 failure.error
             ),
             None => bail!(

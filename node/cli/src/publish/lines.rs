@@ -34,6 +34,8 @@ pub(super) struct Lines {
     number: u64,
     read_bytes: u64,
     has_ended: bool,
+    /// The errors for a line that is too long, and for one that is no text.
+    errors: [&'static str; 2],
 }
 
 impl Lines {
@@ -48,6 +50,7 @@ impl Lines {
             number: 0,
             read_bytes: 0,
             has_ended: false,
+            errors: ["the message has more than 1048576 bytes", NOT_TEXT],
         }
     }
 
@@ -55,6 +58,10 @@ impl Lines {
     pub(super) fn of_json(self) -> Self {
         Self {
             splitter: LineSplitter::new(8 * MAX_LINE_BYTES),
+            errors: [
+                "the line has more than 8 MiB; each record needs a line of its own",
+                "the line is not UTF-8 text; save the file as UTF-8",
+            ],
             ..self
         }
     }
@@ -114,11 +121,11 @@ impl Lines {
         {
             self.number += 1;
             let text = match line {
-                Line::TooLong | Line::Body(_) => Err("the message has more than 1048576 bytes"),
+                Line::TooLong | Line::Body(_) => Err(self.errors[0]),
                 Line::Text(line) => match std::str::from_utf8(&line).map(plain_text::message) {
                     Ok(Some(text)) => Ok(text.to_owned()),
                     Ok(None) => continue,
-                    Err(_) => Err(NOT_TEXT),
+                    Err(_) => Err(self.errors[1]),
                 },
             };
             bytes += text.as_ref().map_or(0, String::len);

@@ -9,6 +9,10 @@ use std::{
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 const CLEAR_LINE: &str = "\r\x1b[K";
 
+/// A line that wrapped in a narrow terminal could not be drawn over.
+const NO_WRAP: &str = "\x1b[?7l";
+const WRAP: &str = "\x1b[?7h";
+
 pub(super) struct Progress {
     /// The size of the input in bytes, if known.
     total_bytes: Option<u64>,
@@ -82,7 +86,7 @@ impl Progress {
 
 fn draw(text: &str) {
     // Ignore an error: publishing goes on if the progress line cannot be written.
-    let _ = io::stderr().write_all(format!("{CLEAR_LINE}{text}").as_bytes());
+    let _ = io::stderr().write_all(format!("{CLEAR_LINE}{NO_WRAP}{text}{WRAP}").as_bytes());
 }
 
 #[expect(

@@ -92,6 +92,7 @@ pub(super) async fn follow(
                     goes_on = records.take(&record)?;
                 }
                 Detailed::Other(MemberEvent::Joined { node }) => {
+                    end.has_connected = true;
                     connection.connected(&format!("connected to {node}"));
                 }
                 Detailed::Other(MemberEvent::Disconnected { reason }) => {

@@ -51,7 +51,7 @@ fn an_import_continues_after_an_error_and_ends_equal() {
     let (code, said) = import(&to, &text.replace(r#""offset":2500"#, r#""key":7"#));
     assert!(code == Some(1) && said.contains("line 2506: `key`"), "{said}");
     assert!(
-        import(&to, &text.replace("one", "two"))
+        import(&to, &text.replace(r#""key":"b""#, r#""key":"c""#))
             .1
             .contains("is not the same")
     );
@@ -69,6 +69,7 @@ fn an_export_fills_a_purged_topic_each_time() {
     cluster.ok("pub t --id once hello");
     cluster.ok("pub kept stays");
     let text = cluster.ok("export >");
+    cluster.ok("topics purge kept --yes");
     for _ in 0..2 {
         cluster.ok("topics purge t --yes");
         assert_eq!(
@@ -80,9 +81,24 @@ fn an_export_fills_a_purged_topic_each_time() {
     }
     let (code, _, warning) = cluster.run(&["batch", &cluster.path("export").to_string_lossy()]);
     assert!(code == Some(0) && warning.contains("wiber import"), "{warning}");
-    assert_eq!(cluster.ok("sub t --timeout 100ms"), "");
+    assert_eq!(cluster.ok("sub t --timeout 5s"), "");
     assert_eq!(
         cluster.run(&["sub", "t", "--timeout", "100ms", "--count", "1"]).0,
         Some(1)
     );
+}
+
+#[test]
+fn a_later_export_continues_although_its_topic_has_lost_the_oldest_records() {
+    let (from, to) = (Cluster::start(1), Cluster::start(1));
+    for steps in [
+        ["pub t a", "pub t b", "pub t c"],
+        ["topics purge t --before 2 --yes", "pub t d", "pub t e"],
+    ] {
+        for step in steps {
+            from.ok(step);
+        }
+        assert_eq!(import(&to, &from.ok("export t")).0, Some(0));
+    }
+    assert_eq!(to.ok("history t -f %s"), "abcde");
 }

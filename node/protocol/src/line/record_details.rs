@@ -26,6 +26,9 @@ pub struct RecordDetails {
     /// Whether the record is a tombstone: its key has no value from now on.
     #[serde(default, skip_serializing_if = "is_false")]
     pub ends_key: bool,
+    /// Whether a NATS client has sent headers that `headers` lacks: repeated names, or those beyond the limits of a record.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub more_headers: bool,
     /// The time to live that the publisher set, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
@@ -51,6 +54,7 @@ impl RecordDetails {
         let Rest {
             key,
             ends_key,
+            more_headers,
             ttl_ms,
             receipt,
             ack_timeout_ms,
@@ -59,6 +63,7 @@ impl RecordDetails {
             line: plain,
             key,
             ends_key,
+            more_headers,
             ttl_ms,
             receipt,
             ack_timeout_ms,
@@ -72,6 +77,8 @@ struct Rest {
     key: Option<String>,
     #[serde(default)]
     ends_key: bool,
+    #[serde(default)]
+    more_headers: bool,
     ttl_ms: Option<u64>,
     receipt: Option<String>,
     ack_timeout_ms: Option<u64>,

@@ -140,6 +140,20 @@ impl RecordView<'_> {
         if self.extras.ends_key {
             out.extend_from_slice(br#""ends_key":true,"#);
         }
+        let block = self
+            .extras
+            .stream_message
+            .as_ref()
+            .and_then(|message| message.header_block.as_ref());
+        if block.is_some_and(|block| {
+            block
+                .split(|byte| *byte == b'\n')
+                .filter(|line| line.contains(&b':'))
+                .count()
+                > self.headers.len()
+        }) {
+            out.extend_from_slice(br#""more_headers":true,"#);
+        }
         if let Some(ttl_ms) = self.extras.ttl_ms {
             push_fmt(out, format_args!(r#""ttl_ms":{ttl_ms},"#));
         }

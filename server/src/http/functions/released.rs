@@ -32,6 +32,7 @@ pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Respo
             "publish_record",
         ),
         "history" => ([ReadQuery::NAMES, &["topic"]].concat(), "read_records"),
+        "start_cluster" | "stop_cluster" => (vec!["id", "node"], "act_on_node"),
         _ => (Vec::new(), ""),
     };
     let is_page = accepts_html(&request);
@@ -39,7 +40,7 @@ pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Respo
     let RawBody(body) = RawBody::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let of_form = |form: &[u8]| {
         form_urlencoded::parse(form)
-            .map(|(key, _)| key.into_owned())
+            .map(|(key, _)| key.split('[').next().unwrap_or_default().to_owned())
             .collect::<Vec<_>>()
     };
     let mut keys = of_form(head.uri.query().unwrap_or_default().as_bytes());

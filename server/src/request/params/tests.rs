@@ -149,7 +149,7 @@ fn a_json_object_is_read_by_key_and_its_numbers_must_be_numbers() {
     check(r#"{"offset":1}"#, "`text` is missing: it must be a string.");
     check(
         r#"{"offset":"1"}"#,
-        "`offset` must be a whole number of at least 0, not `1`.",
+        "`offset` must be a whole number of at least 0, not the string `1`.",
     );
     check(
         r#"{"offset":1.5}"#,

@@ -1,8 +1,13 @@
 //! How far an import has come in one topic. The key of the mark is the hash of the topic's first record in the input.
+//!
+//! A later export of the same topic may begin with another record. For that case, the topic's newest mark has a second key.
 
 use anyhow::ensure;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use wiber_client::{Client, Consistency, Publish, Read, ReadFrom, TopicSettings};
+
+use crate::output::warn;
 
 /// The topic with the marks.
 pub(crate) const MARKS: &str = "_imports";
@@ -11,12 +16,37 @@ pub(crate) const MARKS: &str = "_imports";
 struct Mark {
     records: u64,
     hash: String,
+    first: Line,
+    last: Line,
+}
+
+/// A record of the input. The offset and the time are those in its source.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Line {
+    hash: String,
+    offset: Option<u64>,
+    ts: Option<f64>,
+}
+
+impl Line {
+    pub(super) fn of(fields: &Map<String, Value>) -> serde_json::Result<Self> {
+        Ok(Self {
+            // Written anew, the line is the same however a tool has formatted it.
+            hash: blake3::hash(&serde_json::to_vec(fields)?).to_string(),
+            offset: fields.get("offset").and_then(Value::as_u64),
+            ts: fields.get("ts").and_then(Value::as_f64),
+        })
+    }
 }
 
 /// The records of one topic in the input.
 pub(super) struct Part {
     topic: String,
-    key: blake3::Hash,
+    keys: [String; 2],
+    first: Line,
+    last: Line,
+    /// The last record of an import from an older export, until the input has reached it.
+    awaited: Option<Line>,
     /// The offset of the stored mark, or 0.
     pub(super) mark_offset: u64,
     earlier: Mark,
@@ -38,21 +68,20 @@ pub(super) async fn create_topic(client: &Client) -> anyhow::Result<()> {
 }
 
 impl Part {
-    /// Looks up the earlier import that began with the record `first`. With `again`, that import does not count.
-    pub(super) async fn find(
-        client: &Client,
-        topic: &str,
-        first: &[u8],
-        again: bool,
-    ) -> anyhow::Result<Self> {
-        let key = blake3::hash(first);
+    /// Looks up the earlier import with this `id` that began with the record `first`.
+    pub(super) async fn find(client: &Client, topic: &str, first: &Line, id: &str) -> anyhow::Result<Self> {
+        let keys =
+            [&first.hash, topic].map(|text| blake3::hash(format!("{id} {text}").as_bytes()).to_string());
         let mut part = Self {
             topic: topic.to_owned(),
-            key,
+            keys,
+            first: first.clone(),
+            last: Line::default(),
+            awaited: None,
             mark_offset: 0,
             earlier: Mark::default(),
             records: 0,
-            hash: key,
+            hash: [0; 32].into(),
         };
         let one = async |read: Read| {
             client
@@ -60,21 +89,61 @@ impl Part {
                 .next()
                 .await
         };
-        if let Some(mark) = one(Read::value(MARKS, key.to_string())).await? {
-            part.mark_offset = mark.offset;
-            // If the topic has only later records, it was purged or deleted.
-            let oldest = one(Read::new(topic, ReadFrom::Offset(1)).limit(1)).await?;
-            if !again && oldest.is_some_and(|oldest| oldest.log_index <= mark.log_index) {
-                part.earlier = serde_json::from_str(&mark.text)?;
+        let oldest = one(Read::new(topic, ReadFrom::Offset(1)).limit(1)).await?;
+        let own = one(Read::value(MARKS, &part.keys[0])).await?;
+        part.mark_offset = own.as_ref().map_or(0, |mark| mark.offset);
+        let covers = |mark: Mark| {
+            mark.first.offset < first.offset
+                && first.offset <= mark.last.offset
+                && (mark.first.ts..=mark.last.ts).contains(&first.ts)
+        };
+        let found = match own {
+            None if oldest.is_some() => one(Read::value(MARKS, &part.keys[1]))
+                .await?
+                .filter(|mark| serde_json::from_str(&mark.text).is_ok_and(covers)),
+            own => own,
+        };
+        let Some(mark) = found else {
+            if oldest.is_some() {
+                warn(&format!(
+                    "{topic} has records already; the imported ones are added behind them"
+                ));
             }
+            return Ok(part);
+        };
+
+        let is_purged = match oldest {
+            // Newer values of the imported keys leave a gap before the oldest record. A purge moves the topic's start.
+            Some(oldest) => {
+                oldest.log_index > mark.log_index
+                    && client
+                        .topic(topic)
+                        .await?
+                        .is_none_or(|topic| topic.log_start_offset == oldest.offset)
+            }
+            None => true,
+        };
+        if is_purged {
+            warn(&format!(
+                "{topic} no longer has the records of an earlier import, so they are stored again"
+            ));
+        } else if part.mark_offset == 0 {
+            part.awaited = Some(serde_json::from_str::<Mark>(&mark.text)?.last);
+        } else {
+            part.earlier = serde_json::from_str(&mark.text)?;
         }
         Ok(part)
     }
 
     /// Counts the next record, and returns whether it must be stored.
-    pub(super) fn is_new(&mut self, record: &[u8]) -> anyhow::Result<bool> {
-        self.hash = blake3::keyed_hash(self.hash.as_bytes(), record);
-        self.records += 1;
+    pub(super) fn is_new(&mut self, record: Line) -> anyhow::Result<bool> {
+        self.hash = blake3::keyed_hash(self.hash.as_bytes(), record.hash.as_bytes());
+        (self.records, self.last) = (self.records + 1, record);
+        if let Some(awaited) = &self.awaited {
+            self.require_same(self.last.offset <= awaited.offset)?;
+            self.awaited.take_if(|awaited| awaited.hash == self.last.hash);
+            return Ok(false);
+        }
         self.require_same(
             self.records != self.earlier.records || self.hash.to_string() == self.earlier.hash,
         )?;
@@ -82,24 +151,27 @@ impl Part {
     }
 
     pub(super) fn check_end(&self) -> anyhow::Result<()> {
-        self.require_same(self.records >= self.earlier.records)
+        self.require_same(self.awaited.is_none() && self.records >= self.earlier.records)
     }
 
     fn require_same(&self, is_same: bool) -> anyhow::Result<()> {
         ensure!(
             is_same,
-            "{} begins as in an earlier import, but is not the same; to store all of the input anyhow, add --again",
+            "{} begins as in an earlier import, but is not the same; to store all of the input anyhow, give it a new --id",
             self.topic
         );
         Ok(())
     }
 
     /// Returns the mark for the records so far. It is refused if another import has set one meanwhile.
-    pub(super) fn mark(&self) -> Publish {
-        let mark =
-            serde_json::json!({"topic": self.topic, "records": self.records, "hash": self.hash.to_string()});
-        Publish::new(MARKS, mark.to_string())
-            .key(self.key.to_string())
-            .expect_key(self.mark_offset)
+    pub(super) fn marks(&self) -> [Publish; 2] {
+        let mark = serde_json::json!({
+            "topic": self.topic, "records": self.records, "hash": self.hash.to_string(), "first": self.first, "last": self.last,
+        });
+        let [own, newest] = self
+            .keys
+            .each_ref()
+            .map(|key| Publish::new(MARKS, mark.to_string()).key(key));
+        [own.expect_key(self.mark_offset), newest]
     }
 }
