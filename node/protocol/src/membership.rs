@@ -49,6 +49,13 @@ impl Membership {
         }
     }
 
+    /// Returns whether a majority of each set of voters `agrees`.
+    pub fn is_majority(&self, agrees: impl Fn(RaftId) -> bool) -> bool {
+        self.voter_sets
+            .iter()
+            .all(|set| set.iter().filter(|id| agrees(**id)).count() * 2 > set.len())
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.put(&mut out);

@@ -73,11 +73,13 @@ impl Pattern {
 
     /// Returns whether the pattern matches the topic name.
     pub fn matches(&self, topic: &str) -> bool {
-        let mut parts = topic.split('.');
-        for wanted in self.0.split('.') {
+        // For such short parts, splitting bytes is quicker than splitting text.
+        let is_dot = |byte: &u8| *byte == b'.';
+        let mut parts = topic.as_bytes().split(is_dot);
+        for wanted in self.0.as_bytes().split(is_dot) {
             match (wanted, parts.next()) {
-                (REST, Some(_)) => return true,
-                (ANY_PART, Some(_)) => {}
+                (b">", Some(_)) => return true,
+                (b"*", Some(_)) => {}
                 (wanted, Some(part)) if wanted == part => {}
                 _ => return false,
             }

@@ -44,7 +44,10 @@ const VERSION: u8 = 1;
 /// | 3 | and entries, snapshots and forwarded records in log format 2, [`Request::DiskSpace`] |
 /// | 4 | and connections that carry the messages of NATS clients |
 /// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
-pub const FRAMES: u32 = 5;
+/// | 6 | and [`Request::FollowersRead`] |
+pub const FRAMES: u32 = 6;
+/// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].
+pub const FOLLOWERS_READ_FRAMES: u32 = 6;
 /// The first value of [`FRAMES`] that includes log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
 /// The first value of [`FRAMES`] that includes log format 3.

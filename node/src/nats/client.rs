@@ -190,6 +190,15 @@ impl Session<'_> {
         } else {
             Ok(())
         };
+        // Most messages get no answer, and need no lock here.
+        if let Op::Pub(message) = op
+            && allowed.is_ok()
+            && !(self.options.verbose || self.options.pedantic)
+            && (self.options.headers || message.header_bytes == 0)
+            && subjects::is_valid(message.subject)
+        {
+            return Ok(Some(message));
+        }
         let mut router = self.client.hub.router.lock();
         let id = self.client.id;
         let answer = match op {

@@ -41,7 +41,9 @@ impl<T> Patterns<T> {
 
     /// Returns the values of the patterns that match `subject`, which must be [valid](is_valid).
     pub(super) fn matching(&self, subject: &str) -> impl Iterator<Item = &T> {
-        let after_dots = subject.match_indices('.').map(|(at, _)| at + 1);
+        let after_dots = (1..)
+            .zip(subject.bytes())
+            .filter_map(|(end, byte)| (byte == b'.').then_some(end));
         let ends = [0].into_iter().chain(after_dots).chain([subject.len()]);
         ends.filter_map(|end| self.by_prefix.get(&subject[..end]))
             .flatten()

@@ -137,7 +137,12 @@ impl DedupWindow {
     pub fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
         self.put(Remembered {
             key: key(record, scope),
-            content: content(record),
+            // A NATS client may repeat an id with any content, and no other client can repeat its message.
+            content: if record.extras().stream_message.is_some() {
+                0
+            } else {
+                content(record)
+            },
             offset,
             clock_ms,
         });

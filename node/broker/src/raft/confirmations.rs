@@ -58,13 +58,10 @@ impl Confirmations {
 
     fn has_majority(&self, leader: RaftId, term: u64, read: Ticket, of: &Membership) -> bool {
         let answered = self.answered.lock();
-        let confirms = |id: &&RaftId| {
+        of.is_majority(|id| {
             let is_later = |(known, ticket): &(u64, Ticket)| *known == term && *ticket > read;
-            **id == leader || answered.get(*id).is_some_and(is_later)
-        };
-        of.voter_sets
-            .iter()
-            .all(|set| set.iter().filter(confirms).count() * 2 > set.len())
+            id == leader || answered.get(&id).is_some_and(is_later)
+        })
     }
 }
 

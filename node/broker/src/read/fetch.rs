@@ -110,7 +110,9 @@ impl Replica {
         }
         let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
-        tokio::task::yield_now().await;
+        if page.unread.max_entries() > 1 {
+            tokio::task::yield_now().await;
+        }
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.complete_state().await?;

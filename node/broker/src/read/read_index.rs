@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
-    rpc::{HistoryRequest, ReadIndexReply, Request, Response},
+    rpc::{FOLLOWERS_READ_FRAMES, HistoryRequest, ReadIndexReply, Request, Response},
 };
 
 use crate::{
@@ -47,7 +47,25 @@ impl Replica {
     pub async fn read_index(&self) -> Result<LogId, ReadIndexError> {
         match self.leader() {
             Leader::Own { .. } => self.own_read_index().await,
-            Leader::Other { id, member, .. } => self.leaders_read_index(id, &member).await,
+            Leader::Other { id, member, .. } => {
+                let is_understood = self
+                    .links
+                    .to(&member)
+                    .connected()
+                    .is_some_and(|connected| connected.frames() >= FOLLOWERS_READ_FRAMES);
+                // This node's word counts only where it would also answer the leader's heartbeat.
+                let request = if is_understood
+                    && self.histories.refusal(id).is_none()
+                    && self.out_of_service.borrow().reason().is_none()
+                {
+                    Request::FollowersRead {
+                        term: self.log.voted_term(),
+                    }
+                } else {
+                    Request::ReadIndex
+                };
+                self.leaders_read_index(id, &member, request).await
+            }
             Leader::Unknown => Err(ReadIndexError::NoLeader),
         }
     }
@@ -95,7 +113,13 @@ impl Replica {
             Leader::Own { .. } | Leader::Unknown => self.other_members(),
         };
         let ask = |(id, member)| async move {
-            Some((self.leaders_read_index(id, &member).await.ok()?, id, member))
+            Some((
+                self.leaders_read_index(id, &member, Request::ReadIndex)
+                    .await
+                    .ok()?,
+                id,
+                member,
+            ))
         };
         let answers: FuturesUnordered<_> = asked.into_iter().map(ask).collect();
         answers.filter_map(std::future::ready).next().await
@@ -110,16 +134,30 @@ impl Replica {
         confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
     }
 
+    /// Returns the read index without asking anybody, if this leader and `follower` are a majority. Neither had voted in a later
+    /// term after the read arrived, so no other leader had committed anything by then. No clock is involved.
+    pub(crate) fn confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
+        let leads = matches!(self.leader(), Leader::Own { term: own } if own == term)
+            && self.log.voted_term() == term
+            && !self.heartbeats_paused.load(Ordering::Relaxed);
+        let (last, state) = (self.log.last(), self.state.read());
+        let is_majority = state
+            .membership
+            .1
+            .is_majority(|id| id == self.own || id == follower);
+        // An entry that is not applied may be committed, and may change the voters.
+        last.filter(|at| leads && is_majority && at.term == term && state.applied == last)
+    }
+
     /// Asks the member `id` for the read index. Fails unless that member is the leader.
     pub(crate) async fn leaders_read_index(
         &self,
         id: RaftId,
         member: &Member,
+        request: Request,
     ) -> Result<LogId, ReadIndexError> {
         let link = self.links.to(member);
-        let answer = link
-            .call(Request::ReadIndex, Some(id), self.timings.read_index)
-            .await;
+        let answer = link.call(request, Some(id), self.timings.read_index).await;
         match answer.map_err(|error| ReadIndexError::Failed(error.to_string()))? {
             Response::ReadIndex(ReadIndexReply::Ready(log_id)) => Ok(log_id),
             Response::ReadIndex(ReadIndexReply::NotLeader) => Err(ReadIndexError::NoLeader),

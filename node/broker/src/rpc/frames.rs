@@ -68,6 +68,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Forward(_)
         | Request::Grants { .. }
         | Request::ReadIndex
+        | Request::FollowersRead { .. }
         | Request::DiskSpace { .. }
         | Request::Entries { .. }
         | Request::Hello(_)

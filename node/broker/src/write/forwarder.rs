@@ -135,8 +135,8 @@ impl Forwarder {
 
     /// Waits until `term` is over or the engine stops.
     async fn await_end_of(&self, term: u64) {
-        let mut state = self.raft.watch();
-        drop(state.wait_for(|state| (state.term() > term).then_some(())).await);
+        let mut leadership = self.raft.watch_leadership();
+        while self.raft.state(|state| state.term() <= term) && leadership.changed().await.is_ok() {}
     }
 }
 

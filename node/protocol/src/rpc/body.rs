@@ -316,6 +316,10 @@ pub enum Request {
     Snapshot(SnapshotChunk),
     Forward(ForwardRequest),
     ReadIndex,
+    /// Like `ReadIndex`, from a follower whose newest vote had this term after the read arrived.
+    FollowersRead {
+        term: u64,
+    },
     /// A node that cannot apply its request for the messages of a NATS consumer asks for the result.
     Grants {
         receiver: u64,
@@ -375,7 +379,7 @@ impl Request {
             Self::Transfer(_) => RpcKind::Transfer,
             Self::Snapshot(_) => RpcKind::Snapshot,
             Self::Forward(_) => RpcKind::Forward,
-            Self::ReadIndex | Self::Grants { .. } => RpcKind::ReadIndex,
+            Self::ReadIndex | Self::Grants { .. } | Self::FollowersRead { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } => RpcKind::History,
         }

@@ -134,6 +134,7 @@ fn requests() -> Vec<Request> {
             records: Bytes::from_static(b"batch"),
         }),
         Request::Grants { receiver: u64::MAX },
+        Request::FollowersRead { term: 7 },
         Request::ReadIndex,
         Request::Entries { from: 3, to: 9 },
         Request::DiskSpace {

@@ -41,6 +41,7 @@ const HISTORY: u8 = 12;
 const DISK_SPACE: u8 = 13;
 const ENTRIES: u8 = 14;
 const GRANTS: u8 = 15;
+const FOLLOWERS_READ: u8 = 16;
 const REFUSED: u8 = 255;
 
 impl Request {
@@ -57,6 +58,7 @@ impl Request {
             Self::Forward(_) => FORWARD,
             Self::ReadIndex => READ_INDEX,
             Self::Grants { .. } => GRANTS,
+            Self::FollowersRead { .. } => FOLLOWERS_READ,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
@@ -115,7 +117,9 @@ impl Request {
                 out.put_u64_le(forward.term);
                 out.put_slice(&forward.records);
             }
-            Self::Grants { receiver } => out.put_u64_le(*receiver),
+            Self::Grants { receiver: number } | Self::FollowersRead { term: number } => {
+                out.put_u64_le(*number);
+            }
             Self::ReadIndex => {}
             Self::DiskSpace { refuses_records } => out.put_u8(u8::from(*refuses_records)),
             Self::Entries { from, to } => {
@@ -165,6 +169,9 @@ impl Request {
                 records: reader.take("forward records", reader.remaining())?,
             }),
             READ_INDEX => Self::ReadIndex,
+            FOLLOWERS_READ => Self::FollowersRead {
+                term: reader.u64("term")?,
+            },
             GRANTS => Self::Grants {
                 receiver: reader.u64("receiver")?,
             },

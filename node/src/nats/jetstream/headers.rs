@@ -138,13 +138,18 @@ fn render(headers: &[(String, String)]) -> Vec<u8> {
     }
     let mut block = Vec::with_capacity(128);
     block.extend_from_slice(FIRST_LINE.as_bytes());
-    // A value from Wiber's own clients may contain a line break, which would begin another header.
-    finish(
-        &mut block,
-        headers
-            .iter()
-            .map(|(key, value)| (key.as_str(), value.replace(['\r', '\n'], " "))),
-    );
+    for (key, value) in headers {
+        for part in ["\r\n", key, ": "] {
+            block.extend_from_slice(part.as_bytes());
+        }
+        // A value from Wiber's own clients may contain a line break, which would begin another header.
+        block.extend(
+            value
+                .bytes()
+                .map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }),
+        );
+    }
+    block.extend_from_slice(b"\r\n\r\n");
     block
 }
 

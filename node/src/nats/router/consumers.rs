@@ -12,13 +12,14 @@ impl Router {
     /// Delivers a message to this node's subscribers of `to`, which need not be the message's subject.
     pub(in crate::nats) fn send_local(&mut self, to: &str, message: &Message<'_>) {
         let mut clients = Vec::new();
-        for (queue, all) in self.by_queue(to) {
-            let members = all.iter().flat_map(|found| &found.clients).cloned();
-            if queue.is_empty() {
-                clients.extend(members);
-            } else {
-                clients.extend(members.choose(&mut runtime::rng()));
-            }
+        let queues = self.visit_plain(to, |found| clients.extend(found.clients.iter().cloned()));
+        for all in queues.values() {
+            clients.extend(
+                all.iter()
+                    .flat_map(|found| &found.clients)
+                    .choose(&mut runtime::rng())
+                    .cloned(),
+            );
         }
         self.deliver(&clients, message, None);
     }

@@ -18,7 +18,16 @@ use crate::nats::{
 struct Receivers<'a> {
     clients: Vec<Key>,
     /// Each node, with the queue groups that it must serve.
-    nodes: BTreeMap<RaftId, Vec<&'a str>>,
+    nodes: Vec<(RaftId, Vec<&'a str>)>,
+}
+
+impl<'a> Receivers<'a> {
+    fn add_node(&mut self, node: RaftId, queue: Option<&'a str>) {
+        match self.nodes.iter_mut().find(|(known, _)| *known == node) {
+            Some((_, queues)) => queues.extend(queue),
+            None => self.nodes.push((node, Vec::from_iter(queue))),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,18 +78,28 @@ impl Router {
 
     fn receivers(&self, to: &str, sender: Sender) -> Receivers<'_> {
         let mut receivers = Receivers::default();
-        for (queue, all) in self.by_queue(to) {
+        let queues = self.visit_plain(to, |found| {
+            receivers.clients.extend(
+                found
+                    .clients
+                    .iter()
+                    .filter(|key| sender != Sender::Deaf(key.0))
+                    .cloned(),
+            );
+            found
+                .nodes
+                .keys()
+                .filter_map(|key| self.node_of(key))
+                .for_each(|node| receivers.add_node(node, None));
+        });
+        for (queue, all) in queues {
             let mut clients = all
                 .iter()
                 .flat_map(|found| &found.clients)
                 .filter(|key| sender != Sender::Deaf(key.0));
             let nodes = all.iter().flat_map(|found| &found.nodes);
             let mut nodes = nodes.filter_map(|(key, members)| Some((self.node_of(key)?, *members)));
-            if queue.is_empty() {
-                receivers.clients.extend(clients.cloned());
-                nodes.for_each(|(node, _)| _ = receivers.nodes.entry(node).or_default());
-                continue;
-            }
+
             let here = clients.clone().count();
             let may_leave = here == 0 || sender != Sender::Consumer;
             let (mut members, mut chosen) = (here, None);
@@ -98,7 +117,7 @@ impl Router {
                     .clients
                     .extend(clients.nth(runtime::rng().random_range(0..here)).cloned());
             } else if let Some(node) = chosen.or_else(|| Some(nodes.next()?.0)) {
-                receivers.nodes.entry(node).or_default().push(queue);
+                receivers.add_node(node, Some(queue));
             }
         }
         receivers
@@ -139,7 +158,10 @@ impl Router {
     /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
     /// `queues`.
     pub(in crate::nats) fn receive(&mut self, to: Option<&str>, message: &Message<'_>, queues: &[String]) {
-        let by_queue = self.by_queue(to.unwrap_or(message.subject));
+        let mut clients = Vec::new();
+        let by_queue = self.visit_plain(to.unwrap_or(message.subject), |found| {
+            clients.extend(found.clients.iter().cloned())
+        });
         let clients_in = |queue: &str| {
             by_queue
                 .get(queue)
@@ -147,7 +169,7 @@ impl Router {
                 .flatten()
                 .flat_map(|found| &found.clients)
         };
-        let mut clients: Vec<Key> = clients_in("").cloned().collect();
+
         for queue in queues {
             match clients_in(queue).choose(&mut runtime::rng()) {
                 Some(client) => clients.push(client.clone()),
@@ -158,11 +180,20 @@ impl Router {
         self.deliver(&clients, message, self.memory.share(message.body).as_ref());
     }
 
-    /// Returns the subscribers of `subject` by queue group. One group may subscribe to several patterns.
-    pub(super) fn by_queue(&self, subject: &str) -> BTreeMap<&str, Vec<&Subscribers>> {
+    /// Passes the subscribers of `subject` without a queue group to `plain`, and returns the others by group. One group may subscribe
+    /// to several patterns.
+    pub(super) fn visit_plain<'a>(
+        &'a self,
+        subject: &str,
+        mut plain: impl FnMut(&'a Subscribers),
+    ) -> BTreeMap<&'a str, Vec<&'a Subscribers>> {
         let mut by_queue: BTreeMap<&str, Vec<&Subscribers>> = BTreeMap::new();
         for (queue, subscribers) in self.subscribers.matching(subject).flatten() {
-            by_queue.entry(queue).or_default().push(subscribers);
+            if queue.is_empty() {
+                plain(subscribers);
+            } else {
+                by_queue.entry(queue).or_default().push(subscribers);
+            }
         }
         by_queue
     }

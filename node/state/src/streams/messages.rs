@@ -91,16 +91,20 @@ impl State {
         if (message.rollup.is_some() || ends_schedule) && self.sweeps.is_full() && !is_duty {
             return Some(PublishOutcome::TopicBusy);
         }
-        let stored = key
-            .zip(topic.table())
-            .map_or(0, |(key, table)| table.version_count(key));
+        let stored = || {
+            key.zip(topic.table())
+                .map_or(0, |(key, table)| table.version_count(key))
+        };
         // A full stream takes a rollup that replaces messages.
         let replaces_messages = bounds.discard == Discard::New
             && message
                 .rollup
-                .is_some_and(|rollup| rollup == Rollup::All || stored > 0);
+                .is_some_and(|rollup| rollup == Rollup::All || stored() > 0);
         if rules.refuses_full_subjects && !replaces_messages {
-            let count = claims.subjects.entry(key.unwrap_or_default()).or_insert(stored);
+            let count = claims
+                .subjects
+                .entry(key.unwrap_or_default())
+                .or_insert_with(stored);
             *count += 1;
             if bounds.keep_per_key.is_some_and(|keep| *count > keep) {
                 return refused(StreamRefusal::MaxMessagesOfSubject);

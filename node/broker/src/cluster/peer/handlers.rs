@@ -170,7 +170,12 @@ impl Handlers {
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
             Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
             Request::Grants { receiver } => Ok(Response::Grants(replica.deliveries.grants(receiver))),
-            Request::ReadIndex => Ok(Response::ReadIndex(read_index(replica).await)),
+            Request::FollowersRead { term } if let Some(at) = replica.confirmed_by(from, term) => {
+                Ok(Response::ReadIndex(ReadIndexReply::Ready(at)))
+            }
+            Request::ReadIndex | Request::FollowersRead { .. } => {
+                Ok(Response::ReadIndex(read_index(replica).await))
+            }
             Request::DiskSpace { refuses_records } => {
                 Ok(replica.disk_space.answer(from, refuses_records, replica.timings))
             }

@@ -73,7 +73,7 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
         Request::Snapshot(chunk) => write!(f, "snapshot {} from byte {}", At(chunk.last), chunk.offset),
         Request::DiskSpace { .. } => f.write_str("disk space"),
         Request::Entries { from, to } => write!(f, "entries {from}..{to}"),
-        Request::ReadIndex => f.write_str("read index"),
+        Request::ReadIndex | Request::FollowersRead { .. } => f.write_str("read index"),
         Request::Grants { .. } => f.write_str("grants"),
         Request::Hello(_) => f.write_str("hello"),
         Request::History(history) => write!(f, "history at {:?}", history.at),
