@@ -110,6 +110,10 @@ impl DedupWindow {
     /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Otherwise returns
     /// `None`. Each `scope` of a topic name has its own ids.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
+        debug_assert!(
+            record.extras().stream_message.is_none(),
+            "its content is not remembered"
+        );
         let key = key(record, scope);
         let Some(seen) = self.get(key) else {
             let number = key[1] & !NUMBERED;

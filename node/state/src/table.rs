@@ -6,6 +6,7 @@ mod keys;
 mod list;
 mod page;
 mod row;
+mod slots;
 mod versions;
 
 use std::{collections::BTreeSet, ops::Range};
@@ -112,8 +113,9 @@ impl Table {
         self.bytes
     }
 
+    /// Returns at least the size of the keys in the stored form, where light rows share theirs.
     pub(super) fn key_bytes(&self) -> u64 {
-        self.key_bytes
+        self.key_bytes + if self.light_rows > 0 { self.keys.bytes } else { 0 }
     }
 
     /// Returns the time and the offset of the record that expires next.
@@ -149,7 +151,7 @@ impl Table {
         self.expiries.extend(row.expiry());
         self.light_rows += u64::from(row.is_light);
         self.bytes += u64::from(row.bytes);
-        self.key_bytes += row.key.map_or(0, |key| key.len() as u64);
+        self.key_bytes += row.own_key_bytes();
         self.lasting_rows += u64::from(row.life == Life::Lasting);
         // A row with a corrected date is read twice.
         self.lasting_below = self.lasting_below.min(row.offset);
@@ -160,10 +162,16 @@ impl Table {
     /// See [`crate::Topic::redate`].
     pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         let mut unsaved = self.saved_offset + 1;
-        let newest = self.rows.within(0..u64::MAX).rev();
-        let newest: Vec<_> = newest
-            .take_while(|numbers| self.row(*numbers).log_index >= first_index)
-            .collect();
+        let newest = self
+            .rows
+            .within(0..u64::MAX)
+            .rev()
+            .map(|numbers| self.row(numbers));
+        let changed = newest
+            .take_while(|row| row.log_index >= first_index)
+            .filter(|row| correct(row.log_index, row.clock_ms) != row.clock_ms);
+        let Some(first) = changed.last() else { return };
+        let newest: Vec<_> = self.rows.within(first.offset..u64::MAX).rev().collect();
         for [offset, ..] in &newest {
             self.rows.remove(*offset);
         }
@@ -258,7 +266,7 @@ impl Table {
         let numbers = self.rows.remove(offset)?;
         let row = Row::of(numbers, &self.keys);
         self.bytes -= u64::from(row.bytes);
-        self.key_bytes -= row.key.map_or(0, |key| key.len() as u64);
+        self.key_bytes -= row.own_key_bytes();
         self.lasting_rows -= u64::from(row.life == Life::Lasting);
         self.light_rows -= u64::from(row.is_light);
         if let Some(expiry) = row.expiry() {

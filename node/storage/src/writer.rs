@@ -209,7 +209,9 @@ impl Writer {
             Ok(()) => {
                 unused.release()?;
                 let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
-                if let Some(sealed) = sealed.filter(|_| self.options.unchecked_below.is_some()) {
+                if let Some(sealed) = sealed
+                    .filter(|sealed| sealed.suspicion.is_none() && self.options.unchecked_below.is_some())
+                {
                     summary::write(&*self.disk, &self.dir, &sealed, &self.terms);
                 }
                 Ok(true)

@@ -56,19 +56,23 @@ impl Watermarks {
         }
     }
 
-    /// Notifies the readers whose patterns match one of the `records` of the entry `log_index`.
-    pub(crate) fn touch_patterns(&self, log_index: u64, records: &[Record]) {
+    /// Notifies the readers whose patterns match one of the `records` of the entry `log_index`, or a topic that has `grown` by it.
+    pub(crate) fn touch_patterns<'a>(
+        &self,
+        log_index: u64,
+        records: &[Record],
+        grown: impl Iterator<Item = &'a Arc<str>>,
+    ) {
         let roots = &self.patterns.lock().roots;
+        if let Some(topics) = roots.get(&Scope::Topics) {
+            grown.for_each(|topic| topics.touch(topic, log_index));
+        }
         for run in records
             .chunk_by(|a, b| a.topic == b.topic)
             .take_while(|_| !roots.is_empty())
         {
             let topic = &run[0].topic;
-            if let Some(topics) = roots.get(&Scope::Topics)
-                && run.iter().any(Record::is_message)
-            {
-                topics.touch(topic, log_index);
-            }
+
             let [Some(subjects), Some(consumers)] =
                 [Scope::Subjects, Scope::Consumers].map(|scope| roots.get(&scope(topic.clone())))
             else {
@@ -104,8 +108,9 @@ impl Watermarks {
         for sender in self.topics.lock().by_topic.values() {
             sender.send_modify(|_| {});
         }
+        let first_skipped = *self.applied.borrow() + 1;
         for root in self.patterns.lock().roots.values() {
-            root.touch_all(0);
+            root.touch_all(first_skipped);
         }
         self.applied.send_replace(log_index);
     }

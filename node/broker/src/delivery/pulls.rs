@@ -20,7 +20,7 @@ use crate::{platform::runtime, read::fetch::FetchError, replica::Replica};
 /// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
 /// all of them commit.
 const WATCHING_PULLS: usize = 4;
-/// A waiting pull repeats its search at each publish. It commits the search after this many offsets without a match.
+/// A waiting pull repeats its search whenever it wakes. It commits the search after this many offsets without a match.
 const UNCOMMITTED_SEARCH: u64 = 512;
 /// A pull gives back the records behind this many bytes. The state knows only the average size of records without a key.
 const MAX_PULL_BYTES: usize = 3 << 20;

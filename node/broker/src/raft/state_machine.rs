@@ -124,7 +124,8 @@ impl StateMachine {
                 |topic| self.state.read().topics.high_watermark(topic),
             );
             // This comes second, so that a reader misses nothing while it changes from a topic to a pattern.
-            self.watermarks.touch_patterns(at.index, &batch.records);
+            self.watermarks
+                .touch_patterns(at.index, &batch.records, touched.into_keys());
         }
         self.seats.applied(&applied.woken);
         self.watermarks.advance(at.index);

@@ -12,8 +12,6 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(10);
 /// A subscription is busy if it has sent a page in this period or the one before.
 const PERIOD: Duration = Duration::from_millis(100);
 
-static TUNE: std::sync::LazyLock<u32> =
-    std::sync::LazyLock::new(|| std::env::var("TUNE").map_or(10, |text| text.parse().unwrap_or(10)));
 #[derive(Default)]
 pub(in crate::line) struct Pace {
     began: Option<Instant>,
@@ -29,11 +27,8 @@ impl Pace {
             (self.began, self.busy) = (Some(now), [0, if age < 2 * PERIOD { self.busy[0] } else { 0 }]);
         }
         self.busy[0] += u32::from(std::mem::replace(counted_in, self.began) != self.began);
-        Some(
-            (LONGEST_PAUSE * *TUNE / 10)
-                .min(PAUSE_PER_SUBSCRIPTION * *TUNE / 10 * self.busy[0].max(self.busy[1])),
-        )
-        .filter(|pause| *pause >= SHORTEST_PAUSE)
+        Some(LONGEST_PAUSE.min(PAUSE_PER_SUBSCRIPTION * self.busy[0].max(self.busy[1])))
+            .filter(|pause| *pause >= SHORTEST_PAUSE)
     }
 }
 

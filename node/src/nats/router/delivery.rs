@@ -160,7 +160,7 @@ impl Router {
     pub(in crate::nats) fn receive(&mut self, to: Option<&str>, message: &Message<'_>, queues: &[String]) {
         let mut clients = Vec::new();
         let by_queue = self.visit_plain(to.unwrap_or(message.subject), |found| {
-            clients.extend(found.clients.iter().cloned())
+            clients.extend(found.clients.iter().cloned());
         });
         let clients_in = |queue: &str| {
             by_queue

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::list::List;
+use super::{list::List, slots::Slots};
 
 pub(super) type KeyId = u32;
 
@@ -22,11 +22,10 @@ pub struct Versions {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     ids: BTreeMap<Arc<str>, KeyId>,
-    by_id: Vec<Option<(Arc<str>, Versions)>>,
-    free: Vec<KeyId>,
+    by_id: Slots<(Arc<str>, Versions)>,
+    /// The total length of the keys.
+    pub(super) bytes: u64,
 }
-
-const IN_USE: &str = "an id stays in use while a row has it";
 
 impl Versions {
     pub fn count(&self) -> u64 {
@@ -65,11 +64,11 @@ impl Keys {
     }
 
     pub(super) fn name(&self, id: KeyId) -> &Arc<str> {
-        &self.by_id[id as usize].as_ref().expect(IN_USE).0
+        &self.by_id.get(id).0
     }
 
     pub(super) fn versions(&self, id: KeyId) -> &Versions {
-        &self.by_id[id as usize].as_ref().expect(IN_USE).1
+        &self.by_id.get(id).1
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&Versions> {
@@ -90,20 +89,14 @@ impl Keys {
         let mut is_known = true;
         let id = *self.ids.entry(key).or_insert_with_key(|key| {
             is_known = false;
-            let id = self.free.pop().unwrap_or_else(|| {
-                // Many topics have one key.
-                self.by_id.reserve_exact(self.by_id.is_empty().into());
-                self.by_id.push(None);
-                KeyId::try_from(self.by_id.len() - 1).expect("memory ends before the ids do")
-            });
-            self.by_id[id as usize] = Some((
+            self.bytes += key.len() as u64;
+            self.by_id.add((
                 key.clone(),
                 Versions {
                     newest: offset,
                     older: None,
                 },
-            ));
-            id
+            ))
         });
         if is_known {
             self.add_version(id, offset);
@@ -112,7 +105,7 @@ impl Keys {
     }
 
     pub(super) fn add_version(&mut self, id: KeyId, offset: u64) {
-        let (_, versions) = self.by_id[id as usize].as_mut().expect(IN_USE);
+        let (_, versions) = self.by_id.get_mut(id);
         versions
             .older
             .get_or_insert_default()
@@ -120,14 +113,11 @@ impl Keys {
     }
 
     pub(super) fn remove(&mut self, id: KeyId, mut offset: u64) {
-        let (key, versions) = self.by_id[id as usize].as_mut().expect(IN_USE);
+        let (key, versions) = self.by_id.get_mut(id);
         let Some(older) = &mut versions.older else {
             self.ids.remove(key);
-            self.by_id[id as usize] = None;
-            self.free.push(id);
-            if self.ids.is_empty() {
-                *self = Self::default();
-            }
+            self.bytes -= key.len() as u64;
+            self.by_id.remove(id);
             return;
         };
         if offset == versions.newest

@@ -90,10 +90,13 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
                 .get(number)
                 .map_or(slot, |listed| listed.page.count(slot))
         };
+        let sum = |pages: Range<usize>| self.pages.range(pages).map(|listed| listed.len).sum::<usize>();
         let whole = if RANKED {
             self.rank(end.0) - self.rank(start.0)
+        } else if end.0 - start.0 > self.pages.len() / 2 {
+            self.len - self.tail.len() - sum(0..start.0) - sum(end.0..self.pages.len())
         } else {
-            self.pages.range(start.0..end.0).map(|listed| listed.len).sum()
+            sum(start.0..end.0)
         };
         (whole + in_page(end) - in_page(start)) as u64
     }

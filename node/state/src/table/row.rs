@@ -38,6 +38,12 @@ impl<'a> Row<'a> {
         (self.ttl_ms > 0).then(|| (self.clock_ms.saturating_add(self.ttl_ms), self.offset))
     }
 
+    pub(super) fn own_key_bytes(&self) -> u64 {
+        self.key
+            .filter(|_| !self.is_light)
+            .map_or(0, |key| key.len() as u64)
+    }
+
     pub(super) fn kind(&self) -> u8 {
         u8::from(self.is_light) << 3 | (self.life as u8) << 1 | u8::from(self.ends_key)
     }

@@ -21,6 +21,7 @@ use crate::{
     scan::{Window, scan_frames},
     segment::{Segment, position_of, segment_path},
     shared::Task,
+    summary,
     tail::Tail,
     terms::TermRuns,
     writer::Writer,
@@ -65,13 +66,21 @@ impl Log {
     /// Marks the segment with the entry `index` as suspect, unless a truncation or purge after `generation` explains the
     /// error. Returns the error for the reader.
     pub(super) fn suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
-        {
+        let newly_suspect = {
             let state = &mut self.inner.shared.lock().state;
             let at = position_of(&state.segments, index).filter(|_| state.generation == generation);
             let Some(at) = at else { return error };
-            state.segments[at]
-                .suspicion
-                .get_or_insert_with(|| error.to_string());
+            let segment = &mut state.segments[at];
+            segment.suspicion.is_none().then(|| {
+                segment.suspicion = Some(error.to_string());
+                segment_path(&self.inner.dir, segment.base_index)
+            })
+        };
+        // A start has ways out that a running node lacks, so the next one must check this segment.
+        if let Some(path) = newly_suspect.filter(|_| self.inner.options.unchecked_below.is_some())
+            && let Err(error) = summary::remove(&*self.inner.disk, &path)
+        {
+            tracing::warn!(target: "storage", "cannot delete the summary of {}: {error}", path.display());
         }
         if let Some(wake) = self.inner.on_damage.get() {
             wake();

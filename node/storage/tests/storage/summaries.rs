@@ -70,10 +70,14 @@ fn unchecked_damage_shows_in_a_read_and_to_the_scrubber() {
     let disk = filled();
     disk.flip_byte(Path::new(FIRST), 500);
     assert!(Driven::open(&disk, unchecked(100)).is_err());
-    assert!(is_damage(&open(&disk).0.log.read(0, 1, 1).unwrap_err()));
+    assert!(is_damage(&open(&disk.copy()).0.log.read(0, 1, 1).unwrap_err()));
     let log = open(&disk).0.log;
     log.scrub(0, 1);
     assert_eq!(log.find_gaps().unwrap().len(), 1);
+    assert!(
+        Driven::open(&disk, unchecked(u64::MAX)).is_err(),
+        "a start must meet the damage that is known"
+    );
 }
 
 #[test]

@@ -314,3 +314,31 @@ fn a_damaged_index_segment_is_rebuilt_at_the_start() {
     let first = cluster.conn(damaged).history("large", 1_000);
     assert_eq!(first.len(), 70);
 }
+
+#[test]
+fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
+    let mut cluster = Cluster::start(1);
+    let (mut conn, text) = (cluster.conn(0), "x".repeat(1_000_000));
+    publish(&cluster, 0, 70_000, 1);
+    // The index must reach 64 entries beyond the first segment of the log.
+    for n in 0..140 {
+        assert!(conn.ask(&format!("PUB large {text}")).starts_with("OK "));
+        publish(&cluster, 0, n, 1);
+    }
+    wait_for("the second index segment is written", TIMEOUT, || {
+        let files = fs::read_dir(cluster.node_folder(0).join("index")).ok()?.flatten();
+        files
+            .filter(|file| file.path().extension().is_some_and(|of| of == "part"))
+            .nth(1)
+    });
+    cluster.kill(0);
+    damage_message(&cluster, 0, "m-70000");
+    cluster.start_node(0);
+    cluster.await_answer(0, "READ t --from 2 --limit 1", "RECORD");
+    let mut reader = cluster.conn(0);
+    reader.send("READ t --from 1 --limit 1\n");
+    let summary = cluster.node_folder(0).join("log/00000000000000000000.sum");
+    wait_for("the summary is deleted", TIMEOUT, || {
+        (!summary.exists()).then_some(())
+    });
+}

@@ -49,6 +49,19 @@ impl Groups<'_> {
                 Ok(pulled) => return Ok(Some(pulled)),
                 Err(time) => time.clamp(EMPTY_PAUSE, SEARCH_TIME),
             };
+            // Without pending records, nothing but its own keys and requests concerns a group.
+            let idle = replica
+                .state
+                .read()
+                .consumers
+                .get(key)
+                .filter(|group| group.pending_count() == 0)
+                .map(|group| group.definition.clone());
+            let narrow = idle
+                .filter(|definition| !definition.filters.is_empty())
+                .map(|definition| replica.watch_subjects(key, &definition.filters));
+            let mut narrow = narrow.filter(|_| matches!(changed.has_changed(), Ok(false)));
+            let changed = narrow.as_mut().map_or(&mut changed, |narrow| &mut narrow.changed);
             tokio::select! {
                 biased;
                 () = &mut give_up => return Ok(None),

@@ -10,6 +10,8 @@ use crate::{read::live::LiveReader, replica::Replica};
 
 /// Without the help of the index, one step reads this many bytes of log entries.
 const SCAN_BYTES: usize = 128 << 10;
+/// It takes no further entry once it has so many records, because those beyond a page would be read again.
+const SCAN_RECORDS: usize = 512;
 
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
 /// times up to `lamport`.
@@ -122,10 +124,15 @@ impl Replica {
                 Matching::InChunk(chunk) => of_records(reader.in_chunk(chunk)?, chunk.last_index + 1),
                 Matching::Unindexed { first, last } => {
                     let (entries, mut live) = (reader.entries(first, last, SCAN_BYTES)?, Vec::new());
+                    let mut next = first;
                     for entry in &entries {
                         live.extend(reader.in_entry(entry)?);
+                        next += 1;
+                        if live.len() >= SCAN_RECORDS {
+                            break;
+                        }
                     }
-                    of_records(live, first + entries.len() as u64)
+                    of_records(live, next)
                 }
             })
         };

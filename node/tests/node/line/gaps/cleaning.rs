@@ -96,6 +96,7 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
     ok(&mut conn, "TOPIC s.kept --create --max-records 2");
     put(&mut conn, "s.lost", "a");
     put(&mut conn, "s.kept", "abc");
+    let mut idle = subscriber(&cluster, 0, "*.lost");
     let large = "x".repeat(1_000_000);
     for _ in 0..71 {
         ok(&mut conn, &format!("PUB filler {large}"));
@@ -119,4 +120,7 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
             "{start}: {answer}"
         );
     }
+    // Retention has passed the place where this subscription fell asleep, but it has missed nothing.
+    put(&mut conn, "s.lost", "b");
+    expect_offsets(&mut idle, &[2]);
 }
