@@ -125,11 +125,12 @@ impl Needle {
             // A string may contain JSON itself, and the needle may have escapes of its own.
             let (mut plain, plain_needle) = (text.to_owned(), Self::new(&unescaped(&self.0)));
             for _ in 0..MAX_NESTING {
+                let is_nested = plain.contains("\\\"");
                 plain = unescaped(&plain);
                 if let found @ Some(_) = self.find(&plain).or_else(|| plain_needle.find(&plain)) {
                     return (plain.into(), found);
                 }
-                if !plain.contains('\\') {
+                if !is_nested {
                     break;
                 }
             }
@@ -214,6 +215,8 @@ mod tests {
             (r"M\u00FCller", "müller", true),
             (r"\ud83d\ude00!", "😀!", true),
             (r#"a\/\"b\""#, r#"a/"b""#, true),
+            (r#"{\"a\":\"\\u00fc\"}"#, "ü", true),
+            ("ΟΔΟΣ", "οδος", true),
             (r"C:\new", r":\new", true),
             (r"\\u00fc", "ü", false),
             (r"\ud83d\ü\u00€\", "x", false),

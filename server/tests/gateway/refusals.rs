@@ -89,7 +89,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         (
             "groups/t/g/ack",
             r#"{"offset":"1"}"#,
-            format!("`offset` {number} `1`."),
+            format!("`offset` {number} the string `1`."),
         ),
         (
             "groups/t/g/ack",

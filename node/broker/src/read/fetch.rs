@@ -110,9 +110,8 @@ impl Replica {
         }
         let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
-        if page.unread.max_entries() > 1 {
-            tokio::task::yield_now().await;
-        }
+        // This also lets the answer to an acknowledgement go out before the record that it has made room for.
+        tokio::task::yield_now().await;
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.complete_state().await?;

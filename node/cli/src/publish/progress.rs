@@ -67,13 +67,8 @@ impl Progress {
         };
         if now - last >= REDRAW_EVERY {
             self.drawn = Drawn::At(now);
-            draw(&text(
-                self.verb,
-                stored,
-                now - self.began,
-                read_bytes,
-                self.total_bytes,
-            ));
+            let text = text(self.verb, stored, now - self.began, read_bytes, self.total_bytes);
+            draw(&format!("{NO_WRAP}{text}{WRAP}"));
         }
     }
 
@@ -86,7 +81,7 @@ impl Progress {
 
 fn draw(text: &str) {
     // Ignore an error: publishing goes on if the progress line cannot be written.
-    let _ = io::stderr().write_all(format!("{CLEAR_LINE}{NO_WRAP}{text}{WRAP}").as_bytes());
+    let _ = io::stderr().write_all(format!("{CLEAR_LINE}{text}").as_bytes());
 }
 
 #[expect(

@@ -5,8 +5,9 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::page::{MAX_ITEMS, Page};
 
+/// The size of a page decides nothing, so the unit tests keep the real one.
 fn page_items() -> usize {
-    if crate::mutant::has_tiny_steps() {
+    if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4
     } else {
         MAX_ITEMS

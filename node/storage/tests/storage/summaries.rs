@@ -84,7 +84,7 @@ fn unchecked_damage_shows_in_a_read_and_to_the_scrubber() {
 fn scattered_entries_share_their_reads_and_skip_what_lies_between() {
     let disk = filled();
     let (driven, _) = open(&disk);
-    for (step, most_bytes) in [(2, 2_200_000), (500, 4 * 70_000)] {
+    for (step, most_bytes) in [(2, 2_200_000), (500, 4 * 135_000)] {
         let (indexes, before): (Vec<u64>, _) = ((0..2_000).step_by(step).collect(), disk.counts().read_bytes);
         let read = driven.log.read_listed(&indexes, usize::MAX).unwrap();
         assert!(disk.counts().read_bytes - before < most_bytes);

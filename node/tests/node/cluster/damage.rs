@@ -112,8 +112,8 @@ fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
     cluster.settled_history("t");
 }
 
-/// Flips a bit of the message with the id `id` in a node's log.
-fn damage_message(cluster: &Cluster, at: usize, id: &str) {
+/// Flips a bit of the message with the id `id` in a node's log. Returns the segment.
+fn damage_message(cluster: &Cluster, at: usize, id: &str) -> std::path::PathBuf {
     let files = fs::read_dir(cluster.node_folder(at).join("log")).expect("a log");
     let found = files.map(|file| file.expect("a file").path()).find_map(|path| {
         path.extension().filter(|extension| *extension == "seg")?;
@@ -123,6 +123,7 @@ fn damage_message(cluster: &Cluster, at: usize, id: &str) {
     });
     let (segment, position) = found.expect("the message");
     flip_byte(&segment, position as u64);
+    segment
 }
 
 /// Waits until the node's status has a text in this field of `storage`, and returns the text.
@@ -332,12 +333,13 @@ fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
             .nth(1)
     });
     cluster.kill(0);
-    damage_message(&cluster, 0, "m-70000");
+    let summary = damage_message(&cluster, 0, "m-70000").with_extension("sum");
+    assert!(summary.exists());
     cluster.start_node(0);
     cluster.await_answer(0, "READ t --from 2 --limit 1", "RECORD");
     let mut reader = cluster.conn(0);
     reader.send("READ t --from 1 --limit 1\n");
-    let summary = cluster.node_folder(0).join("log/00000000000000000000.sum");
+
     wait_for("the summary is deleted", TIMEOUT, || {
         (!summary.exists()).then_some(())
     });
