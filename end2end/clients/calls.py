@@ -1,16 +1,16 @@
-"""Calls the gateway through the code of openapi-python-client. The argument is the gateway's URL."""
+"""Calls the gateway through the code of openapi-python-client. The arguments are its URL and a token."""
 
 import io
 import sys
 
-from wiber_client import Client, models
+from wiber_client import AuthenticatedClient, models
 from wiber_client.api.cluster import get_cluster
 from wiber_client.api.messages import publish, read_records
 from wiber_client.api.server_functions import fn_publish_record, fn_read_value
 from wiber_client.types import File
 
 TOPIC = "orders/us"
-client = Client(sys.argv[1], raise_on_unexpected_status=True)
+client = AuthenticatedClient(sys.argv[1], token=sys.argv[2], raise_on_unexpected_status=True)
 
 with_header = client.with_headers({"wiber-header-kind": "raw"})
 publish.sync(TOPIC, client=with_header, body=File(io.BytesIO(b"\xff\0")), key="tea")

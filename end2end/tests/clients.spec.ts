@@ -33,7 +33,7 @@ test('the client of openapi-python-client publishes and reads', async ({ cluster
   await run(cluster.folder, `openapi-python-client generate --url ${cluster.url}/api/openapi.json --meta none --fail-on-warning`);
   await run(CLIENTS, 'ruff check --no-cache calls.py');
   await run(cluster.folder, 'mypy --strict --follow-imports silent calls.py');
-  await run(cluster.folder, `python calls.py ${cluster.url}`);
+  await run(cluster.folder, `python calls.py ${cluster.url} ${cluster.token('publish')}`);
 });
 
 test("behind Vite's proxy, the refusal names the option that makes it work", async ({ cluster, context }) => {
