@@ -141,7 +141,7 @@ impl DedupWindow {
     pub fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
         self.put(Remembered {
             key: key(record, scope),
-            // A NATS client may repeat an id with any content, and no other client can repeat its message.
+            // NATS detects duplicates by id alone, so its messages need no content hash.
             content: if record.extras().stream_message.is_some() {
                 0
             } else {

@@ -145,7 +145,7 @@ impl Table {
         self.push_row(row.numbers(key));
     }
 
-    /// Adds a row whose key knows it already.
+    /// Appends a row. The caller has already added its offset to the versions of its key.
     fn push_row(&mut self, numbers: Numbers) {
         let row = Row::of(numbers, &self.keys);
         self.expiries.extend(row.expiry());

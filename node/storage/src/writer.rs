@@ -39,7 +39,7 @@ pub struct Writer {
     pub(crate) start: Start,
     pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
-    /// The terms of the entries in the files. Those of the shared state can be ahead of a truncation.
+    /// The terms of the entries in the files. The shared state may already reflect a truncation that the files do not.
     pub(crate) terms: TermRuns,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a

@@ -1,5 +1,5 @@
-//! Refuses a request with too large a head in JSON. hyper answers such a request by itself, without a body, and has no hook for
-//! that answer. So it is replaced on its way to the socket.
+//! Answers with a JSON error when the request headers are too large. hyper sends its own 431 without a body and has no hook
+//! to change it, so this wrapper replaces it on the socket.
 
 use std::{
     io::{self, IoSlice},

@@ -4,7 +4,7 @@ use wiber_protocol::pattern::Pattern;
 
 use crate::{Row, Topic, Versions};
 
-/// A leap looks up one key for so many records that it may spare, and at most [`MAX_KEYS`].
+/// [`Selector::leap`] may look up one key per this many unread records, and at most [`MAX_KEYS`] keys.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
 

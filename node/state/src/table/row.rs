@@ -1,4 +1,4 @@
-//! A row of a table, and its form as numbers.
+//! Defines a table row, and converts it to and from the integers that a page stores.
 
 use std::sync::Arc;
 
