@@ -28,6 +28,7 @@ pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 pub struct Clients {
     broker: Arc<Broker>,
     pace: Mutex<subscription::pace::Pace>,
+    turns: tokio::sync::Semaphore,
     /// The lines for `SUB`, and those for `SUBSCRIBE`.
     messages: Renderer,
     records: Renderer,
@@ -44,6 +45,7 @@ impl Clients {
         Arc::new(Self {
             broker,
             pace: Mutex::default(),
+            turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
             messages,
             records,
             lag_records,

@@ -46,6 +46,7 @@ pub struct Replica {
     pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) publisher: Publisher,
+    pub(crate) advances: Arc<crate::write::advances::Advances>,
     pub(crate) links: Arc<Links>,
     /// The comparisons of this node's committed log with those of the other members.
     pub(crate) histories: Arc<Histories>,

@@ -115,6 +115,11 @@ static WAN: Timings = Timings {
 };
 
 impl Timings {
+    /// Returns how long the leader may append an advance request.
+    pub fn advance(&self) -> Duration {
+        self.read_index / 2
+    }
+
     pub fn of(network: NetworkKind) -> &'static Self {
         match network {
             NetworkKind::Lan => &LAN,

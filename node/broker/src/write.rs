@@ -6,6 +6,7 @@
 //!
 //! The records of one submitter keep their order, because they all pass through the same queues.
 
+pub(crate) mod advances;
 mod batcher;
 mod compat;
 pub(crate) mod disk_space;
@@ -189,7 +190,11 @@ impl PendingBatch {
         self.weight += submission.records.iter().map(weight).sum::<usize>();
         let records = std::mem::take(&mut submission.records);
         self.submissions.push((records.len(), submission));
-        self.records.extend(records);
+        if self.records.is_empty() {
+            self.records = records;
+        } else {
+            self.records.extend(records);
+        }
     }
 
     fn is_empty(&self) -> bool {

@@ -50,6 +50,7 @@ pub struct Reader {
 }
 
 impl Reader {
+    #[inline]
     pub fn new(buf: Bytes) -> Self {
         Self { buf }
     }
@@ -59,6 +60,7 @@ impl Reader {
     }
 
     /// Returns an error unless at least `len` bytes remain.
+    #[inline]
     fn need(&self, what: &'static str, len: usize) -> Result<(), DecodeError> {
         let have = self.buf.len();
         if len > have {
@@ -72,6 +74,7 @@ impl Reader {
     }
 
     /// Returns the next `len` bytes. The slice shares the input's memory.
+    #[inline]
     pub fn take(&mut self, what: &'static str, len: usize) -> Result<Bytes, DecodeError> {
         self.need(what, len)?;
         Ok(self.buf.split_to(len))
@@ -85,6 +88,7 @@ impl Reader {
 
     // The integer functions do not call `take`, because creating its slices would take most of the decoding time.
 
+    #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         self.need(what, 1)?;
         Ok(self.buf.get_u8())
@@ -123,7 +127,18 @@ impl Reader {
     }
 
     /// Reads an unsigned LEB128 integer of at most 64 bits.
+    #[inline]
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+        match self.buf.first() {
+            Some(&byte @ ..0x80) => {
+                self.buf.advance(1);
+                Ok(byte.into())
+            }
+            _ => self.long_varint(what),
+        }
+    }
+
+    fn long_varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for (at, shift) in (0..64).step_by(7).enumerate() {
             let Some(&byte) = self.buf.get(at) else {
@@ -152,6 +167,7 @@ impl Reader {
 
     /// Reads the number of items in a list. Each item needs at least one byte, so a number above the count of remaining
     /// bytes is an error. Without this check, corrupt input could cause a large allocation.
+    #[inline]
     pub fn count(&mut self, what: &'static str) -> Result<usize, DecodeError> {
         let found = self.varint(what)?;
         let limit = self.buf.len() as u64;
@@ -162,6 +178,7 @@ impl Reader {
     }
 
     /// Reads a varint length and then that many bytes. The returned slice shares the input's memory.
+    #[inline]
     pub fn bytes(&mut self, what: &'static str) -> Result<Bytes, DecodeError> {
         let len = self.count(what)?;
         self.take(what, len)
@@ -226,6 +243,7 @@ impl Reader {
 }
 
 /// Appends `value` as an unsigned LEB128 integer.
+#[inline]
 pub fn put_varint(out: &mut BytesMut, mut value: u64) {
     loop {
         let [low, ..] = value.to_le_bytes();
@@ -252,6 +270,7 @@ pub fn varint_len(value: u64) -> usize {
 }
 
 /// Appends the varint length of `bytes`, then `bytes`.
+#[inline]
 pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.put_slice(bytes);

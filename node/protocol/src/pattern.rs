@@ -4,6 +4,10 @@
 //! part `>` must be the last one and matches one or more parts. A pattern without `*` and `>` matches only the topic
 //! with that name. The syntax and its meaning are those of NATS subjects.
 
+mod map;
+
+pub use self::map::PatternMap;
+
 /// A topic name or a topic pattern, as a single word.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);

@@ -158,7 +158,12 @@ impl Batch {
         let mut refs = Vec::with_capacity(self.records.len());
         for record in &self.records {
             refs.push((names.topic(&record.topic), names.node(&record.node)));
-            size += record.body.len() + record.id.len() + 64;
+            size += 48
+                + if record.is_message() {
+                    record.size_bytes()
+                } else {
+                    16
+                };
         }
         let mut out = BytesMut::with_capacity(size);
         out.put_u8(VERSION);
@@ -168,8 +173,9 @@ impl Batch {
             put_bytes(&mut out, name.as_bytes());
         }
         put_varint(&mut out, self.records.len() as u64);
+        let mut extras = BytesMut::new();
         for (record, (topic, node)) in self.records.iter().zip(refs) {
-            put_record(&mut out, record, topic, node);
+            put_record(&mut out, record, topic, node, &mut extras);
         }
         out.freeze()
     }

@@ -45,7 +45,10 @@ const VERSION: u8 = 1;
 /// | 4 | and connections that carry the messages of NATS clients |
 /// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
 /// | 6 | and [`Request::FollowersRead`] |
-pub const FRAMES: u32 = 6;
+/// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
+pub const FRAMES: u32 = 7;
+/// The first value of [`FRAMES`] that includes [`Request::Advance`].
+pub const ADVANCE_FRAMES: u32 = 7;
 /// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].
 pub const FOLLOWERS_READ_FRAMES: u32 = 6;
 /// The first value of [`FRAMES`] that includes log format 2.

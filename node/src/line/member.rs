@@ -146,7 +146,7 @@ impl Member {
         let delivery = Delivery {
             key: self.key.clone(),
             number: self.number,
-            page,
+            page: page.map(Arc::new),
             last,
             on_send,
         };

@@ -124,7 +124,7 @@ pub(super) struct Delivery {
     pub key: (String, Form),
     pub number: u64,
     /// The lines to write, or `None` after a read error. Then the connection is closed, so that the client notices.
-    pub page: Option<Vec<u8>>,
+    pub page: Option<Arc<Vec<u8>>>,
     /// Whether the subscription ends with this page.
     pub last: bool,
     pub on_send: Option<OnSend>,
@@ -154,7 +154,7 @@ impl Pages {
     pub(super) async fn send(&self, delivery: Delivery) -> Option<()> {
         let charge = self
             .account
-            .charge(delivery.page.as_ref().map_or(0, Vec::capacity));
+            .charge(delivery.page.as_deref().map_or(0, Vec::capacity));
         self.queue.send((delivery, charge)).await.ok()
     }
 }
@@ -263,7 +263,10 @@ impl Responder {
             self.write.flush().await?;
             account.written(self.out.len());
             self.out.clear();
-            self.out.shrink_to(KEPT_OUT_BYTES);
+            if self.out.capacity() > KEPT_OUT_BYTES {
+                // The next connection then gets the same memory, which is still in the processor's cache.
+                self.out = Vec::new();
+            }
         }
         Ok(())
     }

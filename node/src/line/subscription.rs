@@ -68,9 +68,12 @@ impl Subscription {
             Form::Record => &self.clients.records,
         };
         let mut lag = Lag::new(self.clients.lag_records);
-        let (mut next_index, mut counted_in) = (None, None);
+        let (mut next_index, mut counted_in, mut is_one_of_many) = (None, None, false);
         loop {
             let is_in_table = matches!(cursor.next(), Next::Table { .. });
+            if is_one_of_many {
+                self.await_turn().await;
+            }
             cursor.mark_unchanged();
             let room = self.deliveries.room().await;
             let page = cursor.page(renderer).await;
@@ -84,7 +87,7 @@ impl Subscription {
                 if is_in_table {
                     let mut line = Vec::new();
                     Reply::Live { topic: &self.key.0 }.write(&mut line);
-                    self.deliver(Some(line), false).await?;
+                    self.deliver(Some(line.into()), false).await?;
                     continue;
                 }
                 cursor.changed().await?;
@@ -93,7 +96,7 @@ impl Subscription {
             };
             let mut lines = page.lines;
             if !is_in_table && let Some(line) = self.lag_line(&mut lag, &cursor, page.count) {
-                lines.splice(..0, line);
+                Arc::make_mut(&mut lines).splice(..0, line);
             }
             self.deliver(Some(lines), false).await?;
             let first_index = next_index
@@ -107,9 +110,7 @@ impl Subscription {
                     event.offset = Some(next - 1);
                 }
             });
-            if !page.is_full && !is_in_table {
-                self.pause(&mut counted_in).await;
-            }
+            is_one_of_many = !page.is_full && !is_in_table && self.pause(&mut counted_in).await;
         }
     }
 
@@ -137,7 +138,7 @@ impl Subscription {
                 };
                 let mut line = Vec::new();
                 reply.write(&mut line);
-                self.deliver(Some(line), true).await
+                self.deliver(Some(line.into()), true).await
             }
             FetchError::Io(_) | FetchError::Incomplete => {
                 tracing::error!(target: "storage", "subscription ended: cannot read after {place}: {error}");
@@ -147,7 +148,7 @@ impl Subscription {
     }
 
     /// Sends lines to the responder of the connection. Returns `None` if the connection is closed.
-    async fn deliver(&self, page: Option<Vec<u8>>, last: bool) -> Option<()> {
+    async fn deliver(&self, page: Option<Arc<Vec<u8>>>, last: bool) -> Option<()> {
         let delivery = Delivery {
             key: self.key.clone(),
             number: self.number,
@@ -158,11 +159,19 @@ impl Subscription {
         self.deliveries.send(delivery).await
     }
 
-    async fn pause(&self, counted_in: &mut Option<Instant>) {
+    /// Returns whether there was a pause.
+    async fn pause(&self, counted_in: &mut Option<Instant>) -> bool {
         let pause = self.clients.pace.lock().after_page(counted_in, Instant::now());
         if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
         }
+        pause.is_some()
+    }
+
+    /// See [`pace::AT_ONCE`].
+    async fn await_turn(&self) {
+        let _turn = self.clients.turns.acquire().await;
+        tokio::task::yield_now().await;
     }
 
     /// Counts and traces the delivery of `count` records. The subscription has now passed the entries from

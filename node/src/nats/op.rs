@@ -1,7 +1,5 @@
 //! Parses and writes the operations of the NATS client protocol. Does no I/O.
 
-use std::io::Write as _;
-
 /// Maximum length of a client's control line without its line end, in bytes.
 const MAX_LINE_BYTES: usize = 4_096;
 
@@ -89,10 +87,7 @@ impl Limits {
 /// Parses the operation at the start of `input`. Returns it with its length, or `None` if it is not complete yet.
 pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usize)>, Violation> {
     let searched = &input[..input.len().min(limits.line_bytes + 2)];
-    let line = &searched[..searched
-        .iter()
-        .position(|byte| *byte == b'\n')
-        .unwrap_or(searched.len())];
+    let line = &searched[..memchr::memchr(b'\n', searched).unwrap_or(searched.len())];
     let (is_complete, after_line) = (line.len() < searched.len(), line.len() + 1);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     if line.len() > limits.line_bytes {
@@ -198,11 +193,13 @@ impl Message<'_> {
                 out.push(b' ');
             }
         }
-        let written = match self.header_bytes {
-            0 => write!(out, "{}\r\n", self.body.len()),
-            header_bytes => write!(out, "{header_bytes} {}\r\n", self.body.len()),
-        };
-        written.expect("a vector takes any bytes");
+        let mut digits = itoa::Buffer::new();
+        if self.header_bytes > 0 {
+            out.extend_from_slice(digits.format(self.header_bytes).as_bytes());
+            out.push(b' ');
+        }
+        out.extend_from_slice(digits.format(self.body.len()).as_bytes());
+        out.extend_from_slice(b"\r\n");
     }
 }
 

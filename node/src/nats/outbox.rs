@@ -15,6 +15,8 @@ use super::op::Message;
 
 /// Small writes are collected into chunks of about this size.
 const CHUNK_BYTES: usize = 32 << 10;
+/// The usual size of a control line without its subjects.
+const LINE_BYTES: usize = 32;
 /// A body of at least this size is copied only once, and all outboxes share the copy.
 const SHARED_BODY_BYTES: usize = 16 << 10;
 
@@ -69,6 +71,7 @@ struct Queue {
     open_messages: u64,
     /// The number of messages that waited when the outbox was closed.
     lost: u64,
+    is_closed: bool,
 }
 
 impl Queue {
@@ -121,6 +124,9 @@ impl Outbox {
     /// Adds a message, see [`Message::write_line`]. `shared` is a copy that ends with the message's body.
     pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
         self.change(|queue| {
+            queue
+                .open
+                .reserve(LINE_BYTES + if shared.is_some() { 0 } else { message.size_bytes() });
             message.write_line(sid, &mut queue.open);
             queue.open_messages += 1;
             if let Some(shared) = shared {
@@ -135,14 +141,17 @@ impl Outbox {
 
     fn change(&self, change: impl FnOnce(&mut Queue)) {
         let mut queue = self.queue.lock();
-        if self.is_closed() {
+        if queue.is_closed {
             return;
         }
+        let was_empty = queue.open.is_empty() && queue.chunks.is_empty();
         change(&mut queue);
         if queue.open.len() >= CHUNK_BYTES {
             queue.end_chunk(&self.memory);
         }
-        self.filled.notify_one();
+        if was_empty {
+            self.filled.notify_one();
+        }
     }
 
     /// Takes the oldest bytes, if any wait. They are a copy, so that closing the outbox frees its counted memory at once.
@@ -178,6 +187,7 @@ impl Outbox {
             queue.lost + queue.open_messages + queue.chunks.iter().map(|(_, messages)| messages).sum::<u64>();
         *queue = Queue {
             lost,
+            is_closed: true,
             ..Queue::default()
         };
         lost

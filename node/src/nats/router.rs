@@ -16,15 +16,16 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
+use tokio::sync::Notify;
 use wiber_broker::{budget::output::OutputBudget, observe::counters::Counters};
-use wiber_protocol::{ids::RaftId, pattern::Pattern};
+use wiber_protocol::{
+    ids::RaftId,
+    pattern::{Pattern, PatternMap},
+};
 
 use self::links::Links;
 pub(super) use self::report::{Profile, Traffic};
-use super::{
-    outbox::{Memory, Outbox},
-    subjects::Patterns,
-};
+use super::outbox::{Memory, Outbox};
 
 /// Maximum number of subscriptions of this node's clients, and the maximum total size of their subjects, queue groups
 /// and ids. Further subscriptions are refused.
@@ -42,6 +43,9 @@ const COPY_WORK_BYTES: usize = 256;
 pub(super) type ConnectionId = u64;
 /// Identifies a subscription: its connection, and the id that the subscriber chose.
 type Key = (ConnectionId, Arc<str>);
+
+/// A watched subject, and a number for its watcher.
+pub(super) type Watch = (String, u64);
 
 /// The options of a client's `CONNECT`.
 #[derive(Clone, Copy, Debug, serde::Deserialize)]
@@ -119,14 +123,16 @@ pub(super) struct TooMany;
 
 pub(super) struct Router {
     /// The subscribers by pattern and queue group. The empty name stands for no queue group.
-    subscribers: Patterns<BTreeMap<Arc<str>, Subscribers>>,
+    subscribers: PatternMap<BTreeMap<Arc<str>, Subscribers>>,
     connections: BTreeMap<ConnectionId, Connection>,
     links: Links,
+    /// Who is told when a client unsubscribes from a subject.
+    watches: BTreeMap<Watch, Arc<Notify>>,
     /// The other nodes that deliver for a push consumer in place of this one, if they have a subscriber, too.
     pub seniors: BTreeSet<RaftId>,
     pub is_leader: bool,
     /// The subjects of the streams.
-    pub stored: Patterns<()>,
+    pub stored: PatternMap<()>,
     /// The node's own messages to these subjects. Each follows an [`super::op::Op::To`].
     pub sink: Arc<Outbox>,
     /// The traffic of the clients that have left, and their number.
@@ -143,12 +149,13 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(budget: Arc<OutputBudget>) -> Self {
         Self {
-            subscribers: Patterns::default(),
+            subscribers: PatternMap::default(),
             connections: BTreeMap::new(),
             links: Links::default(),
+            watches: BTreeMap::new(),
             seniors: BTreeSet::new(),
             is_leader: false,
-            stored: Patterns::default(),
+            stored: PatternMap::default(),
             sink: Outbox::new(Memory(budget.clone())),
             past: Default::default(),
             subscribed: (0, 0),
@@ -295,6 +302,14 @@ impl Router {
         let Some((sid, subscription)) = subscriptions.remove_entry(sid) else {
             return;
         };
+        let prefix = subscription.pattern.prefix();
+        for (_, watcher) in self
+            .watches
+            .range((prefix.to_owned(), 0)..)
+            .take_while(|((subject, _), _)| subject.starts_with(prefix))
+        {
+            watcher.notify_one();
+        }
         let size_bytes = subscription.size_bytes(&sid);
         self.subscribers.change(&subscription.pattern, |queues| {
             let subscribers = queues.entry(subscription.queue.clone()).or_default();

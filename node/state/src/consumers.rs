@@ -20,6 +20,7 @@ mod locks;
 mod nats;
 mod plan;
 mod report;
+mod resting;
 mod selector;
 mod setup;
 #[cfg(test)]
@@ -160,6 +161,7 @@ pub struct Consumers {
     of_streams: BTreeMap<Arc<str>, usize>,
     nats_count: usize,
     pub(crate) filters: filters::Filters,
+    resting: resting::Resting,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
 }
@@ -179,7 +181,7 @@ impl Facts {
             sets: [
                 consumer.definition.is_push,
                 consumer.crew.member_count() > 0,
-                consumer.is_hungry,
+                consumer.is_hungry && !consumer.is_resting,
                 key.kind == Kind::Nats && consumer.pending_count() + consumer.kept_count() > 0,
             ],
             needs_letters: consumer.copies > 0,
@@ -386,7 +388,13 @@ impl Consumers {
             let consumer = Arc::make_mut(consumer);
             let old = Facts::of(key, consumer);
             let (last_skip, definition) = (consumer.skips.back().copied(), consumer.definition.clone());
+            if consumer.is_resting {
+                self.resting.set(key, &definition.filters, false);
+            }
             let result = change(consumer, &mut self.woken);
+            if consumer.is_resting {
+                self.resting.set(key, &consumer.definition.filters, true);
+            }
             if !Arc::ptr_eq(&definition, &consumer.definition) {
                 self.filters.remove(key, &definition.filters);
                 self.filters.add(key, &consumer.definition.filters);
@@ -400,6 +408,9 @@ impl Consumers {
     }
 
     fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
+        if consumer.is_resting {
+            self.resting.set(key, &consumer.definition.filters, adds);
+        }
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);
             if adds {

@@ -231,21 +231,34 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
 pub(super) fn key(record: &Record, scope: u64) -> Key {
     let numbered = numbered(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(record.topic.as_bytes());
-    hasher.update(&[0]);
-    hasher.update(named.as_bytes());
-    if scope > 0 {
-        hasher.update(&[0]);
-        hasher.update(&scope.to_le_bytes());
-    }
-    let hash = hasher.finalize();
+    let scope_bytes = scope.to_le_bytes();
+    let parts = [
+        record.topic.as_bytes(),
+        &[0],
+        named.as_bytes(),
+        &[0],
+        &scope_bytes,
+    ];
+    let hash = hash_parts(&parts[..if scope > 0 { 5 } else { 3 }]);
     let mut words = hash.as_bytes().chunks_exact(8).map(word);
     let (first, second) = (words.next().unwrap_or(0), words.next().unwrap_or(0));
     match numbered {
         Some((_, number)) => [first, number | NUMBERED],
         None => [first, second & !NUMBERED],
     }
+}
+
+/// Hashes the concatenation of `parts`. For short input, a [`blake3::Hasher`] costs more than the hash.
+fn hash_parts(parts: &[&[u8]]) -> blake3::Hash {
+    let (mut joined, mut len) = ([0; 128], 0);
+    for part in parts {
+        let Some(place) = joined.get_mut(len..len + part.len()) else {
+            return blake3::hash(&parts.concat());
+        };
+        place.copy_from_slice(part);
+        len += part.len();
+    }
+    blake3::hash(&joined[..len])
 }
 
 /// Chooses by bits of the hash that a table does not use itself. The first table gets half as many keys as the last, so

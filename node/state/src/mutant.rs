@@ -35,6 +35,8 @@ pub enum Mutant {
     ForgottenNotInCheckpoint,
     /// A strong read counts answers to requests that left before the read arrived.
     ReadConfirmedEarly,
+    /// A leader answers a follower's strong read although the two are no majority.
+    ReadWithoutMajority,
     /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
     LostTailForgotten,
     /// A running node does not repair damaged log entries.

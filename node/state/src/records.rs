@@ -198,6 +198,7 @@ impl State {
             is_light: self.is_light(record),
         };
         self.announce(record);
+        self.rouse_groups(record);
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
             (

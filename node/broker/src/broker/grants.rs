@@ -4,6 +4,8 @@
 //! request. So a task has one open request at a time. If the result is overdue, the task asks the leader for the grants,
 //! returns them unsent, and requests no more until this node has caught up.
 
+mod advance;
+
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -65,6 +67,8 @@ pub struct Grants<'a> {
     on_exhausted: &'a (dyn Fn(u64, u64) + Sync),
     mailbox: Mailbox,
     open: Option<Open>,
+    /// If the open request is an advance request, the leader that has it.
+    advanced_to: Option<Leader>,
     /// The last request whose grants came from the leader. They must not be returned again when it is applied.
     fetched: Option<u64>,
     must_catch_up: bool,
@@ -86,6 +90,7 @@ impl<'a> Grants<'a> {
             on_exhausted,
             mailbox: replica.deliveries.mailbox(),
             open: None,
+            advanced_to: None,
             fetched: None,
             must_catch_up: false,
             unsent: Vec::new(),
@@ -94,7 +99,7 @@ impl<'a> Grants<'a> {
 
     /// Returns whether [`Self::settle`] has work.
     pub fn is_unsettled(&self) -> bool {
-        self.open.is_some() || !self.unsent.is_empty()
+        (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
     }
 
     /// Returns the unsent grants to the consumer, or else waits for the result of the open request.
@@ -171,6 +176,7 @@ impl<'a> Grants<'a> {
             (self.on_exhausted)(offset, attempts);
         }
         if let Some(Open { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
+            self.advanced_to = None;
             return Some(Granted { delivery, added });
         }
         if self

@@ -139,6 +139,7 @@ impl Broker {
 
     /// Opens the log and the index. Then starts the Raft engine and the tasks that publish records, write the index and
     /// purge the log.
+    #[expect(clippy::too_many_lines, reason = "it lists the parts of a replica")]
     pub(super) async fn start_replica(
         &self,
         fatal: mpsc::Sender<String>,
@@ -193,6 +194,7 @@ impl Broker {
         let log_format = self.start_log_format(&raft, &store, &state, ended);
         let disk_space = Arc::new(DiskSpace::new(store.log().clone()));
         let batcher = Batcher {
+            advances: Arc::default(),
             disk_space: disk_space.clone(),
             log_format: log_format.clone(),
             raft: raft.clone(),
@@ -208,6 +210,7 @@ impl Broker {
             raft: raft.clone(),
             timings,
         };
+        let advances = batcher.advances.clone();
         queues.start(batcher, forwarder, ended);
         let replica = Arc::new(Replica {
             own,
@@ -225,6 +228,7 @@ impl Broker {
             copy_turn: tokio::sync::Semaphore::new(1),
             rates,
             publisher,
+            advances,
             links: self.links.clone(),
             histories,
             inbound: self.server.inbound.clone(),

@@ -152,7 +152,7 @@ impl Replica {
             || plan.has_other_effects()
             || group.has_overdue(now_ms)
             || group.overlooks_pulls(now_ms)
-            || plan.next >= group.next + UNCOMMITTED_SEARCH
+            || plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH
         {
             return Prospect::Worthwhile;
         }

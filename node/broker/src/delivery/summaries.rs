@@ -125,7 +125,9 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
     Backlog {
         revision: consumer.revision,
         next: consumer.next,
-        first: consumer.next.max(if is_same { known.first } else { 0 }),
+        first: state
+            .position(key, consumer)
+            .max(if is_same { known.first } else { 0 }),
         count: 0,
         topic: state
             .topics

@@ -111,9 +111,10 @@ impl Cursor {
 }
 
 /// A page: output lines that are sent to the client together.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Page {
-    pub lines: Vec<u8>,
+    /// Subscribers at the same position share the lines.
+    pub lines: Arc<Vec<u8>>,
     pub count: usize,
     pub last: LogId,
     /// Whether more records may be available. Then the next page follows without a pause.
@@ -132,14 +133,14 @@ impl Page {
             is_full: lines.len() >= PAGE_BYTES,
             count: records.len(),
             last,
-            lines,
+            lines: lines.into(),
         })
     }
 
     /// Adds a range of lines until the page is full. Returns the number of added lines, which is at least one.
     fn add(&mut self, lines: &Lines, range: Range<usize>) -> usize {
         let (text, count) = lines.text(range.clone(), PAGE_BYTES.saturating_sub(self.lines.len()));
-        self.lines.extend_from_slice(text);
+        Arc::make_mut(&mut self.lines).extend_from_slice(text);
         self.count += count;
         self.last = lines.log_id;
         self.is_full = count < range.len() || self.lines.len() >= PAGE_BYTES;

@@ -9,6 +9,7 @@ use wiber_protocol::{
     membership::Member,
     rpc::{FOLLOWERS_READ_FRAMES, HistoryRequest, ReadIndexReply, Request, Response},
 };
+use wiber_state::mutant::{self, Mutant};
 
 use crate::{
     history::can_compare,
@@ -141,10 +142,9 @@ impl Replica {
             && self.log.voted_term() == term
             && !self.heartbeats_paused.load(Ordering::Relaxed);
         let (last, state) = (self.log.last(), self.state.read());
-        let is_majority = state
-            .membership
-            .1
-            .is_majority(|id| id == self.own || id == follower);
+        let is_majority = state.membership.1.is_majority(|id| {
+            id == self.own || id == follower || mutant::is_broken(Mutant::ReadWithoutMajority)
+        });
         // An entry that is not applied may be committed, and may change the voters.
         last.filter(|at| leads && is_majority && at.term == term && state.applied == last)
     }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
 use wiber_state::Committed;
 
-use super::fetch::FetchError;
+use super::{cursor::Page, fetch::FetchError};
 
 /// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
 /// first. A thousand subscribers are several hundred entries apart on a busy node.
@@ -68,6 +68,15 @@ impl Lines {
     }
 }
 
+pub(super) struct SharedPage {
+    pub topic: String,
+    /// The last applied entry, the cursor's offset, and the [`wiber_state::Topic::created_index`] that it knows.
+    pub place: (Option<LogId>, u64, Option<u64>),
+    /// The cursor's offset after the page.
+    pub next: u64,
+    pub page: Page,
+}
+
 /// Appends a record in the form of a port.
 pub type WriteRecord = fn(&Committed, &mut Vec<u8>);
 
@@ -77,6 +86,8 @@ pub struct Renderer {
     /// Tells the lines of this form from those of the others in the cache.
     form: usize,
     cache: Arc<Mutex<CachedLines>>,
+    /// The newest page of a topic, for the next subscriber at the same position.
+    pub(super) newest: Mutex<Option<SharedPage>>,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +106,7 @@ impl Renderer {
             write: forms[form],
             form,
             cache: Arc::clone(&cache),
+            newest: Mutex::default(),
         })
     }
 

@@ -67,6 +67,8 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Join(_)
         | Request::Forward(_)
         | Request::Grants { .. }
+        | Request::Advance(_)
+        | Request::Withdraw { .. }
         | Request::ReadIndex
         | Request::FollowersRead { .. }
         | Request::DiskSpace { .. }

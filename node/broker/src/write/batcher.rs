@@ -18,6 +18,7 @@ use crate::{
     observe::{counters::Counters, trace::Trace},
     raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
     write::{
+        advances::Advances,
         disk_space::{DiskSpace, Purpose},
         log_format::{LogFormat, NewTopics},
     },
@@ -30,6 +31,7 @@ pub(super) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct Batcher {
     pub raft: Raft,
     pub log: Log,
+    pub advances: Arc<Advances>,
     pub disk_space: Arc<DiskSpace>,
     pub log_format: Arc<LogFormat>,
     pub clock: Arc<LeaderClock>,
@@ -134,6 +136,14 @@ impl Batcher {
             let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
                 continue;
             };
+            if !is_disk_full && !self.advances.is_empty() {
+                let requests = self
+                    .advances
+                    .take(&self.log_format.state.read(), term, &batch.records);
+                // Their nodes get the results by applying the entry.
+                let (submission, _result) = Submission::new(term, requests);
+                batch.add(submission);
+            }
             let clock_ms = self.clock.now_ms(term);
             let proposal = Proposal {
                 kind: EntryKind::Records,

@@ -170,6 +170,7 @@ counts! {
     NatsRedelivered "nats: later attempt sent once, and not after a confirmed acknowledgement",
     NatsHeartbeat "nats: heartbeat of a watcher hides no update",
     GrantsFetched "nats: follower learns its grants from the leader",
+    AdvanceRequest "nats: follower asks for messages in advance",
     NatsSentAway "nats: follower that cannot write sends its clients away",
     NatsDone "nats: every message delivered and the work queue empty at the end",
     ShopDuplicate "nats: old message recognised in a long duplicate window",

@@ -54,6 +54,7 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     let Some((old, others)) = roles(cluster, dice) else {
         return;
     };
+    read_in_minority(cluster, old, &others).await;
     let before = last_index(old);
     for other in &others {
         network.block(other.index, old.index);
@@ -81,6 +82,33 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
         }
     }
     network.unblock_all();
+}
+
+/// Leaves the leader of five voters with a single follower for a moment. The two must not confirm a read.
+async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
+    let (follower, majority) = others.split_first()?;
+    let (leading, replica, process) = (
+        leader.replica()?,
+        follower.replica()?,
+        follower.process()? as Arc<dyn runtime::Process>,
+    );
+    let is_quiet = || last_index(leader) == Some(leading.applied_index());
+    (leading.voters().len() == 5 && within(200, is_quiet).await).then_some(())?;
+    let healings = cluster.network.healings();
+    for host in majority {
+        cluster.network.block(leader.index, host.index);
+        cluster.network.block(follower.index, host.index);
+    }
+    let read = runtime::spawn_in(&process, async move { replica.read_index().await });
+    if let Ok(Ok(Ok(_))) = timeout(Duration::from_millis(50), read).await
+        && cluster.network.healings() == healings
+    {
+        cluster
+            .world
+            .fail(format!("{} confirmed a read without a majority", follower.name));
+    }
+    cluster.network.unblock_all();
+    Some(())
 }
 
 /// Checks that a node's read index covers all entries that were committed before. Every strong read rests on it, also

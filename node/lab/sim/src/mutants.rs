@@ -45,6 +45,8 @@ pub enum Broken {
     ForgottenNotInCheckpoint,
     /// A strong read counts answers to requests that left before the read arrived.
     ReadConfirmedEarly,
+    /// A leader answers a follower's strong read although the two are no majority.
+    ReadWithoutMajority,
     /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
@@ -95,7 +97,7 @@ impl Broken {
                 (&[Fault::Split, Fault::OneWay, Fault::Pause], 1_500)
             }
             Self::SnapshotAtLastApplied => (&[Fault::Wipe], 1_500),
-            Self::ReadConfirmedEarly => (&[Fault::HeldAnswers], 3_000),
+            Self::ReadWithoutMajority | Self::ReadConfirmedEarly => (&[Fault::HeldAnswers], 3_000),
             Self::LostTailForgotten => (&[Fault::DamagedLastEntry], 3_000),
             Self::DamageNotRepaired => (&[Fault::Rot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
@@ -154,6 +156,7 @@ impl Broken {
             }
             Self::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
             Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
+            Self::ReadWithoutMajority => settings.nodes = 5,
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
             Self::KeyNotLocked
             | Self::KeyOvertaken
@@ -176,6 +179,7 @@ impl Broken {
 pub fn switch(broken: Option<Broken>) {
     mutant::break_promise(match broken {
         Some(Broken::AckBeforeQuorum) => Some(Mutant::AckBeforeQuorum),
+        Some(Broken::ReadWithoutMajority) => Some(Mutant::ReadWithoutMajority),
         Some(Broken::ReadConfirmedEarly) => Some(Mutant::ReadConfirmedEarly),
         Some(Broken::LostTailForgotten) => Some(Mutant::LostTailForgotten),
         Some(Broken::DamageNotRepaired) => Some(Mutant::DamageNotRepaired),

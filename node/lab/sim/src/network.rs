@@ -57,6 +57,7 @@ struct Inner {
 struct State {
     /// `blocked[from][to]` is true if frames from the host `from` to the host `to` are held back.
     blocked: Vec<Vec<bool>>,
+    healings: u64,
     noise: Noise,
     hosts: Vec<HostState>,
     pipes: Vec<Arc<Pipe>>,
@@ -95,6 +96,7 @@ impl Network {
         let count = names.len();
         let state = State {
             blocked: vec![vec![false; count]; count],
+            healings: 0,
             noise: Noise::default(),
             hosts: (0..count).map(|_| HostState::default()).collect(),
             pipes: Vec::new(),
@@ -195,10 +197,16 @@ impl Network {
         }
     }
 
+    /// Returns how often all partitions were ended.
+    pub fn healings(&self) -> u64 {
+        self.0.state.lock().healings
+    }
+
     /// Ends all partitions. The held-back frames are then delivered, or their connection breaks as after a timeout.
     pub fn unblock_all(&self) {
         let pipes = {
             let mut state = self.0.state.lock();
+            state.healings += 1;
             let blocked = state.blocked.clone();
             for row in &mut state.blocked {
                 row.fill(false);

@@ -136,6 +136,12 @@ impl Extras {
     }
 
     pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(64);
+        self.put(&mut out);
+        out.freeze()
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
         let flags = [
             (KEY, self.key.is_some()),
             (ENDS_KEY, self.ends_key),
@@ -150,37 +156,36 @@ impl Extras {
             (STREAM_OP, self.stream_op.is_some()),
             (WORK_OP, self.work_op.is_some()),
         ];
-        let mut out = BytesMut::with_capacity(64);
+
         put_varint(
-            &mut out,
+            out,
             flags.iter().map(|(flag, is_set)| flag * u64::from(*is_set)).sum(),
         );
         if let Some(key) = &self.key {
-            put_bytes(&mut out, key.as_bytes());
+            put_bytes(out, key.as_bytes());
         }
         let delay = self.delay.map(|delay| match delay {
             Delay::ForMs(ms) => ms,
             Delay::UntilUs(us) => zigzag(us),
         });
         for number in [self.expect_key, self.ttl_ms, delay].into_iter().flatten() {
-            put_varint(&mut out, number);
+            put_varint(out, number);
         }
         if let Some(origin) = self.releases {
-            origin.put(&mut out);
+            origin.put(out);
         }
         if let Some(op) = &self.topic_op {
-            op.put(&mut out);
+            op.put(out);
         }
         if let Some(message) = &self.stream_message {
-            message.put(&mut out);
+            message.put(out);
         }
         if let Some(op) = &self.stream_op {
-            op.put(&mut out);
+            op.put(out);
         }
         if let Some(op) = &self.work_op {
-            op.put(&mut out);
+            op.put(out);
         }
-        out.freeze()
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {

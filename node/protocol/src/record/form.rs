@@ -92,10 +92,12 @@ fn record_len(record: &Record, topic: u64, node: u64) -> usize {
         + record.body.len()
 }
 
-/// Writes the length of a record, and then the record.
-pub(super) fn put_record(out: &mut BytesMut, record: &Record, topic: u64, node: u64) {
-    let extras = record.extras.as_deref().map(Extras::encode);
-    let extras = extras.as_deref().unwrap_or_default();
+/// Writes the length of a record, and then the record. `extras` is a buffer to reuse.
+pub(super) fn put_record(out: &mut BytesMut, record: &Record, topic: u64, node: u64, extras: &mut BytesMut) {
+    extras.clear();
+    if let Some(fields) = &record.extras {
+        fields.put(extras);
+    }
     put_varint(out, (record_len(record, topic, node) + extras.len()) as u64);
     let mut flags = if extras.is_empty() { 0 } else { FLAG_EXTRAS };
     if record.client_id {
@@ -152,8 +154,9 @@ pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Reco
     let corrected_us = ts_us.wrapping_add(unzigzag(reader.varint("record corrected ts")?));
     let error_bound_us = reader.varint("record error bound")?;
     let lamport = reader.varint("record lamport")?;
-    let mut headers = Vec::new();
-    for _ in 0..reader.count("record headers")? {
+    let header_count = reader.count("record headers")?;
+    let mut headers = Vec::with_capacity(header_count.min(super::MAX_HEADERS));
+    for _ in 0..header_count {
         headers.push((reader.string("header key")?, reader.string("header value")?));
     }
     let expect = (flags & FLAG_EXPECT != 0)

@@ -324,6 +324,12 @@ pub enum Request {
     Grants {
         receiver: u64,
     },
+    /// A request for the messages of a NATS consumer, which the leader appends together with the next of them.
+    Advance(ForwardRequest),
+    /// Takes an `Advance` back.
+    Withdraw {
+        receiver: u64,
+    },
     Hello(Hello),
     History(HistoryRequest),
     /// A leader asks for a follower's disk space, and says whether it refuses new records because of full disks.
@@ -355,6 +361,8 @@ pub enum Response {
     /// The offset and the attempt of each granted message. `None` if the node has not applied the request, or has
     /// forgotten the result.
     Grants(Option<Vec<(u64, u64)>>),
+    /// Whether the leader has taken an `Advance`, or still had the one to withdraw.
+    Advance(bool),
     Hello(Hello),
     History(HistoryReply),
     /// The reserved space that is left on a full disk, or `u64::MAX` if the disk is not full.
@@ -378,7 +386,7 @@ impl Request {
             Self::PreVote(_) => RpcKind::PreVote,
             Self::Transfer(_) => RpcKind::Transfer,
             Self::Snapshot(_) => RpcKind::Snapshot,
-            Self::Forward(_) => RpcKind::Forward,
+            Self::Forward(_) | Self::Advance(_) | Self::Withdraw { .. } => RpcKind::Forward,
             Self::ReadIndex | Self::Grants { .. } | Self::FollowersRead { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } => RpcKind::History,
@@ -397,7 +405,7 @@ impl Response {
             Self::PreVote(_) => RpcKind::PreVote,
             Self::Transfer(_) => RpcKind::Transfer,
             Self::Snapshot(_) => RpcKind::Snapshot,
-            Self::Forward(_) => RpcKind::Forward,
+            Self::Forward(_) | Self::Advance(_) => RpcKind::Forward,
             Self::ReadIndex(_) | Self::Grants(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
             Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) => RpcKind::History,

@@ -135,6 +135,11 @@ fn requests() -> Vec<Request> {
         }),
         Request::Grants { receiver: u64::MAX },
         Request::FollowersRead { term: 7 },
+        Request::Advance(ForwardRequest {
+            term: 3,
+            records: Bytes::from_static(b"batch"),
+        }),
+        Request::Withdraw { receiver: 9 },
         Request::ReadIndex,
         Request::Entries { from: 3, to: 9 },
         Request::DiskSpace {
@@ -194,6 +199,7 @@ fn responses() -> Vec<Response> {
         Response::ReadIndex(ReadIndexReply::Ready(log_id.expect("one"))),
         Response::ReadIndex(ReadIndexReply::NotLeader),
         Response::Grants(None),
+        Response::Advance(true),
         Response::Grants(Some(vec![(300, 1), (7, 2)])),
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),

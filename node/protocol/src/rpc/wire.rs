@@ -42,6 +42,8 @@ const DISK_SPACE: u8 = 13;
 const ENTRIES: u8 = 14;
 const GRANTS: u8 = 15;
 const FOLLOWERS_READ: u8 = 16;
+const ADVANCE: u8 = 17;
+const WITHDRAW: u8 = 18;
 const REFUSED: u8 = 255;
 
 impl Request {
@@ -58,6 +60,8 @@ impl Request {
             Self::Forward(_) => FORWARD,
             Self::ReadIndex => READ_INDEX,
             Self::Grants { .. } => GRANTS,
+            Self::Advance(_) => ADVANCE,
+            Self::Withdraw { .. } => WITHDRAW,
             Self::FollowersRead { .. } => FOLLOWERS_READ,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
@@ -70,7 +74,7 @@ impl Request {
         match self {
             Self::Append(append) => append.entries.iter().map(|entry| entry.len() + 8).sum::<usize>() + 128,
             Self::Snapshot(chunk) => chunk.data.len() + 512,
-            Self::Forward(forward) => forward.records.len() + 16,
+            Self::Forward(forward) | Self::Advance(forward) => forward.records.len() + 16,
             _ => 256,
         }
     }
@@ -113,11 +117,13 @@ impl Request {
                 out.put_u64_le(chunk.offset);
                 put_bytes(out, &chunk.data);
             }
-            Self::Forward(forward) => {
+            Self::Forward(forward) | Self::Advance(forward) => {
                 out.put_u64_le(forward.term);
                 out.put_slice(&forward.records);
             }
-            Self::Grants { receiver: number } | Self::FollowersRead { term: number } => {
+            Self::Grants { receiver: number }
+            | Self::Withdraw { receiver: number }
+            | Self::FollowersRead { term: number } => {
                 out.put_u64_le(*number);
             }
             Self::ReadIndex => {}
@@ -164,10 +170,11 @@ impl Request {
                 offset: reader.u64("snapshot offset")?,
                 data: reader.bytes("snapshot data")?,
             }),
-            FORWARD => Self::Forward(ForwardRequest {
-                term: reader.u64("forward term")?,
-                records: reader.take("forward records", reader.remaining())?,
-            }),
+            FORWARD => Self::Forward(read_forward(reader)?),
+            ADVANCE => Self::Advance(read_forward(reader)?),
+            WITHDRAW => Self::Withdraw {
+                receiver: reader.u64("receiver")?,
+            },
             READ_INDEX => Self::ReadIndex,
             FOLLOWERS_READ => Self::FollowersRead {
                 term: reader.u64("term")?,
@@ -204,6 +211,7 @@ impl Response {
             Self::Forward(_) => FORWARD,
             Self::ReadIndex(_) => READ_INDEX,
             Self::Grants(_) => GRANTS,
+            Self::Advance(_) => ADVANCE,
             Self::Hello(_) => HELLO,
             Self::History(_) => HISTORY,
             Self::DiskSpace { .. } => DISK_SPACE,
@@ -303,6 +311,7 @@ impl Response {
                     }
                 }
             }
+            Self::Advance(is_done) => out.put_u8(u8::from(*is_done)),
             Self::Grants(grants) => put_grants(out, grants.as_deref()),
             Self::DiskSpace { spare_bytes } => out.put_u64_le(*spare_bytes),
             Self::Entries(reply) => put_entries(out, reply),
@@ -375,6 +384,7 @@ impl Response {
                 other => return Err(DecodeError::unknown("read index reply", other)),
             }),
             GRANTS => Self::Grants(read_grants(reader)?),
+            ADVANCE => Self::Advance(reader.flag("advance")?),
             HELLO => Self::Hello(read_hello(reader)?),
             HISTORY => Self::History(HistoryReply {
                 committed: read_log_id(reader)?,
@@ -413,5 +423,12 @@ fn read_append(reader: &mut Reader) -> Result<AppendRequest, DecodeError> {
         prev: read_log_id(reader)?,
         leader_commit: read_log_id(reader)?,
         entries: reader.list("append entries", |reader| reader.bytes("append entry"))?,
+    })
+}
+
+fn read_forward(reader: &mut Reader) -> Result<ForwardRequest, DecodeError> {
+    Ok(ForwardRequest {
+        term: reader.u64("forward term")?,
+        records: reader.take("forward records", reader.remaining())?,
     })
 }

@@ -115,7 +115,7 @@ impl Subscription {
                 ordered.take(&record);
             }
             if !is_at_end && let Some(line) = self.lag_line(&mut lag, &cursor, count) {
-                self.deliver(Some(line), false).await?;
+                self.deliver(Some(line.into()), false).await?;
             }
             let now_us = ordered.now_us();
             ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
@@ -170,7 +170,7 @@ impl Ordered<'_> {
             next = pop(&mut self.buffer);
             if next.is_none() || page.len() >= PAGE_BYTES {
                 self.context
-                    .deliver(Some(std::mem::take(&mut page)), false)
+                    .deliver(Some(std::mem::take(&mut page).into()), false)
                     .await?;
                 self.context.note(count, last.index, last, |event| {
                     event.detail = Some(cursor.place());

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// Only this many busy subscriptions run before the node's other tasks do. A commit passes through a dozen tasks, and each would
+/// otherwise wait for all subscriptions.
+pub(in crate::line) const AT_ONCE: usize = 16;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// A shorter pause is skipped.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);

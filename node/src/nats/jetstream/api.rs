@@ -50,6 +50,16 @@ struct Api<'a> {
     rights: &'a Rights,
 }
 
+/// How far a call has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Arrived,
+    /// The client's earlier messages are committed.
+    InTurn,
+    /// This node has also applied all that was committed when the call arrived.
+    Current,
+}
+
 impl Call {
     pub(super) fn new(name: &str, reply: &str, body: &[u8], rights: &Rights) -> Self {
         Self {
@@ -73,14 +83,8 @@ impl Call {
         rest.is_some_and(|rest| verbs.iter().any(|verb| rest.starts_with(verb)))
     }
 
-    /// Handles a pull at once if its consumer is known and it has no `no_wait`. Returns whether it did.
-    pub(super) fn try_pull_early(&self, jetstream: &Arc<JetStream>) -> bool {
-        self.pull(jetstream, false)
-    }
-
-    /// Handles the call if it is a pull for a known consumer. Only a node that `is_current` takes a pull with `no_wait`,
-    /// whose answer says that there are no more messages.
-    fn pull(&self, jetstream: &Arc<JetStream>, is_current: bool) -> bool {
+    /// Handles the call if it is a pull for a known consumer that need not wait for a later stage. Returns whether it did.
+    pub(super) fn pull(&self, jetstream: &Arc<JetStream>, stage: Stage) -> bool {
         let names = self
             .name
             .strip_prefix("CONSUMER.MSG.NEXT.")
@@ -95,13 +99,21 @@ impl Call {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            if request.no_wait && !is_current {
+            // The end of a pull with `no_wait` says that there are no more messages. If there are some, their commit confirms it.
+            let is_ready = match stage {
+                Stage::Arrived => !request.no_wait,
+                Stage::InTurn => jetstream.standing.is_current() && consumer.has_unread(),
+                Stage::Current => true,
+            };
+            if !is_ready {
                 return Ok(None);
             }
             jetstream
                 .check_consumer(&self.rights, stream, name)
                 .map_err(|reason| format!("403 {reason}"))?;
-            consumer.pull(&request, &self.reply, self.received).map(Some)
+            consumer
+                .pull(&request, &self.reply, self.received, stage == Stage::Current)
+                .map(Some)
         });
         match pulled {
             Ok(accepted) => accepted.is_some(),
@@ -123,7 +135,15 @@ impl Call {
         let parts: Vec<&str> = self.name.split('.').collect();
         let no_responders = || jetstream.answer_no_responders(&self.reply, &format!("$JS.API.{}", self.name));
         match (&parts[..], api) {
-            (["CONSUMER", "MSG", "NEXT", ..], api) if self.pull(jetstream, api.is_ok()) => {}
+            (["CONSUMER", "MSG", "NEXT", ..], api)
+                if self.pull(
+                    jetstream,
+                    if api.is_ok() {
+                        Stage::Current
+                    } else {
+                        Stage::Arrived
+                    },
+                ) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
                 match api.direct_get(stream, &subject.join("."), &self.reply).await {
                     Ok(()) => {}

@@ -69,7 +69,7 @@ pub(super) struct Served {
     is_failing: AtomicBool,
     /// The consumer's revision at the last review.
     reviewed: AtomicU64,
-    has_demand: Notify,
+    has_demand: Arc<Notify>,
     has_timers: Notify,
     ended: CancellationToken,
 }
@@ -226,7 +226,7 @@ impl JetStream {
                 }),
                 is_failing: AtomicBool::new(false),
                 reviewed: AtomicU64::new(0),
-                has_demand: Notify::new(),
+                has_demand: Arc::default(),
                 has_timers: Notify::new(),
                 ended: CancellationToken::new(),
             });
@@ -294,6 +294,14 @@ impl Served {
         self.with_state(|_| ()).is_some()
     }
 
+    /// Returns whether this is a replicated consumer whose stream has unread messages on this node.
+    pub(super) fn has_unread(&self) -> bool {
+        !self.is_local
+            && self.look(&self.inner.lock(), |consumer, state| {
+                consumer.next <= state.topics.high_watermark(&self.key.0)
+            }) == Some(true)
+    }
+
     /// Looks at the consumer's state. Returns `None` if the consumer is deleted.
     pub(super) fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
         self.look(&self.inner.lock(), |consumer, _| look(consumer))
@@ -328,8 +336,14 @@ impl Served {
         Some(inner.config.0.clone())
     }
 
-    /// Adds a request for messages. Fails with the status for the client.
-    pub(super) fn pull(&self, request: &PullRequest, reply: &str, received: Instant) -> Result<(), String> {
+    /// Adds a request for messages. `is_current` means that a read index has followed it. Fails with the status for the client.
+    pub(super) fn pull(
+        &self,
+        request: &PullRequest,
+        reply: &str,
+        received: Instant,
+        is_current: bool,
+    ) -> Result<(), String> {
         let mut inner = self.inner.lock();
         let config = self.config(&mut inner).ok_or("409 Consumer Deleted")?;
         request.check(&config)?;
@@ -341,7 +355,9 @@ impl Served {
         let place = place
             .filter(|_| !is_full(&inner.pulls))
             .ok_or("409 Exceeded MaxWaiting")?;
-        self.add(&mut inner, Pull::new(request, reply, received, Some(place)));
+        let mut pull = Pull::new(request, reply, received, Some(place));
+        pull.is_confirmed = is_current;
+        self.add(&mut inner, pull);
         Ok(())
     }
 

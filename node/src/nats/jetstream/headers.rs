@@ -17,7 +17,11 @@ pub(super) type Added<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the keys and values of a block. Skips lines of another form.
 pub(super) fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    block.split(|byte| *byte == b'\n').skip(1).filter_map(|line| {
+    let ends = memchr::memchr_iter(b'\n', block).chain([block.len()]);
+    let lines = ends.scan(0, |start, end| {
+        Some(&block[std::mem::replace(start, end + 1)..end])
+    });
+    lines.skip(1).filter_map(|line| {
         let colon = line.iter().position(|byte| *byte == b':')?;
         Some((&line[..colon], line[colon + 1..].trim_ascii()))
     })
@@ -63,7 +67,16 @@ pub(super) fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>)
             headers.pop();
         }
     }
-    let is_exact = render(&headers) == block;
+    let lines = headers.iter().flat_map(|(key, value)| ["\r\n", key, ": ", value]);
+    let rest = [FIRST_LINE]
+        .into_iter()
+        .chain(lines)
+        .try_fold(block, |rest, part| rest.strip_prefix(part.as_bytes()));
+    let is_exact = if headers.is_empty() {
+        block.is_empty()
+    } else {
+        rest == Some(b"\r\n\r\n") && !headers.iter().any(|(_, value)| value.contains('\r'))
+    };
     (headers, (!is_exact).then(|| Bytes::copy_from_slice(block)))
 }
 
@@ -74,7 +87,10 @@ pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         .stream_message
         .as_ref()
         .and_then(|message| message.header_block.as_ref());
-    let block = kept.map_or_else(|| render(&record.headers), |block| block.to_vec());
+    let block = kept.map_or_else(
+        || render(&record.headers, record.body.len()),
+        |block| block.to_vec(),
+    );
     // This is how NATS clients know a deleted key.
     let tombstone: Added<'_> = if record.extras().ends_key {
         &[("KV-Operation", &"DEL")]
@@ -132,11 +148,12 @@ pub(super) fn subject_of(record: &Record) -> Cow<'_, str> {
     subject.chars().map(encoded).collect::<String>().into()
 }
 
-fn render(headers: &[(String, String)]) -> Vec<u8> {
+/// Leaves `room` for the body, which most callers append.
+fn render(headers: &[(String, String)], room: usize) -> Vec<u8> {
     if headers.is_empty() {
         return Vec::new();
     }
-    let mut block = Vec::with_capacity(128);
+    let mut block = Vec::with_capacity(128 + room);
     block.extend_from_slice(FIRST_LINE.as_bytes());
     for (key, value) in headers {
         for part in ["\r\n", key, ": "] {

@@ -4,6 +4,8 @@
 //!
 //! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
+mod intake;
+
 use std::{ops::Range, sync::Arc};
 
 use serde_json::json;
@@ -20,7 +22,14 @@ use wiber_broker::{
 };
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
 
-use super::{JetStream, LEADER_TIMEOUT, api::Call, error::ApiError, headers, publish::Target};
+use self::intake::Intake;
+use super::{
+    JetStream, LEADER_TIMEOUT,
+    api::{Call, Stage},
+    error::ApiError,
+    headers,
+    publish::Target,
+};
 use crate::nats::op::Message;
 
 /// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
@@ -76,7 +85,8 @@ impl Step {
 
 /// A step that waits for its answer.
 enum Started {
-    Batch(Batch, Pending),
+    /// The sender is dropped when the batch has its result.
+    Batch(Batch, Pending, oneshot::Sender<()>),
     /// The sender is dropped when the call is answered. Later steps wait for that.
     Call(Call, Option<oneshot::Sender<()>>),
 }
@@ -87,17 +97,17 @@ pub(super) fn start(jetstream: Arc<JetStream>) -> mpsc::Sender<Step> {
     runtime::spawn(async move {
         let (started, waiting) = mpsc::channel(QUEUED_STEPS);
         tokio::join!(
-            submit(&jetstream, steps, started),
+            submit(&jetstream, Intake::new(steps), started),
             Box::pin(answer(&jetstream, waiting))
         );
     });
     sender
 }
 
-async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, started: mpsc::Sender<Started>) {
+async fn submit(jetstream: &Arc<JetStream>, mut steps: Intake, started: mpsc::Sender<Started>) {
     // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
     let mut missed_deadline = None;
-    while let Some(step) = steps.recv().await {
+    while let Some(step) = steps.next().await {
         let (step, answered) = match step {
             Step::Batch(mut batch) => {
                 let records = std::mem::take(&mut batch.records);
@@ -110,10 +120,10 @@ async fn submit(jetstream: &Arc<JetStream>, mut steps: mpsc::Receiver<Step>, sta
                 };
                 let pending = jetstream.broker.submit(write, Route::Working(until)).await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
-                (Some(Started::Batch(batch, pending)), None)
+                (Some(Started::Batch(batch, pending, steps.note_submitted())), None)
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
-            Step::Call(call) if call.try_pull_early(jetstream) => (None, None),
+            Step::Call(call) if call.pull(jetstream, Stage::Arrived) => (None, None),
             Step::Call(call) => {
                 let (done, answered) = call.changes_stream().then(oneshot::channel).unzip();
                 (Some(Started::Call(call, done)), answered)
@@ -137,10 +147,11 @@ async fn answer(jetstream: &Arc<JetStream>, mut waiting: mpsc::Receiver<Started>
     let mut current_at = None;
     while let Some(step) = waiting.recv().await {
         match step {
-            Started::Batch(batch, pending) => {
+            Started::Batch(batch, pending, _done) => {
                 answer_batch(jetstream, &batch, pending.result().await.0);
                 current_at = None;
             }
+            Started::Call(call, _) if call.pull(jetstream, Stage::InTurn) => {}
             Started::Call(call, _done) => {
                 let known = jetstream
                     .broker

@@ -2,16 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use wiber_protocol::pattern::PatternMap;
 use wiber_state::Streams;
 
 use super::{JetStream, config::StreamConfig, publish::Target};
-use crate::nats::subjects::Patterns;
 
 #[derive(Default)]
 pub(super) struct Routes {
     /// The [`Streams::streams_revision`] that the routes show.
     revision: u64,
-    by_subject: Patterns<Option<Arc<Target>>>,
+    by_subject: PatternMap<Option<Arc<Target>>>,
     /// Each stream with its revision.
     by_name: BTreeMap<Arc<str>, (u64, Arc<Target>)>,
 }
@@ -66,7 +66,7 @@ impl JetStream {
             .filter(|replica| replica.state().streams.streams_revision != routes.revision)
         {
             *routes = Arc::new(routes.updated(&replica.state().streams, self.domain.as_deref()));
-            let mut stored = Patterns::default();
+            let mut stored = PatternMap::default();
             for (subject, _) in routes.by_subject.iter() {
                 stored.change(subject, |()| true);
             }

@@ -1,11 +1,12 @@
 //! The receivers of a consumer's messages: subscribers, and streams.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use rand::seq::IteratorRandom as _;
+use tokio::sync::Notify;
 use wiber_broker::{observe::counters::count, platform::runtime};
 
-use super::{Party, Router, Subscribers, delivery::Sender, links::MAX_NODE_BACKLOG};
+use super::{Party, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
 use crate::nats::op::Message;
 
 impl Router {
@@ -62,6 +63,18 @@ impl Router {
         backlogs
             .min()
             .max(self.is_stored(subject).then(|| self.sink.backlog()))
+    }
+
+    /// Notifies `watcher` whenever `subject` may have lost a subscriber.
+    pub(in crate::nats) fn watch(&mut self, subject: &str, watcher: Arc<Notify>) -> Watch {
+        self.last_id += 1;
+        let watch = (subject.to_owned(), self.last_id);
+        self.watches.insert(watch.clone(), watcher);
+        watch
+    }
+
+    pub(in crate::nats) fn unwatch(&mut self, watch: &Watch) {
+        self.watches.remove(watch);
     }
 
     fn exactly(&self, subject: &str, queue: &str) -> Option<&Subscribers> {

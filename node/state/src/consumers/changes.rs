@@ -34,6 +34,7 @@ impl State {
         );
         self.consumers.edit(key, |consumer, woken| {
             let source = Source::of(&self.topics, key, consumer);
+            consumer.end_rest(source);
             change(
                 consumer,
                 &mut Context {
@@ -139,6 +140,7 @@ impl State {
         self.consumers.summary.repinned.insert(name.clone());
         self.consumers.edit(key, |consumer, woken| {
             let source = Source::of(&self.topics, key, consumer);
+            consumer.end_rest(source);
             let result = change(
                 consumer,
                 self.topics.get(&name),

@@ -77,6 +77,8 @@ pub struct Consumer {
     pub(super) wake_ms: Option<u64>,
     /// Whether the last dispatch left a member with free capacity.
     pub(super) is_hungry: bool,
+    /// Whether the group waits for a record that matches its filter, see `resting.rs`.
+    pub(super) is_resting: bool,
     /// A rising number, and the first and last offset, of the latest ranges that were deleted before their delivery.
     pub(super) skips: VecDeque<[u64; 3]>,
     pub(super) events: Events,
@@ -213,6 +215,7 @@ impl Consumer {
             crew: Crew::default(),
             wake_ms: None,
             is_hungry: false,
+            is_resting: false,
             skips: VecDeque::new(),
             events: Events::default(),
         }

@@ -205,6 +205,7 @@ impl Consumer {
             .crew
             .members()
             .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
+        self.rest_if_idle(context.source);
         self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
     }
 

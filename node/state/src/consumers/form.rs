@@ -9,7 +9,7 @@
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · is_hungry flag · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · wake_ms option · is_hungry + is_resting · count · { skip (3) }* · events · resets · count · { kept offset }*
 //! ```
 
 use std::sync::Arc;
@@ -202,7 +202,13 @@ impl Consumer {
             put_holder(out, holder);
         }
         put_option(out, self.wake_ms);
-        put_varints(out, &[self.is_hungry.into(), self.skips.len() as u64]);
+        put_varints(
+            out,
+            &[
+                u64::from(self.is_hungry) + u64::from(self.is_resting),
+                self.skips.len() as u64,
+            ],
+        );
         for skip in &self.skips {
             put_varints(out, skip);
         }
@@ -254,7 +260,8 @@ impl Consumer {
             self.crew.put(reader.varint("holder")?, read_holder(reader)?);
         }
         self.wake_ms = reader.option("wake time")?;
-        self.is_hungry = reader.flag("is hungry")?;
+        let hunger = reader.varint("hunger")?;
+        (self.is_hungry, self.is_resting) = (hunger > 0, hunger > 1);
         self.skips = reader.list("skips", read_numbers)?.into();
         self.events = Events::read(reader)?;
         self.resets = reader.varint("resets")?;

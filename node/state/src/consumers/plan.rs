@@ -94,11 +94,9 @@ impl Consumer {
     /// At most `room` records may become pending.
     pub(super) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
         let has_order = self.definition.rules.by_key || !self.locks.is_empty();
-        let next = if has_order {
-            self.next
-        } else {
-            self.next.max(wanted.skip_to)
-        };
+        let next = self
+            .position(source)
+            .max(if has_order { 0 } else { wanted.skip_to });
         let mut plan = Plan {
             skip_to: next,
             next,

@@ -174,8 +174,9 @@ impl State {
     /// Describes a consumer without its members. The lag counts all new records, even if a filter will skip some.
     pub fn consumer_line(&self, key: &Key, consumer: &Consumer) -> GroupLine {
         let (mut line, topic) = (self.searched_line(key, consumer), self.offsets(&key.topic));
-        line.lag += topic.count_from(consumer.next);
-        line.next_offset = line.next_offset.min(topic.skip_gap(consumer.next));
+        let next = self.position(key, consumer);
+        line.lag += topic.count_from(next);
+        line.next_offset = line.next_offset.min(topic.skip_gap(next));
         line
     }
 
@@ -224,7 +225,7 @@ impl State {
         let members = consumer.crew.iter().filter(|(_, holder)| holder.node.is_some());
         let parked = consumer.parked().take(MAX_PARKED);
         GroupReport {
-            undelivered_from: consumer.next,
+            undelivered_from: self.position(key, consumer),
             pending: consumer.pending_ranges(now_ms),
             members: members
                 .map(|(number, member)| GroupMember {

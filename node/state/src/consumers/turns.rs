@@ -25,6 +25,10 @@ impl Turns {
         self.0.len() + usize::from(self.position(node).is_none())
     }
 
+    pub fn knows(&self, node: &str) -> bool {
+        self.position(node).is_some()
+    }
+
     /// Notes that `node` has asked for messages.
     pub(crate) fn note(&mut self, node: &Arc<str>, is_served: bool) {
         let at = self.position(node).unwrap_or_else(|| {

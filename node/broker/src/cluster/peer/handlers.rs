@@ -169,6 +169,10 @@ impl Handlers {
             }
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
             Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
+            Request::Advance(request) => Ok(Response::Advance(
+                keep_advance(replica, request, from).unwrap_or(false),
+            )),
+            Request::Withdraw { receiver } => Ok(Response::Advance(replica.advances.withdraw(receiver))),
             Request::Grants { receiver } => Ok(Response::Grants(replica.deliveries.grants(receiver))),
             Request::FollowersRead { term } if let Some(at) = replica.confirmed_by(from, term) => {
                 Ok(Response::ReadIndex(ReadIndexReply::Ready(at)))
@@ -279,6 +283,20 @@ pub(crate) fn forward(
             Ok(PublishResult::Unknown) | Err(_) => ForwardReply::Unknown("leadership was lost".to_owned()),
         }
     }
+}
+
+/// Returns `None` if the request is invalid, or its node is no member.
+fn keep_advance(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
+    let record = Batch::decode(request.records).ok()?.records.pop()?;
+    let link = replica
+        .links
+        .get(&replica.raft.state(|state| state.member(from).cloned())?)?;
+    let until = tokio::time::Instant::now() + replica.timings.advance();
+    Some(
+        replica
+            .advances
+            .keep(&replica.state.read(), record, request.term, until, Some(link)),
+    )
 }
 
 fn denied(replica: &Replica, vote: Vote) -> VoteReply {

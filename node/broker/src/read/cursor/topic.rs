@@ -5,7 +5,10 @@ use wiber_state::{Committed, Found, Position, Query, Selection, Start};
 
 use super::{Next, PAGE_BYTES, PAGE_RECORDS, Page, TableRest};
 use crate::{
-    read::{fetch::FetchError, render::Renderer},
+    read::{
+        fetch::FetchError,
+        render::{Renderer, SharedPage},
+    },
     replica::Replica,
 };
 
@@ -84,7 +87,29 @@ impl TopicCursor {
             // The box keeps this future out of the memory of every subscription.
             return Ok(Page::of(&Box::pin(self.table_records(replica)).await?, renderer));
         }
+        let applied = Some(replica.state.read())
+            .filter(|state| state.is_complete())
+            .and_then(|state| state.applied);
+        let place = (applied, self.next, self.created_index);
+        let can_share = applied.is_some() && !self.follows_start;
+        if let Some(shared) = renderer
+            .newest
+            .lock()
+            .as_ref()
+            .filter(|shared| can_share && shared.place == place && shared.topic == self.topic)
+        {
+            self.next = shared.next;
+            return Ok(Some(shared.page.clone()));
+        }
         if let Some(page) = self.hot_page(replica, renderer)? {
+            if can_share && self.created_index == place.2 {
+                *renderer.newest.lock() = Some(SharedPage {
+                    topic: self.topic.clone(),
+                    place,
+                    next: self.next,
+                    page: page.clone(),
+                });
+            }
             return Ok(Some(page));
         }
         let records = self.records(replica).await?;

@@ -26,6 +26,9 @@ impl Network {
         if matches!(&frame.body, Body::Response(Response::Grants(Some(grants))) if !grants.is_empty()) {
             self.0.world.count(Count::GrantsFetched);
         }
+        if matches!(&frame.body, Body::Request(Request::Advance(_))) {
+            self.0.world.count(Count::AdvanceRequest);
+        }
         if let Body::Request(Request::Append(append) | Request::Heartbeat(append)) = &frame.body {
             self.0
                 .world
@@ -75,6 +78,8 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
         Request::Entries { from, to } => write!(f, "entries {from}..{to}"),
         Request::ReadIndex | Request::FollowersRead { .. } => f.write_str("read index"),
         Request::Grants { .. } => f.write_str("grants"),
+        Request::Advance(_) => f.write_str("advance request"),
+        Request::Withdraw { .. } => f.write_str("withdraw"),
         Request::Hello(_) => f.write_str("hello"),
         Request::History(history) => write!(f, "history at {:?}", history.at),
         Request::Forward(forward) => write!(
@@ -107,6 +112,7 @@ pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
         Response::Transfer(_) => f.write_str("transfer refused"),
         Response::Snapshot(_) => f.write_str("snapshot taken"),
         Response::ReadIndex(ReadIndexReply::Ready(at)) => write!(f, "read index {}", At(Some(*at))),
+        Response::Advance(is_done) => write!(f, "advance {is_done}"),
         Response::Grants(grants) => write!(f, "grants {grants:?}"),
         Response::ReadIndex(_) => f.write_str("no read index"),
         Response::Forward(ForwardReply::Done(outcomes)) => write!(f, "forwarded {}", outcomes.len()),

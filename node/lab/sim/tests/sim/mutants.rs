@@ -54,6 +54,11 @@ fn a_strong_read_that_an_old_answer_confirms_is_detected() {
 }
 
 #[test]
+fn a_strong_read_that_a_minority_confirms_is_detected() {
+    is_detected_as(Broken::ReadWithoutMajority, "without a majority");
+}
+
+#[test]
 fn an_entry_that_is_lost_with_a_damaged_tail_is_detected() {
     is_detected(Broken::LostTailForgotten);
 }

@@ -16,7 +16,7 @@ pub(in crate::nats) struct AckSubject<'a> {
 impl<'a> AckSubject<'a> {
     /// Parses what follows `$JS.ACK.` in a [`subject`].
     pub(in crate::nats) fn parse(rest: &'a str) -> Option<Self> {
-        let mut parts = rest.split('.');
+        let mut parts = rest.split(['.']);
         let (stream, consumer, offset) = (parts.next()?, parts.next()?, parts.nth(1)?.parse().ok()?);
         let (delivery, time_ns) = (parts.next()?, parts.next()?);
         // Only a finish needs these numbers, and no delivery has the number 0.
@@ -52,7 +52,18 @@ pub(super) fn subject(
         sequence,
     } = grant;
 
-    format!("$JS.ACK.{stream}.{consumer}.{attempt}.{offset}.{sequence}.{time_us}{receipt_id:03}.{remaining}")
+    let (mut subject, mut digits) = (
+        String::with_capacity(64 + stream.len() + consumer.len()),
+        itoa::Buffer::new(),
+    );
+    subject.extend(["$JS.ACK.", stream, ".", consumer, "."]);
+    for number in [attempt, offset, sequence] {
+        subject.extend([digits.format(number), "."]);
+    }
+    subject.push_str(digits.format(time_us));
+    // Three digits, with leading zeros.
+    subject.extend([&digits.format(1_000 + receipt_id)[1..], "."]);
+    subject + digits.format(remaining)
 }
 
 /// Parses the body of an acknowledgement.

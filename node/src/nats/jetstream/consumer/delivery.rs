@@ -5,6 +5,7 @@
 //! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
 //! it is sent, and no two nodes send the same attempt. [`Grants`] makes the requests.
 
+mod advance;
 mod sending;
 
 use std::{
@@ -25,7 +26,7 @@ use wiber_protocol::{
 use wiber_state::{Advisory, AdvisoryKind, Grant, Plan, Selector, Wanted};
 
 use super::{Served, pace::Pace, pull::Pull, pulls::Demand};
-use crate::nats::jetstream::error::ApiError;
+use crate::nats::jetstream::{LEADER_TIMEOUT, error::ApiError};
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
@@ -54,18 +55,40 @@ struct Round {
 
     /// The consumer's definition, if it has a filter and nothing left to do.
     idle: Option<Arc<ConsumerDefinition>>,
+    /// Whether this node may request the next messages in advance.
+    may_advance: bool,
     /// The number of pulls that were added before the plan.
     added: u64,
+}
+
+impl Round {
+    fn request(&self, count: usize) -> DeliveryRequest {
+        DeliveryRequest {
+            revision: self.revision,
+            skip_to: self.plan.skip_to,
+            // Without room for a message, the request would not go on with the search.
+            count: (count as u64)
+                .max((self.plan.offsets.is_empty() && self.plan.abandoned.is_empty()).into()),
+            receiver: 0,
+        }
+    }
 }
 
 /// The task that delivers messages.
 struct Courier<'a> {
     served: &'a Served,
     grants: Grants<'a>,
+    advance: Option<advance::Advance<'a>>,
+    /// Until when no advance request is made, because the last one was refused.
+    refused_until: Instant,
+    /// This node has applied all that was committed when this number of pulls had been added.
+    current_for: u64,
 
     /// The remaining messages according to an expensive count, and until when that is used.
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
+    /// Whether a read has failed, so that the next request waits for its messages.
+    reads_first: bool,
     pace: Pace,
     /// A revision of the consumer, and the offset below which it has no new message.
     searched: (u64, u64),
@@ -80,9 +103,13 @@ impl Served {
         let mut courier = Courier {
             served: self,
             grants: Grants::new(&self.jetstream.broker, &self.replica, &self.name, &advise),
+            advance: None,
+            refused_until: Instant::now(),
+            current_for: 0,
 
             counted: None,
             has_waited_turn: false,
+            reads_first: false,
             pace: Pace::default(),
             searched: (0, 0),
             idle_for: None,
@@ -95,6 +122,11 @@ impl Served {
                 Ok(()) => {}
                 Err(_) if !self.exists() => return,
                 Err(error) => {
+                    self.inner.lock().pulls.end_impatient(
+                        &mut self.jetstream.hub.router.lock(),
+                        if self.is_local { 0 } else { u64::MAX },
+                        "503",
+                    );
                     let (stream, name) = &self.key;
                     if last_error.as_ref() != Some(&error) {
                         tracing::warn!(target: "nats", "cannot deliver for the consumer {name} of {stream}, trying again: {}", error.description);
@@ -160,6 +192,7 @@ impl Served {
 impl Courier<'_> {
     /// Does one round, or waits until one may be possible.
     async fn step(&mut self) -> Result<(), ApiError> {
+        self.advance.take_if(|_| !self.grants.has_advance());
         if self.grants.is_unsettled() {
             let granted = self.grants.settle().await?;
             return self.send(granted, BTreeMap::new()).await;
@@ -169,6 +202,7 @@ impl Courier<'_> {
         let mut changed = served.replica.watch_topic(&served.key.0);
         let demand = match served.demand()? {
             (Demand::Messages(demand), _) => demand,
+            _ if self.advance.is_some() => return self.withdraw().await,
             (Demand::Congested, _) => return self.wait(sleep(CONGESTION_PAUSE)).await,
             (Demand::None, true) => {
                 self.wait(subscribed).await?;
@@ -181,7 +215,14 @@ impl Courier<'_> {
             (Demand::None, false) => return self.wait(std::future::pending()).await,
         };
         let round = self.plan(demand).ok_or(ApiError::NO_CONSUMER)?;
-        if !round.plan.offsets.is_empty() || round.plan.has_other_effects() {
+        let (has_work, advance_lasts) = (
+            !round.plan.offsets.is_empty() || round.plan.has_other_effects(),
+            self.advance_lasts(&round),
+        );
+        if self.advance.is_some() && (has_work || advance_lasts.is_zero()) {
+            return self.withdraw().await;
+        }
+        if has_work {
             return self.carry_out(round, demand).await;
         }
         self.has_waited_turn = false;
@@ -189,13 +230,15 @@ impl Courier<'_> {
             yield_now().await;
             return Ok(());
         }
-        served
-            .inner
-            .lock()
-            .pulls
-            .end_impatient(&mut served.jetstream.hub.router.lock(), round.added);
+        if self.end_impatient(round.added).await? || self.ask_in_advance(&round).await {
+            return Ok(());
+        }
         // Other streams can free the cluster's room for pending messages, and that wakes nobody here.
-        let longest = round.due_in.unwrap_or(Duration::MAX).min(Duration::from_secs(5));
+        let longest = round
+            .due_in
+            .unwrap_or(Duration::MAX)
+            .min(Duration::from_secs(5))
+            .min(advance_lasts);
         // Without pending messages, nothing but its own subjects and requests concerns a consumer.
         let narrow = round
             .idle
@@ -207,6 +250,39 @@ impl Courier<'_> {
         }
         self.wait(async { drop(timeout(longest, changed.changed()).await) })
             .await
+    }
+
+    async fn withdraw(&mut self) -> Result<(), ApiError> {
+        let granted = Box::pin(self.grants.withdraw()).await;
+        self.send(granted, BTreeMap::new()).await
+    }
+
+    /// Tells the pulls that do not wait that a search after the first `added` pulls has found nothing. That needs a current
+    /// state. Returns whether there were such pulls, so that the caller must plan again.
+    async fn end_impatient(&mut self, added: u64) -> Result<bool, ApiError> {
+        let served = self.served;
+        let unsure = {
+            let pulls = &mut served.inner.lock().pulls;
+            if pulls.impatient(added).next().is_none() {
+                return Ok(false);
+            }
+            let serials = pulls
+                .impatient(added)
+                .filter(|pull| !pull.is_confirmed)
+                .map(|pull| pull.serial);
+            let unsure = serials.filter(|serial| *serial >= self.current_for).min();
+            pulls.end_impatient(
+                &mut served.jetstream.hub.router.lock(),
+                unsure.unwrap_or(added),
+                "404 No Messages",
+            );
+            unsure
+        };
+        if unsure.is_some() {
+            Box::pin(served.jetstream.current_replica(Instant::now() + LEADER_TIMEOUT)).await?;
+            self.current_for = added;
+        }
+        Ok(true)
     }
 
     /// Waits for `event`, for a new pull, or for the late result of a request.
@@ -272,6 +348,9 @@ impl Courier<'_> {
                     .map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms)))),
                 turns: (consumer.turns.ahead_of(node), consumer.turns.count_with(node)),
                 added: inner.pulls.added,
+                may_advance: plan.is_at_end
+                    && consumer.turns.ahead_of(node) == 0
+                    && served.may_advance(consumer),
                 idle: (is_narrow && plan.is_at_end).then(|| definition.clone()),
                 replays_until_us: inner.config.0.replays().then_some(consumer.created_us),
                 plan,
@@ -305,7 +384,21 @@ impl Courier<'_> {
         }
         self.has_waited_turn = false;
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
+        let (has_byte_limit, added) = {
+            let pulls = &served.inner.lock().pulls;
+            (pulls.have_byte_limit(), pulls.added)
+        };
+        // Unless the messages decide how many are requested, or may be unreadable, they are read during the commit.
+        if !(served.is_local || has_byte_limit || round.replays_until_us.is_some() || self.reads_first) {
+            let request = round.request(round.grants.len());
+            let (granted, records) =
+                tokio::join!(biased; self.grants.request(request, added), served.read(offsets));
+            self.reads_first = records.is_err();
+            // `send` reads what is missing, and reports the error.
+            return self.send(granted?, records.unwrap_or_default()).await;
+        }
         let records = served.read(offsets).await?;
+        self.reads_first = false;
         round.grants.retain(|grant| records.contains_key(&grant.offset));
         if let Some(created_us) = round.replays_until_us {
             let times = round
@@ -322,7 +415,7 @@ impl Courier<'_> {
             .iter()
             .map(|grant| grant.offset + 1)
             .fold(round.plan.skip_to, u64::max);
-        let has_byte_limit = served.inner.lock().pulls.have_byte_limit();
+
         let remaining = if served.is_local || has_byte_limit {
             self.remaining(next, round.grants.len()).await?
         } else {
@@ -332,15 +425,8 @@ impl Courier<'_> {
         if served.is_local || (count == 0 && !round.plan.has_other_effects()) {
             return Ok(());
         }
-        let request = DeliveryRequest {
-            revision: round.revision,
-            skip_to: round.plan.skip_to,
-            // Without room for a message, the request would not go on with the search.
-            count: (count as u64)
-                .max((round.plan.offsets.is_empty() && round.plan.abandoned.is_empty()).into()),
-            receiver: 0,
-        };
-        let granted = self.grants.request(request, added).await?;
+
+        let granted = self.grants.request(round.request(count), added).await?;
         self.send(granted, records).await
     }
 }

@@ -58,12 +58,15 @@ pub(super) struct Flow {
     pub requested: Option<usize>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Pull {
     pub reply: String,
     pub budget: Budget,
     /// Whether the request ends as soon as there are no more messages. A `no_wait` with `expires` waits for its first.
     pub ends_when_empty: bool,
     pub no_wait: bool,
+    /// Whether this node has applied all that was committed when the request arrived.
+    pub is_confirmed: bool,
     /// Whether the request has got no message yet.
     pub is_fresh: bool,
     pub expires: Option<Instant>,
@@ -95,6 +98,7 @@ impl Pull {
             ends_when_empty: request.no_wait && request.expires == 0,
             no_wait: request.no_wait,
             is_fresh: true,
+            is_confirmed: false,
             expires: time(request.expires).map(|wait| received + wait - EARLY.min(wait / 10)),
             heartbeat: heartbeat.map(|interval| (interval, received + interval)),
             group: None,

@@ -153,12 +153,24 @@ impl Pulls {
             .all(|pull| pull.is_fresh && pull.ends_when_empty)
     }
 
-    /// Ends the requests that do not wait, because a search that began after the first `added` requests found nothing.
-    pub(super) fn end_impatient(&mut self, router: &mut Router, added: u64) {
+    /// Returns the request whose turn it is.
+    pub(super) fn first(&self) -> Option<&Pull> {
+        self.waiting.front()
+    }
+
+    /// Returns those of the first `added` requests that do not wait.
+    pub(super) fn impatient(&self, added: u64) -> impl Iterator<Item = &Pull> {
+        self.waiting
+            .iter()
+            .filter(move |pull| pull.ends_when_empty && pull.serial < added)
+    }
+
+    /// Ends those of the first `added` requests that do not wait.
+    pub(super) fn end_impatient(&mut self, router: &mut Router, added: u64, status: &str) {
         self.waiting.retain(|pull| {
             let ends = pull.ends_when_empty && pull.serial < added;
             if ends {
-                pull.tell(router, "404 No Messages", "", &[]);
+                pull.tell(router, status, "", &[]);
             }
             !ends
         });

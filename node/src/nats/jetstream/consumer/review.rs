@@ -85,6 +85,7 @@ impl JetStream {
         let all: Vec<_> = self.consumers.served.lock().values().cloned().collect();
         for served in all {
             served.inner.lock().pulls.shut_down(&mut self.hub.router.lock());
+            served.wake();
         }
     }
 }

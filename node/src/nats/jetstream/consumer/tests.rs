@@ -140,9 +140,11 @@ fn a_pull_that_does_not_wait_outlives_a_search_that_began_before_it() {
     let mut case = Case::new();
     let before = case.pulls.added;
     case.pull("a", r#"{"no_wait":true}"#);
-    case.pulls.end_impatient(&mut case.router, before);
+    case.pulls
+        .end_impatient(&mut case.router, before, "404 No Messages");
     assert_eq!(case.pulls.len(), 1);
-    case.pulls.end_impatient(&mut case.router, before + 1);
+    case.pulls
+        .end_impatient(&mut case.router, before + 1, "404 No Messages");
     assert_eq!(case.received(), ["404 No Messages"]);
 }
 

@@ -74,6 +74,8 @@ impl Courier<'_> {
         else {
             return Ok(());
         };
+        // The request is later in the log than all that was committed before these pulls.
+        self.current_for = self.current_for.max(added);
         let served = self.served;
         let mut new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let remaining = match self.prepare(&delivery, new, &mut records).await {

@@ -1,0 +1,102 @@
+//! Makes and withdraws a consumer's advance request (see `write/advances.rs`). It counts as the one open request.
+
+use futures_util::FutureExt as _;
+use tokio::{task::unconstrained, time::Instant};
+use wiber_protocol::{
+    record::Batch,
+    rpc::{ADVANCE_FRAMES, ForwardRequest, Request, Response},
+    stream_op::{ConsumerOp, DeliveryRequest, StreamOp},
+};
+
+use super::{Granted, Grants, Open};
+use crate::replica::leader::Leader;
+
+impl Grants<'_> {
+    pub fn has_advance(&self) -> bool {
+        self.advanced_to.is_some()
+    }
+
+    /// Leaves `request` with the leader, for the first `added` pulls. Returns false if that is not possible. Otherwise the
+    /// caller must [`Self::withdraw`] it before another request, and after [`crate::Timings::advance`] at the latest.
+    pub async fn request_in_advance(&mut self, request: DeliveryRequest, added: u64) -> bool {
+        let (replica, leader) = (self.replica, self.replica.leader());
+        // If this node is cut off, it must still return an attempt before that times out.
+        if self.must_catch_up || self.patience() < replica.timings.read_index {
+            return false;
+        }
+        let receiver = self.mailbox.next_receiver();
+        let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
+        let record = self
+            .broker
+            .stamper
+            .stream_op(&self.key.topic, StreamOp::Consumer(self.key.name.to_string(), op));
+        let may_be_kept = match &leader {
+            Leader::Own { term } => replica.advances.keep(
+                &replica.state.read(),
+                record,
+                *term,
+                Instant::now() + replica.timings.advance(),
+                None,
+            ),
+            Leader::Other { member, term, .. }
+                if replica
+                    .links
+                    .to(member)
+                    .connected()
+                    .is_some_and(|peer| peer.frames() >= ADVANCE_FRAMES) =>
+            {
+                let records = Batch {
+                    clock_ms: 0,
+                    records: vec![record],
+                }
+                .encode();
+                self.ask(&leader, Request::Advance(ForwardRequest { term: *term, records }))
+                    .await
+                    != Some(false)
+            }
+            _ => false,
+        };
+        if may_be_kept {
+            (self.open, self.advanced_to) = (Some(Open { receiver, added }), Some(leader));
+        }
+        may_be_kept
+    }
+
+    /// Ends the advance request. If the leader may have appended it, returns its result or leaves it to [`Self::settle`].
+    pub async fn withdraw(&mut self) -> Option<Granted> {
+        if let Some(granted) = self.receive().now_or_never() {
+            return Some(granted);
+        }
+        let (leader, Open { receiver, .. }) = self.advanced_to.take().zip(self.open)?;
+        let is_over = match leader {
+            Leader::Own { .. } => self.replica.advances.withdraw(receiver),
+            _ if self.replica.followed() == leader => {
+                self.ask(&leader, Request::Withdraw { receiver }).await == Some(true)
+            }
+            // What the former leader has appended is applied by then, or lost.
+            _ => self.replica.await_read_index().await.is_ok(),
+        };
+        let granted = unconstrained(self.receive()).now_or_never();
+        self.open = self.open.filter(|_| !is_over);
+        granted
+    }
+
+    async fn ask(&self, leader: &Leader, request: Request) -> Option<bool> {
+        let Leader::Other { id, member, .. } = leader else {
+            return None;
+        };
+        match self
+            .replica
+            .links
+            .get(member)?
+            .call(request, Some(*id), self.replica.timings.election_timeout_min)
+            .await
+        {
+            Ok(Response::Advance(is_done)) => Some(is_done),
+            other => {
+                tracing::debug!(target: "nats", "the leader did not answer about an advance request: {other:?}");
+                None
+            }
+        }
+    }
+}

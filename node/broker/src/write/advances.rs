@@ -1,0 +1,131 @@
+//! An *advance request* asks for the next messages of a NATS consumer before there are any. The leader keeps it in memory, and
+//! appends it behind the next matching message. So the message and its delivery share a commit.
+//!
+//! In the log, it is a request like any other. Each is appended or withdrawn, never both.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_protocol::{
+    record::Record,
+    stream_op::{ConsumerDefinition, ConsumerOp, StreamOp},
+};
+use wiber_state::{Command, Key, Selector, State};
+
+use crate::rpc::link::Link;
+
+/// Further requests are refused, and their deliveries take a commit of their own.
+const MAX_KEPT: usize = 128;
+/// Only this many records of a batch are compared with the requests.
+const COMPARED_RECORDS: usize = 32;
+/// An expired request is remembered this long, so that its node learns that it was not appended.
+const REMEMBERED: Duration = Duration::from_secs(5);
+
+struct Advance {
+    record: Record,
+    key: Key,
+    definition: Arc<ConsumerDefinition>,
+    term: u64,
+    until: Instant,
+    /// The link to the node that has asked, unless that is the leader.
+    link: Option<Link>,
+}
+
+/// The requests by receiver.
+#[derive(Default)]
+pub(crate) struct Advances(Mutex<BTreeMap<u64, Advance>>);
+
+impl Advances {
+    /// Keeps the request in `record` for the batches of `term`. Returns false if it is refused.
+    pub(crate) fn keep(
+        &self,
+        state: &State,
+        record: Record,
+        term: u64,
+        until: Instant,
+        link: Option<Link>,
+    ) -> bool {
+        let Command::Stream(StreamOp::Consumer(name, ConsumerOp::Deliver(request))) = Command::of(&record)
+        else {
+            return false;
+        };
+        let (key, receiver) = (Key::nats(record.topic.clone(), name.as_str()), request.receiver);
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        all.retain(|_, advance| now < advance.until + REMEMBERED);
+        let Some(consumer) = state.consumers.get(&key).filter(|_| all.len() < MAX_KEPT) else {
+            return false;
+        };
+        let definition = consumer.definition.clone();
+        all.insert(
+            receiver,
+            Advance {
+                record,
+                key,
+                definition,
+                term,
+                until,
+                link,
+            },
+        );
+        true
+    }
+
+    /// Returns whether the request was still here.
+    pub(crate) fn withdraw(&self, receiver: u64) -> bool {
+        self.0.lock().remove(&receiver).is_some()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Takes the requests to append behind `records`: for each consumer, that of the node whose turn it is.
+    pub(super) fn take(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut due = Vec::new();
+        for (receiver, advance) in all
+            .iter()
+            .filter(|(_, advance)| advance.term == term && now < advance.until)
+        {
+            let (stream, node) = (&advance.key.topic, &advance.record.node);
+            let selector = Selector::of(stream, &advance.definition.filters);
+            let is_wanted = |record: &&Record| {
+                record.topic == *stream
+                    && record.is_message()
+                    && selector.matches(record.extras().key.as_deref().unwrap_or(stream))
+            };
+            if let Some(message) = records.iter().take(COMPARED_RECORDS).find(is_wanted)
+                && advance.link.as_ref().is_none_or(Link::is_connected)
+                && let Some(consumer) = state.consumers.get(&advance.key)
+            {
+                due.push((
+                    advance.key.clone(),
+                    (consumer.turns.knows(node), consumer.turns.ahead_of(node)),
+                    *receiver,
+                    message,
+                ));
+            }
+        }
+        due.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+        due.dedup_by(|a, b| a.0 == b.0);
+        // The time of the request becomes that of the delivery, which must not precede the message.
+        let take = |(.., receiver, message): (_, _, u64, &Record)| {
+            let Record {
+                ts_us,
+                corrected_us,
+                error_bound_us,
+                synchronised,
+                ..
+            } = *message;
+            Some(Record {
+                ts_us,
+                corrected_us,
+                error_bound_us,
+                synchronised,
+                ..all.remove(&receiver)?.record
+            })
+        };
+        due.into_iter().filter_map(take).collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! Lets the acknowledgements of a busy worker share commits. Those that want no answer wait while the connection's previous
+//! batch is being committed, unless something else follows them.
+
+use std::collections::VecDeque;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Answer, QUEUED_STEPS, Step};
+
+pub(super) struct Intake {
+    steps: mpsc::Receiver<Step>,
+    gathered: VecDeque<Step>,
+    /// Ends when the last submitted batch has its result.
+    previous: Option<oneshot::Receiver<()>>,
+}
+
+fn can_wait(step: &Step) -> bool {
+    matches!(step, Step::Batch(batch) if batch.replies.is_empty() && batch.answers.iter().all(|(.., answer)| matches!(answer, Answer::Acknowledged(_))))
+}
+
+impl Intake {
+    pub(super) fn new(steps: mpsc::Receiver<Step>) -> Self {
+        Self {
+            steps,
+            gathered: VecDeque::new(),
+            previous: None,
+        }
+    }
+
+    pub(super) async fn next(&mut self) -> Option<Step> {
+        if self.gathered.is_empty() {
+            self.gathered.push_back(self.steps.recv().await?);
+            while self.gathered.len() < QUEUED_STEPS
+                && self.gathered.back().is_some_and(can_wait)
+                && let Some(previous) = &mut self.previous
+            {
+                tokio::select! {
+                    biased;
+                    Some(step) = self.steps.recv() => self.gathered.push_back(step),
+                    _ = previous => self.previous = None,
+                }
+            }
+        }
+        self.gathered.pop_front()
+    }
+
+    /// The caller must drop the result when the batch is answered.
+    pub(super) fn note_submitted(&mut self) -> oneshot::Sender<()> {
+        let (done, previous) = oneshot::channel();
+        self.previous = Some(previous);
+        done
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.gathered.is_empty() && self.steps.is_empty()
+    }
+}

@@ -1,0 +1,84 @@
+//! A group with a filter *rests* when its members wait and it has nothing to do. Only a matching record or a change of the
+//! group ends that, so other records cost it nothing. Meanwhile its search counts as being at the end of the topic.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use wiber_protocol::{
+    pattern::{Pattern, PatternMap},
+    record::Record,
+};
+
+use super::{Consumer, Key, Source};
+use crate::State;
+
+/// The resting groups of each topic, by filter.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Resting(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
+
+impl Resting {
+    pub(super) fn set(&mut self, key: &Key, filters: &[Pattern], is_resting: bool) {
+        let of_topic = self.0.entry(key.topic.clone()).or_default();
+        for filter in filters {
+            of_topic.change(filter, |keys| {
+                if is_resting {
+                    keys.insert(key.clone());
+                } else {
+                    keys.remove(key);
+                }
+                !keys.is_empty()
+            });
+        }
+        if of_topic.is_empty() {
+            self.0.remove(&key.topic);
+        }
+    }
+}
+
+impl Consumer {
+    pub(super) fn rest_if_idle(&mut self, source: Source<'_>) {
+        self.is_resting = self.is_hungry
+            && !self.definition.filters.is_empty()
+            && self.pending.is_empty()
+            && self.locks.is_empty()
+            && self.wake_ms.is_none()
+            && self.next == source.topic.high_watermark + 1;
+    }
+
+    /// Returns the offset at which the search for new records stands.
+    pub(super) fn position(&self, source: Source<'_>) -> u64 {
+        if self.is_resting {
+            source.topic.high_watermark + 1
+        } else {
+            self.next
+        }
+    }
+
+    pub(super) fn end_rest(&mut self, source: Source<'_>) {
+        (self.next, self.is_resting) = (self.position(source), false);
+    }
+}
+
+impl State {
+    /// Returns the offset at which a consumer's search for new records stands.
+    pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
+        consumer.position(Source::of(&self.topics, key, consumer))
+    }
+
+    /// Ends the rest of the groups that want a record. Call it before the record is stored.
+    pub(crate) fn rouse_groups(&mut self, record: &Record) {
+        if let Some((resting, key)) = self
+            .consumers
+            .resting
+            .0
+            .get(&record.topic)
+            .zip(record.extras().key.as_ref())
+        {
+            for group in resting.matching(key).flatten().cloned().collect::<Vec<_>>() {
+                self.edit_consumer(&group, |_, _| ());
+            }
+        }
+    }
+}
