@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// Only this many busy subscriptions run before the node's other tasks do. A commit passes through a dozen tasks, and each would
 /// otherwise wait for all subscriptions.
-pub(in crate::line) const AT_ONCE: usize = 16;
+pub(in crate::line) const AT_ONCE: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// A shorter pause is skipped.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
