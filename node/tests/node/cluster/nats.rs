@@ -1,6 +1,7 @@
 //! Tests the NATS port over several nodes.
 
 mod access;
+mod advance;
 mod spread;
 mod streams;
 

@@ -28,6 +28,18 @@ fn a_filter_leaves_out_other_keys_and_records_without_one() {
 }
 
 #[test]
+fn a_waiting_group_with_a_filter_rests_until_a_record_matches() {
+    let mut case = Case::new("a", |changes| changes.keys = Some("t".to_owned()));
+    case.join(1, 8);
+    case.fill("ab-");
+    let (key, group) = (Key::group("t", "g"), case.group());
+    assert_eq!((group.next, case.state.position(&key, group)), (2, 5));
+    assert_eq!(case.state.consumer_line(&key, group).lag, 0);
+    case.fill("atbt");
+    assert_eq!(case.held(1), [(6, 1), (8, 1)]);
+}
+
+#[test]
 fn an_acknowledgement_by_offset_is_refused_for_a_record_that_waits_for_its_key() {
     let mut case = Case::new("aab", by_key);
     case.join(1, 8);

@@ -1,0 +1,82 @@
+//! Tests advance requests, with the worker on each node in turn.
+
+use super::*;
+
+const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n";
+
+/// Returns a producer. No attempt times out during a test.
+fn prepare(cluster: &Cluster) -> Client {
+    let mut producer = Client::of(cluster, 0);
+    producer.add_stream("S", json!({}));
+    producer.add_consumer(
+        "S",
+        "c",
+        json!({ "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64 }),
+    );
+    producer
+}
+
+fn leave_pull(worker: &mut Client) {
+    worker.sync(PULL);
+    worker.api("CONSUMER.INFO.S.c", &json!({}));
+}
+
+fn finish_first_attempt(worker: &mut Client, expected: &str) {
+    let [line, body] = worker.message();
+    let reply = line.split(' ').nth(3).expect("a reply subject");
+    assert!(
+        body == expected && reply.starts_with("$JS.ACK.S.c.1."),
+        "{line} {body}"
+    );
+    worker.conn.send(format!("PUB {reply} inbox 0\r\n\r\n"));
+    assert_eq!(worker.message(), ["MSG inbox 1 0", ""]);
+}
+
+#[test]
+fn a_message_and_its_delivery_to_a_busy_worker_share_an_entry() {
+    let cluster = start();
+    let mut producer = prepare(&cluster);
+    let entries = || {
+        (0..3)
+            .map(|at| metric(&cluster, at, "wiber_last_log_index"))
+            .max()
+            .unwrap()
+    };
+    for at in 0..3 {
+        let mut worker = Client::of(&cluster, at);
+        worker.sync("SUB inbox 1");
+        wait_for("ten jobs with fewer than three entries each", TIMEOUT, || {
+            let before = entries();
+            for _ in 0..10 {
+                leave_pull(&mut worker);
+                producer.request("S", "", "job");
+                finish_first_attempt(&mut worker, "job");
+            }
+            (entries() - before <= 25).then_some(())
+        });
+        worker.sync("UNSUB 1");
+    }
+}
+
+#[test]
+fn a_worker_that_leaves_its_pull_costs_no_attempt() {
+    let cluster = start();
+    let mut producer = prepare(&cluster);
+    for at in 0..3 {
+        let mut leaving = Client::of(&cluster, at);
+        leaving.sync("SUB inbox 1");
+        leave_pull(&mut leaving);
+        producer.request("S", "", "first");
+        finish_first_attempt(&mut leaving, "first");
+        leaving.sync("UNSUB 1\nSUB left 2\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c left 0\n");
+        leaving.api("CONSUMER.INFO.S.c", &json!({}));
+        leaving.sync("UNSUB 2");
+        producer.request("S", "", "second");
+
+        let mut next = Client::of(&cluster, (at + 1) % 3);
+        next.conn
+            .send(format!("SUB inbox 1\n{PULL}\n").replace('\n', "\r\n"));
+        finish_first_attempt(&mut next, "second");
+        next.sync("UNSUB 1");
+    }
+}
