@@ -86,12 +86,23 @@ def idle_consumers(node: Node, count: int) -> str:
     return f"{cost(node, lambda: nats.request('s.other', ''))} a publish, {before} without them"
 
 
+def idle_groups(node: Node, count: int) -> str:
+    publish = "PUBLISH jobs 1 --key other\nx"
+    before = cost(node, lambda: node.line.ask(publish))
+    members = [Connection(node.port) for _ in range(count)]
+    for at, member in enumerate(members):
+        member.ask(f"GROUP jobs g{at} --set --keys k{at}")
+        member.ask(f"SUBSCRIBE jobs --group g{at}")
+    return f"{cost(node, lambda: node.line.ask(publish))} a publish, {before} without them"
+
+
 ROWS: dict[Callable[[Node, int], str], int] = {
     cold_reads: 2_000,
     keys: 30_000,
     topics: 10_000,
     idle_patterns: 10_000,
     idle_consumers: 900,
+    idle_groups: 90,
     start: 1_000,
     memory: 5_000_000,
 }

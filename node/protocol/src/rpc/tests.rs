@@ -269,7 +269,7 @@ fn every_body_decodes_to_itself() {
 fn a_truncated_frame_does_not_panic_and_trailing_bytes_are_refused() {
     for body in samples() {
         // A forward request with truncated records is still a valid frame. Only the decoder of the records rejects it.
-        let self_delimiting = !matches!(body, Body::Request(Request::Forward(_)));
+        let self_delimiting = !matches!(body, Body::Request(Request::Forward(_) | Request::Advance(_)));
         let ignores_rest = matches!(
             body,
             Body::Request(Request::Hello(_)) | Body::Response(Response::Hello(_))

@@ -7,6 +7,7 @@ const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n";
 /// Returns a producer. No attempt times out during a test.
 fn prepare(cluster: &Cluster) -> Client {
     let mut producer = Client::of(cluster, 0);
+    producer.sync("SUB stored 1");
     producer.add_stream("S", json!({}));
     producer.add_consumer(
         "S",
@@ -14,6 +15,13 @@ fn prepare(cluster: &Cluster) -> Client {
         json!({ "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64 }),
     );
     producer
+}
+
+fn publish(producer: &mut Client, body: &str) {
+    producer
+        .conn
+        .send(format!("PUB S stored {}\r\n{body}\r\n", body.len()));
+    assert!(producer.message()[1].contains("seq"));
 }
 
 fn leave_pull(worker: &mut Client) {
@@ -49,7 +57,7 @@ fn a_message_and_its_delivery_to_a_busy_worker_share_an_entry() {
             let before = entries();
             for _ in 0..10 {
                 leave_pull(&mut worker);
-                producer.request("S", "", "job");
+                publish(&mut producer, "job");
                 finish_first_attempt(&mut worker, "job");
             }
             (entries() - before <= 25).then_some(())
@@ -66,12 +74,12 @@ fn a_worker_that_leaves_its_pull_costs_no_attempt() {
         let mut leaving = Client::of(&cluster, at);
         leaving.sync("SUB inbox 1");
         leave_pull(&mut leaving);
-        producer.request("S", "", "first");
+        publish(&mut producer, "first");
         finish_first_attempt(&mut leaving, "first");
         leaving.sync("UNSUB 1\nSUB left 2\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c left 0\n");
         leaving.api("CONSUMER.INFO.S.c", &json!({}));
         leaving.sync("UNSUB 2");
-        producer.request("S", "", "second");
+        publish(&mut producer, "second");
 
         let mut next = Client::of(&cluster, (at + 1) % 3);
         next.conn
