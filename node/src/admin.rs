@@ -9,6 +9,10 @@
 //! /metrics  all metrics, in Prometheus' text format
 //! /topics   an overview of the topics
 //! /groups   the consumer groups of a topic, with their members
+//! /group-list  the groups of all topics
+//! /life     what the groups have done with one message
+//! /clients  who is connected
+//! /nats/tail, /nats/request  POST: subscribe and ask like a NATS client
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /switch-format POST: switches the cluster to a newer log format
@@ -16,6 +20,7 @@
 //! /clean    how far deleted records have left the disk; POST: makes them leave
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
 //! /faults/set    POST: likewise, a fault of a link or of the disk
+//! /faults/allow  POST: switches faults on, with the key of `wiber up`
 //! /faults/heal   POST: ends all injected faults
 //! ```
 //! All paths accept GET and change nothing, unless the list says otherwise. Web pages of other sites cannot read the
@@ -23,6 +28,7 @@
 
 mod access;
 mod backup;
+pub(crate) mod clients;
 mod events;
 mod faults;
 mod http;
@@ -112,6 +118,9 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/log", get(log::handle))
         .route("/topics", get(topics::overview))
         .route("/groups", get(topics::groups))
+        .route("/group-list", get(topics::group_list))
+        .route("/life", get(topics::life))
+        .route("/faults/allow", post(faults::allow))
         .route("/events", get(events::handle))
         .route("/metrics", get(prometheus::handle))
         .route("/members", get(members::get).post(members::post))

@@ -4,6 +4,7 @@
 mod connection;
 mod member;
 mod named;
+mod register;
 mod responder;
 mod strangers;
 mod subscription;
@@ -33,6 +34,7 @@ pub struct Clients {
     messages: Renderer,
     records: Renderer,
     lag_records: u64,
+    register: Mutex<register::Register>,
 }
 
 impl Clients {
@@ -45,6 +47,7 @@ impl Clients {
         Arc::new(Self {
             broker,
             pace: Mutex::default(),
+            register: Mutex::default(),
             turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
             messages,
             records,

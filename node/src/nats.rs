@@ -4,6 +4,7 @@
 //! stores those whose subjects belong to a stream.
 
 mod client;
+mod console;
 mod directory;
 mod greeting;
 mod jetstream;
@@ -100,6 +101,7 @@ pub(crate) struct Port {
     broker: Arc<Broker>,
     info: Info,
     jetstream: Arc<JetStream>,
+    tails: console::Tails,
     stop: CancellationToken,
 }
 
@@ -121,6 +123,7 @@ impl Port {
             info,
             jetstream,
             stop,
+            tails: console::Tails::default(),
         })
     }
 

@@ -1,5 +1,6 @@
 //! A complete node: the broker, and the ports that serve it.
 
+mod client_ports;
 pub(crate) mod connection_limits;
 
 use std::sync::Arc;
@@ -67,12 +68,8 @@ pub(crate) async fn run(
         (ports.nats, nats::Transport::Tcp),
         (ports.nats_websocket, nats::Transport::WebSocket),
     ];
-    limits.clients = limits.clients.div_ceil(
-        1 + listeners
-            .iter()
-            .filter(|(listener, _)| listener.is_some())
-            .count(),
-    );
+    let open = listeners.iter().filter(|(listener, _)| listener.is_some());
+    limits.clients = limits.clients.div_ceil(1 + open.count());
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
             let gate = Gate::new(access.for_nats(), limits.clients);
@@ -96,7 +93,11 @@ pub(crate) async fn run(
             ended.clone(),
         ));
     }
-    runtime::spawn(ended.clone().run_until_cancelled_owned(port.join_cluster()));
+    runtime::spawn(
+        ended
+            .clone()
+            .run_until_cancelled_owned(port.clone().join_cluster()),
+    );
     let side: peer::Side = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });
@@ -116,7 +117,7 @@ pub(crate) async fn run(
     runtime::spawn(line::serve(
         listener,
         gate(limits.clients),
-        clients,
+        clients.clone(),
         ended.clone(),
     ));
     let (listener, status) = (Listener::of(ports.admin, &host)?, broker.status());
@@ -126,7 +127,7 @@ pub(crate) async fn run(
         host_names,
         status,
         broker.clone(),
-        admin::upkeep::routes(broker.clone(), reloader),
+        admin::upkeep::routes(broker.clone(), reloader).merge(client_ports::routes(&broker, clients, port)),
         ended.clone(),
     ));
     let listener = Listener::of(ports.time_lines, &host)?;

@@ -254,8 +254,8 @@ fn machine(args: &Args, access: &Access) -> Machine {
     if access.security().is_some() {
         machine.transport = Arc::new(TlsTransport::new(access.clone()));
     }
-    if args.allow_faults {
-        machine.allow_faults();
+    if args.allow_faults || std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some() {
+        machine.prepare_faults(args.allow_faults);
     }
     machine
 }

@@ -210,6 +210,11 @@ impl Broker {
         self.board.clone()
     }
 
+    /// Switches on the faults that the machine was prepared for.
+    pub fn allow_faults(&self) {
+        self.board.allow_faults();
+    }
+
     /// Puts the address of the node's NATS port into its status.
     pub fn show_nats(&self, address: Option<String>) {
         *self.board.nats.lock() = address;

@@ -5,6 +5,7 @@ pub(crate) mod burial;
 pub mod compat;
 mod jobs;
 mod letter;
+mod life;
 pub(crate) mod members;
 pub(crate) mod pulls;
 mod receipts;

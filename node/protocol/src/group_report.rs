@@ -63,6 +63,16 @@ pub struct GroupReport {
     /// The keys that wait for a person to redrive or drop their dead letters. At most 100 are listed.
     #[serde(default)]
     pub parked: Vec<ParkedKey>,
+    /// Up to 100 keys whose later messages wait. Missing for the role `look`.
+    #[serde(default)]
+    pub locked: Vec<LockedKey>,
+    /// The number of all such keys.
+    #[serde(default)]
+    pub locked_count: u64,
+    /// The number of stored dead letters that are neither redriven nor dropped. For a NATS consumer that stores none, the
+    /// messages that it gave up.
+    #[serde(default)]
+    pub open_letters: Option<u64>,
     /// The offsets of the dead-letter topic that were redriven or dropped. Only the newest 1,024 ranges are listed.
     #[serde(default)]
     pub settled: Vec<OffsetRange>,
@@ -75,6 +85,9 @@ pub struct GroupReport {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ParkedKey {
     pub key: String,
+    /// The number of later messages that wait for this key.
+    #[serde(default)]
+    pub waiting: u64,
     /// The offset of the original record.
     pub offset: u64,
     /// The offset of the copy in the dead-letter topic.
@@ -182,6 +195,13 @@ pub struct DeadLetter {
     pub deliveries: u32,
     /// `ack_timeout`, `nack`, `reject`, `member_left` or `not_acknowledged`.
     pub reason: String,
+    /// The worker's last error, the key and the start of the body. They are empty for the role `look`.
+    #[serde(default)]
+    pub error: String,
+    #[serde(default)]
+    pub key: String,
+    #[serde(default)]
+    pub preview: String,
 }
 
 /// Whether a group keeps up with its topic. Later variants are worse.
@@ -192,6 +212,47 @@ pub enum Health {
     Behind,
     /// Records wait, and no member is connected.
     NoMember,
+}
+
+/// A key whose messages wait from the offset `from` on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LockedKey {
+    pub key: String,
+    pub from: u64,
+}
+
+/// The groups of all topics.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupList {
+    pub count: u64,
+    /// The number of groups that need a person.
+    pub trouble_count: u64,
+    /// The number of groups that match the filter.
+    pub matching: u64,
+    /// Up to 100 of them, those in trouble first.
+    pub groups: Vec<ListedGroup>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ListedGroup {
+    /// Its `dead_letters` are the `open_letters` of its report.
+    pub summary: GroupLine,
+    pub parked_keys: u64,
+    /// The rate of the topic.
+    pub records_per_s: f64,
+}
+
+impl ListedGroup {
+    pub fn health(&self) -> Health {
+        Health::of(&self.summary, self.records_per_s)
+    }
+
+    pub fn is_in_trouble(&self) -> bool {
+        self.health() != Health::Fine || self.parked_keys + self.summary.dead_letters > 0
+    }
 }
 
 impl Health {

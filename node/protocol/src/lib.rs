@@ -6,6 +6,7 @@
 
 pub mod address;
 pub mod census;
+pub mod clients;
 pub mod codec;
 pub mod config;
 pub mod denial;
@@ -15,6 +16,7 @@ pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
+pub mod life;
 pub mod line;
 pub mod lock;
 pub mod log_page;

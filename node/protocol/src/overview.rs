@@ -102,6 +102,9 @@ pub struct TopicTotals {
 pub struct TopicFamily {
     /// Empty for the topics that are in no other family.
     pub prefix: String,
+    /// Whether these are the topics in trouble, of all families. Then `prefix` is empty.
+    #[serde(default)]
+    pub is_troubled: bool,
     /// Includes the topics that `rows` leaves out.
     pub totals: TopicTotals,
     pub rows: Vec<TopicRow>,

@@ -21,7 +21,7 @@ pub use self::clock::{
 };
 #[cfg(not(target_arch = "wasm32"))]
 pub use self::evidence::{Activity, Audit, DurationSum};
-pub use self::faults::{Fault, FaultKind, FaultStatus};
+pub use self::faults::{FAULTS_KEY_VARIABLE, Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
 pub use self::verdict::{Outlook, Quorum, Trouble, Verdict, Voter};
 

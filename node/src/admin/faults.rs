@@ -89,3 +89,24 @@ fn refusal(error: &FaultError) -> Refusal {
     };
     (status, format!("{error}\n"))
 }
+
+#[derive(serde::Deserialize)]
+struct Allow {
+    key: String,
+}
+
+pub(super) async fn allow(
+    State(admin): State<Admin>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Vec<Fault>>, Refusal> {
+    let Allow { key } = read(&headers, body, "use the Faults page").await?;
+    // Hashes are compared in constant time.
+    let is_right =
+        |own: String| !own.is_empty() && blake3::hash(own.as_bytes()) == blake3::hash(key.as_bytes());
+    if !std::env::var(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_ok_and(is_right) {
+        return Err(refusal(&FaultError::NotAllowed));
+    }
+    admin.broker.allow_faults();
+    Ok(Json(Vec::new()))
+}

@@ -12,9 +12,14 @@ use wiber_net::tls::Credentials;
 use crate::security::{Caller, Login};
 
 pub(super) async fn check(State(caller): State<Caller>, request: Request, next: Next) -> Response {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let mut response = match authorize(&caller, &head).await {
-        Ok(()) => next.run(Request::from_parts(head, body)).await,
+        Ok(rights) => {
+            if let Some(rights) = rights {
+                head.extensions.insert(rights);
+            }
+            next.run(Request::from_parts(head, body)).await
+        }
         Err((status, reason)) => (
             status,
             [(header::WWW_AUTHENTICATE, "Basic realm=\"wiber\"")],
@@ -31,16 +36,20 @@ pub(super) async fn check(State(caller): State<Caller>, request: Request, next: 
     response
 }
 
-async fn authorize(caller: &Caller, request: &Parts) -> Result<(), (StatusCode, String)> {
+async fn authorize(
+    caller: &Caller,
+    request: &Parts,
+) -> Result<Option<wiber_broker::rights::Rights>, (StatusCode, String)> {
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     let needed = match request.uri.path() {
-        "/healthz" | "/readyz" => return Ok(()),
-        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" | "/varz"
-        | "/connz" | "/jsz"
+        "/healthz" | "/readyz" => return Ok(None),
+        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" | "/group-list"
+        | "/clients" | "/life" | "/varz" | "/connz" | "/jsz"
             if is_read =>
         {
             ClusterRight::Monitor
         }
+        "/nats/tail" => ClusterRight::Monitor,
         "/backup" => ClusterRight::Backup,
         _ => ClusterRight::Operate,
     };
@@ -57,5 +66,6 @@ async fn authorize(caller: &Caller, request: &Parts) -> Result<(), (StatusCode, 
         .map_err(|reason| (StatusCode::UNAUTHORIZED, reason.to_owned()))?;
     rights
         .check_cluster(needed)
-        .map_err(|reason| (StatusCode::FORBIDDEN, reason))
+        .map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
+    Ok(Some(rights))
 }

@@ -22,6 +22,15 @@ pub(super) async fn json_body(
     body: Body,
     example: &str,
 ) -> Result<Bytes, (StatusCode, String)> {
+    large_json_body(headers, body, example, MAX_BODY_BYTES).await
+}
+
+pub(super) async fn large_json_body(
+    headers: &HeaderMap,
+    body: Body,
+    example: &str,
+    max_bytes: usize,
+) -> Result<Bytes, (StatusCode, String)> {
     if headers.contains_key(header::ORIGIN) {
         let reason = "requests of a web page are refused; use curl or the gateway";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));
@@ -33,11 +42,11 @@ pub(super) async fn json_body(
         let reason = format!("the content type must be application/json: {example}");
         return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
     }
-    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await {
+    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, max_bytes)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(_)) | Err(_) => Err((
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the body is larger than {MAX_BODY_BYTES} bytes or incomplete: {example}"),
+            format!("the body is larger than {max_bytes} bytes or incomplete: {example}"),
         )),
     }
 }

@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::{Query, State},
     http::StatusCode,
 };
 use serde::Deserialize;
-use wiber_broker::Replica;
+use wiber_broker::{
+    Replica,
+    rights::{Rights, SubjectUse, TopicRight},
+};
 use wiber_protocol::{
+    group_report::GroupList,
     group_report::TopicGroups,
+    life::Life,
     overview::{Overview, OverviewQuery},
 };
 
@@ -52,4 +57,32 @@ pub(super) async fn groups(
             .topic_groups(&replica, &topic, group.as_deref())
             .await,
     ))
+}
+
+pub(super) async fn group_list(
+    State(admin): State<Admin>,
+    Query(query): Query<OverviewQuery>,
+) -> Result<Json<GroupList>, Refusal> {
+    let replica = serving(&admin)?;
+    Ok(Json(admin.broker.group_list(&replica, &query.filter).await))
+}
+
+#[derive(Deserialize)]
+pub(super) struct LifeQuery {
+    topic: String,
+    offset: u64,
+}
+
+/// The errors of workers may quote the message, so the user must be allowed to read it.
+pub(super) async fn life(
+    State(admin): State<Admin>,
+    Extension(rights): Extension<Rights>,
+    Query(LifeQuery { topic, offset }): Query<LifeQuery>,
+) -> Result<Json<Life>, Refusal> {
+    let replica = serving(&admin)?;
+    rights
+        .check_topic(TopicRight::Subscribe, &topic)
+        .and_then(|()| rights.check_subjects(SubjectUse::read(&topic, None), &replica.state().streams))
+        .map_err(|_| (StatusCode::FORBIDDEN, "this user may not read the topic\n"))?;
+    Ok(Json(replica.life(&topic, offset).await))
 }

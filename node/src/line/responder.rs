@@ -22,7 +22,7 @@ use wiber_broker::{
     read::own_writes::OwnWrites,
     rights::Rights,
 };
-use wiber_protocol::line::Reply;
+use wiber_protocol::{clients::MAX_LISTED_SUBSCRIPTIONS, line::Reply};
 
 use self::groups::Membership;
 use super::{Clients, connection, subscription::Form};
@@ -65,6 +65,7 @@ pub(super) async fn run(
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let account = Account::open(clients.broker.output());
     let mut responder = Responder {
+        listed: clients.list(address, &rights, account.clone()),
         write,
         out: Vec::new(),
         clients,
@@ -90,6 +91,7 @@ pub(super) async fn run(
 }
 
 struct Responder {
+    listed: super::register::Listed,
     write: Output,
     out: Vec<u8>,
     clients: Arc<Clients>,
@@ -183,6 +185,7 @@ impl Responder {
                 self.flush().await?;
                 self.own_writes.await_changes(&replica).await;
             }
+            let before = (self.last_number, self.subscriptions.len());
             match step.map(|step| self.unless_forbidden(step)) {
                 Some(Step::Publish(publish)) => self.publish(publish, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
@@ -213,6 +216,9 @@ impl Responder {
                 }
                 None => return self.flush().await,
             }
+            if before != (self.last_number, self.subscriptions.len()) {
+                self.list_subscriptions();
+            }
             // A client that keeps sending commands must still get the records of its subscriptions.
             if let Ok(delivery) = deliveries.try_recv() {
                 self.deliver(delivery)?;
@@ -229,16 +235,31 @@ impl Responder {
             .is_some_and(|active| active.number == delivery.number);
         if is_current {
             self.check_running(&delivery.key.0)?;
-            self.out
-                .extend_from_slice(delivery.page.as_ref().ok_or(Disconnected)?);
+            let page = delivery.page.as_ref().ok_or(Disconnected)?;
+            self.out.extend_from_slice(page);
+            self.listed.facts.lock().received += memchr::memchr_iter(b'\n', page).count() as u64;
             if let Some(on_send) = delivery.on_send {
                 on_send();
             }
             if delivery.last {
                 self.subscriptions.remove(&delivery.key);
+                self.list_subscriptions();
             }
         }
         Ok(())
+    }
+
+    fn list_subscriptions(&self) {
+        let names =
+            self.subscriptions
+                .iter()
+                .map(|((pattern, _), subscribed)| match &subscribed.membership {
+                    Some((group, _)) => format!("{pattern} in {group}"),
+                    None => pattern.clone(),
+                });
+        let mut facts = self.listed.facts.lock();
+        (facts.subscription_count, facts.subscriptions) =
+            (names.len() as u64, names.take(MAX_LISTED_SUBSCRIPTIONS).collect());
     }
 
     async fn flush_if_idle(

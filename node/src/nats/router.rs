@@ -39,6 +39,9 @@ const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 const TURN_WORK_BYTES: usize = 2 << 20;
 const COPY_WORK_BYTES: usize = 256;
 
+/// A queue group with this prefix only watches. It gets copies, but is no responder and keeps no pull open.
+pub(super) const OBSERVER: &str = "$OBSERVER.";
+
 /// Identifies the connection of a client, or one on which another node sends.
 pub(super) type ConnectionId = u64;
 /// Identifies a subscription: its connection, and the id that the subscriber chose.

@@ -15,6 +15,7 @@ mod dispatch;
 mod filters;
 mod finish;
 mod form;
+mod history;
 mod letters;
 mod locks;
 mod nats;
@@ -384,6 +385,7 @@ impl Consumers {
 
     /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
     fn edit<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
+        let count = self.all.len();
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
             let old = Facts::of(key, consumer);
@@ -392,6 +394,7 @@ impl Consumers {
                 self.resting.set(key, &definition.filters, false);
             }
             let result = change(consumer, &mut self.woken);
+            consumer.history.trim(count);
             if consumer.is_resting {
                 self.resting.set(key, &consumer.definition.filters, true);
             }

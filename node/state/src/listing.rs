@@ -25,6 +25,12 @@ impl State {
         details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
         details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
         details.settings = topic.settings().cloned();
+        let retention = if self.streams.keeps_by_interest(name) {
+            "interest"
+        } else {
+            "work_queue"
+        };
+        details.retention = self.streams.deletes_consumed(name).then(|| retention.to_owned());
         details
     }
 

@@ -61,6 +61,8 @@ pub enum Mutant {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
+    /// A checkpoint omits the history of a group.
+    HistoryNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.

@@ -3,33 +3,74 @@
 use std::{ops::Bound, sync::Arc};
 
 use wiber_protocol::{
-    group_report::{RecordTime, TopicGroups, keep_most_lagging},
+    group_report::{GroupList, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups, keep_most_lagging},
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
 };
 use wiber_state::{Consumer, Key, State, Topic};
 
 use super::Broker;
-use crate::{read::topics::NAMES_PER_LOCK, replica::Replica};
+use crate::{platform::pauses::share_thread, read::topics::NAMES_PER_LOCK, replica::Replica};
 
 /// Maximum number of records that a report reads for their times. Further times stay unknown.
 const MAX_TIMES: usize = 16;
 
+fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
+    line.dead_letters = match state.consumers.get(key) {
+        Some(consumer) => state.open_letters(key, consumer),
+        None => line
+            .dead_letters
+            .min(state.topics.get(&key.dead_topic()).map_or(0, Topic::records)),
+    };
+}
+
 impl Broker {
+    /// Lists the groups whose name or topic contains `filter`.
+    pub async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
+        let mut list = GroupList::default();
+        let rank = |group: &ListedGroup| {
+            (
+                group.parked_keys > 0,
+                group.health(),
+                group.summary.dead_letters > 0,
+            )
+        };
+        for summary in self
+            .groups()
+            .adjusted_lines(replica, "", |_| true, count_open_letters)
+            .await
+        {
+            let parked_keys = replica
+                .state
+                .read()
+                .consumers
+                .get(&Key::listed(summary.topic.as_str(), &summary.group))
+                .map_or(0, Consumer::parked_count);
+            let group = ListedGroup {
+                parked_keys,
+                records_per_s: replica.rates.of([summary.topic.as_str()])[0].records_per_s,
+                summary,
+            };
+            list.count += 1;
+            list.trouble_count += u64::from(group.is_in_trouble());
+            if group.summary.topic.contains(filter) || group.summary.group.contains(filter) {
+                list.matching += 1;
+                list.groups.insert(
+                    list.groups.partition_point(|other| rank(other) >= rank(&group)),
+                    group,
+                );
+                list.groups.truncate(MAX_REPORTED_GROUPS);
+            }
+            share_thread().await;
+        }
+        list
+    }
+
     /// Ranks and searches all topics.
     pub async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
-        let in_trouble = |line: &mut GroupLine, key: &Key, state: &State| {
-            // Dead letters that were deleted, redriven or dropped need no attention. A NATS consumer may store none.
-            let unsettled = state
-                .consumers
-                .get(key)
-                .map_or(line.dead_letters, Consumer::unsettled);
-            let stored = || state.topics.get(&key.dead_topic()).map_or(0, Topic::records);
-            line.dead_letters = if unsettled > 0 { unsettled.min(stored()) } else { 0 };
-        };
         let groups = self
             .groups()
-            .adjusted_lines(replica, "", |_| true, in_trouble)
+            .adjusted_lines(replica, "", |_| true, count_open_letters)
             .await;
         let (mut scan, mut after) = (Scan::new(query, groups), None);
         while let Some(last) = scan_some(replica, &mut scan, after.as_deref()) {

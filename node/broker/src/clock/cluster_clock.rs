@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -37,7 +37,7 @@ pub struct ClusterClock {
     /// Injects faults into `clock`. `None` if faults cannot be injected.
     false_clock: Option<Arc<FalseClock>>,
     /// Whether the admin port may inject faults (`--allow-faults`).
-    faults_allowed: bool,
+    faults_allowed: AtomicBool,
     clock_sync: Mutex<ClockSync>,
     reading: RwLock<Reading>,
     /// The latest synchronised cluster time that [`Self::moment`] has returned, in nanoseconds. It keeps cluster time
@@ -60,7 +60,7 @@ impl ClusterClock {
         Self {
             clock,
             false_clock: None,
-            faults_allowed: false,
+            faults_allowed: false.into(),
             clock_sync: Mutex::new(ClockSync::new(own)),
             reading: RwLock::default(),
             latest_returned_ns: AtomicI64::new(i64::MIN),
@@ -83,9 +83,13 @@ impl ClusterClock {
     pub fn with_faults(self, false_clock: Arc<FalseClock>, faults_allowed: bool) -> Self {
         Self {
             false_clock: Some(false_clock),
-            faults_allowed,
+            faults_allowed: faults_allowed.into(),
             ..self
         }
+    }
+
+    pub(crate) fn allow_faults(&self) {
+        self.faults_allowed.store(true, Relaxed);
     }
 
     pub fn clock(&self) -> &Arc<dyn Clock> {
@@ -138,7 +142,7 @@ impl ClusterClock {
         };
         ClockStatus {
             injected: self.injected(),
-            faults_allowed: self.faults_allowed && self.false_clock.is_some(),
+            faults_allowed: self.faults_allowed.load(Relaxed) && self.false_clock.is_some(),
             ..status
         }
     }
@@ -160,7 +164,10 @@ impl ClusterClock {
     /// Injects a fault into this node's clock. `run` must be a new random number. If the fault changes the clock's
     /// rate, the new number tells the other nodes to measure the clock again.
     pub fn inject(&self, fault: ClockFault, run: u64) -> Result<InjectedFault, FaultError> {
-        let false_clock = self.false_clock.as_ref().filter(|_| self.faults_allowed);
+        let false_clock = self
+            .false_clock
+            .as_ref()
+            .filter(|_| self.faults_allowed.load(Relaxed));
         let false_clock = false_clock.ok_or(FaultError::NotAllowed)?;
         fault.check().map_err(FaultError::Invalid)?;
         self.with_clock_sync(|clock_sync| {

@@ -233,11 +233,9 @@ impl Replica {
             &consumer.definition,
             state.consumer_report(&key, consumer, now_ms),
         );
-        // The replicated clock stands while the cluster is down, so older times appear later than they were.
         let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
-        let times = report.events.iter_mut().map(|event| &mut event.at_ms);
-        for at_ms in times.chain(report.members.iter_mut().map(|member| &mut member.joined_ms)) {
-            *at_ms += shift_ms;
+        for member in &mut report.members {
+            member.joined_ms += shift_ms;
         }
         Some(GroupReport {
             summary,

@@ -1,5 +1,5 @@
 //! Injected faults of the network and the disk. They wrap a node's connections, its time probes and its disk, and exist
-//! only with `--allow-faults`.
+//! only with `--allow-faults` or under `wiber up`.
 //!
 //! A node damages only what it sends. So each direction of a link has one owner, and no privileges are needed.
 
@@ -9,7 +9,11 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use rand::RngExt as _;
 use tokio::{
@@ -36,6 +40,8 @@ const MAX_FAULTS: usize = 128;
 pub struct Faults {
     injected: watch::Sender<Vec<Fault>>,
     flush_delay: Arc<FlushDelay>,
+    /// Whether faults are not allowed yet.
+    is_dormant: Arc<AtomicBool>,
 }
 
 /// A peer, identified by the checksum of its name, because time probes contain only the checksum.
@@ -58,8 +64,9 @@ impl LinkFaults {
 
 impl Machine {
     /// Lets faults be injected into this machine's disk and network.
-    pub fn allow_faults(&mut self) {
+    pub fn prepare_faults(&mut self, are_allowed: bool) {
         let faults = Faults::default();
+        faults.is_dormant.store(!are_allowed, Relaxed);
         self.disk = Arc::new(Slow {
             inner: self.disk.clone(),
             delay: faults.flush_delay.clone(),
@@ -73,6 +80,14 @@ impl Machine {
 }
 
 impl Faults {
+    pub(crate) fn are_allowed(&self) -> bool {
+        !self.is_dormant.load(Relaxed)
+    }
+
+    pub(crate) fn allow(&self) {
+        self.is_dormant.store(false, Relaxed);
+    }
+
     pub(crate) fn injected(&self) -> Vec<Fault> {
         self.injected.borrow().clone()
     }

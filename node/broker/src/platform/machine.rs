@@ -20,7 +20,7 @@ pub struct Machine {
     pub drive: Option<Arc<dyn Fn(Writer) + Send + Sync>>,
     /// The socket for time probes. If it is `None`, the node does not measure the clocks of other nodes.
     pub probes: Option<Arc<dyn ProbeSocket>>,
-    /// The injected faults of `disk` and `transport`. `None` unless [`Self::allow_faults`] was called.
+    /// The injected faults of `disk` and `transport`. `None` unless [`Self::prepare_faults`] was called.
     pub faults: Option<Faults>,
 }
 

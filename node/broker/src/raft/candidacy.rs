@@ -29,6 +29,8 @@ pub(crate) enum ElectionCause {
     NoWinner { term: u64 },
     /// The election timeout passed, and nothing more is known.
     Timeout,
+    /// The leader has been silent for several timeouts, in which this node found no majority.
+    Outage { leader: RaftId, silence: Elapsed },
 }
 
 /// The notes about this node's newest candidacy.

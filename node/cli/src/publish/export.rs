@@ -32,6 +32,10 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
+/// The export of a topic that replaces keys gives up after this many times its records, or of [`CHASED_RECORDS`].
+const CHASED_ROUNDS: u64 = 4;
+const CHASED_RECORDS: u64 = 100_000;
+
 pub(crate) fn run(options: &ExportOptions) -> ExitCode {
     options
         .nodes
@@ -118,6 +122,16 @@ async fn export_topic(
         }
         print_lines(&page.records)?;
         count += page.records.len() as u64;
+        if replaces
+            && next <= page.high_watermark
+            && count > CHASED_ROUNDS * topic.records.max(CHASED_RECORDS)
+        {
+            problems.insert(
+                "keys are written faster than they are exported, so later records are left out",
+                next,
+            );
+            break;
+        }
         progress.show(count, count);
     }
     ensure!(
@@ -134,7 +148,7 @@ async fn export_topic(
 /// NATS messages and dead letters can exceed the limits of a publish.
 fn problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
-        Some("some headers are left out, because only NATS clients can read them")
+        Some("an import will leave out some headers, because only NATS clients can publish them")
     } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {
         Some("an import will refuse the key, because it has more than 256 bytes")
     } else {

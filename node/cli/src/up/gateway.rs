@@ -57,6 +57,10 @@ pub(super) async fn run(
     let mut child = Command::new(binary)
         .args(["--start-nodes", "--until-stdin-closes"])
         .env("GATEWAY_PORT", port.to_string())
+        .env(
+            wiber_protocol::status::FAULTS_KEY_VARIABLE,
+            format!("{:032x}", rand::random::<u128>()),
+        )
         .arg("--config")
         .arg(&cluster.config)
         .arg("--data-root")

@@ -70,6 +70,8 @@ pub enum Broken {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
+    /// A checkpoint omits the history of a group.
+    HistoryNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.
@@ -112,6 +114,7 @@ impl Broken {
             | Self::KeyOvertaken
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
+            | Self::HistoryNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
@@ -162,6 +165,7 @@ impl Broken {
             | Self::KeyOvertaken
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
+            | Self::HistoryNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts => settings.use_workers(Duration::ZERO),
             Self::InterestIgnoresPending
@@ -203,6 +207,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),
         Some(Broken::KeyOvertaken) => Some(Mutant::KeyOvertaken),
         Some(Broken::LocksNotInCheckpoint) => Some(Mutant::LocksNotInCheckpoint),
+        Some(Broken::HistoryNotInCheckpoint) => Some(Mutant::HistoryNotInCheckpoint),
         Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
         Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
         Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),

@@ -29,6 +29,9 @@ pub struct RecordDetails {
     /// Whether a NATS client has sent headers that `headers` lacks: repeated names, or those beyond the limits of a record.
     #[serde(default, skip_serializing_if = "is_false")]
     pub more_headers: bool,
+    /// With `more_headers`, all headers as the NATS client sent them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub header_block: Option<String>,
     /// The time to live that the publisher set, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
@@ -55,6 +58,7 @@ impl RecordDetails {
             key,
             ends_key,
             more_headers,
+            header_block,
             ttl_ms,
             receipt,
             ack_timeout_ms,
@@ -64,6 +68,7 @@ impl RecordDetails {
             key,
             ends_key,
             more_headers,
+            header_block,
             ttl_ms,
             receipt,
             ack_timeout_ms,
@@ -79,6 +84,7 @@ struct Rest {
     ends_key: bool,
     #[serde(default)]
     more_headers: bool,
+    header_block: Option<String>,
     ttl_ms: Option<u64>,
     receipt: Option<String>,
     ack_timeout_ms: Option<u64>,

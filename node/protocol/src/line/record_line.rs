@@ -145,14 +145,15 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        if block.is_some_and(|block| {
+        if let Some(block) = block.filter(|block| {
             block
                 .split(|byte| *byte == b'\n')
                 .filter(|line| line.contains(&b':'))
                 .count()
                 > self.headers.len()
         }) {
-            out.extend_from_slice(br#""more_headers":true,"#);
+            let text = serde_json::Value::from(String::from_utf8_lossy(block));
+            push_fmt(out, format_args!(r#""more_headers":true,"header_block":{text},"#));
         }
         if let Some(ttl_ms) = self.extras.ttl_ms {
             push_fmt(out, format_args!(r#""ttl_ms":{ttl_ms},"#));

@@ -31,6 +31,9 @@ pub struct TopicDetails {
     /// A topic without settings follows the cluster's `retention`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<TopicSettings>,
+    /// `work_queue` or `interest`, if the topic is a NATS stream that deletes acknowledged messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<String>,
 }
 
 impl TopicDetails {

@@ -40,6 +40,7 @@ pub struct Scan {
     groups: BTreeMap<String, Vec<GroupLine>>,
     current: TopicFamily,
     others: TopicFamily,
+    troubled: TopicFamily,
     overview: Overview,
 }
 
@@ -59,6 +60,10 @@ impl Scan {
             groups,
             current: TopicFamily::default(),
             others: TopicFamily::default(),
+            troubled: TopicFamily {
+                is_troubled: true,
+                ..TopicFamily::default()
+            },
             overview: Overview::default(),
         }
     }
@@ -84,7 +89,11 @@ impl Scan {
             self.overview.skipped += 1;
             return;
         }
-        let family = self.family_of(topic.name);
+        let family = if severity > 0 {
+            &mut self.troubled
+        } else {
+            self.family_of(topic.name)
+        };
         family.totals.add(&topic.totals());
         offer(&mut family.rows, rank, topic.name, row);
     }
@@ -104,6 +113,11 @@ impl Scan {
 
     pub fn finish(mut self) -> Overview {
         self.close_family();
+        let mut troubled = std::mem::take(&mut self.troubled);
+        if self.overview.families.is_empty() {
+            self.dissolve(std::mem::take(&mut troubled));
+        }
+        troubled.rows.truncate(PAGE_ROWS / 2);
         let Self {
             mut overview, others, ..
         } = self;
@@ -117,10 +131,13 @@ impl Scan {
             insert_family(&mut overview.families, others);
         }
         if overview.matching > PAGE_ROWS as u64 {
-            let share = PAGE_ROWS / overview.families.len().max(1);
+            let share = (PAGE_ROWS - troubled.rows.len()) / overview.families.len().max(1);
             for family in &mut overview.families {
                 family.rows.truncate(share);
             }
+        }
+        if !troubled.rows.is_empty() {
+            overview.families.insert(0, troubled);
         }
         overview.trouble.truncate(TROUBLE_ROWS);
         overview
@@ -157,6 +174,10 @@ impl Scan {
         } else {
             family
         };
+        self.dissolve(dissolved);
+    }
+
+    fn dissolve(&mut self, dissolved: TopicFamily) {
         self.others.totals.add(&dissolved.totals);
         for row in dissolved.rows {
             offer(&mut self.others.rows, row.rank, &row.details.topic, || {

@@ -101,6 +101,9 @@ impl Fault {
     }
 }
 
+/// `wiber up` passes a random key to its gateway and nodes in this variable. With it, faults can be switched on later.
+pub const FAULTS_KEY_VARIABLE: &str = "WIBER_FAULTS_KEY";
+
 /// The faults of a node that runs with `--allow-faults`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

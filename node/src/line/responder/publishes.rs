@@ -41,6 +41,7 @@ impl Responder {
             pending,
             is_followed,
         } = step;
+        self.listed.facts.lock().sent += named.len() as u64;
         let mut waiting = std::pin::pin!(pending.result());
         let (result, elapsed) = loop {
             if let Some(result) = waiting.as_mut().now_or_never() {

@@ -1,12 +1,12 @@
 //! The receivers of a consumer's messages: subscribers, and streams.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use rand::seq::IteratorRandom as _;
 use tokio::sync::Notify;
 use wiber_broker::{observe::counters::count, platform::runtime};
 
-use super::{Party, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
+use super::{OBSERVER, Party, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
 use crate::nats::op::Message;
 
 impl Router {
@@ -52,9 +52,10 @@ impl Router {
     /// Returns how much waits for the receivers of `subject` on this node, or `None` if there is none. The quickest
     /// subscriber counts, so a slow observer with a wildcard pauses no consumer.
     pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
-        let all = self.subscribers.matching(subject).flat_map(BTreeMap::values);
+        let all = self.subscribers.matching(subject).flatten();
         let parties = all
-            .flat_map(|found| &found.clients)
+            .filter(|(queue, _)| !queue.starts_with(OBSERVER))
+            .flat_map(|(_, found)| &found.clients)
             .filter_map(|(id, _)| self.connections.get(id));
         let backlogs = parties.filter_map(|connection| match &connection.party {
             Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),

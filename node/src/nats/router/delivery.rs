@@ -7,7 +7,7 @@ use rand::{RngExt as _, seq::IteratorRandom as _};
 use wiber_broker::{observe::counters::count, platform::runtime};
 use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
-use super::{COPY_WORK_BYTES, ConnectionId, Key, Options, Party, Router, Subscribers};
+use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, Party, Router, Subscribers};
 use crate::nats::{
     op::{MAX_NODE_BODY_BYTES, Message},
     subjects,
@@ -19,6 +19,8 @@ struct Receivers<'a> {
     clients: Vec<Key>,
     /// Each node, with the queue groups that it must serve.
     nodes: Vec<(RaftId, Vec<&'a str>)>,
+    /// Whether a receiver is no observer.
+    is_wanted: bool,
 }
 
 impl<'a> Receivers<'a> {
@@ -92,6 +94,7 @@ impl Router {
                 .filter_map(|key| self.node_of(key))
                 .for_each(|node| receivers.add_node(node, None));
         });
+        receivers.is_wanted = !receivers.clients.is_empty() || !receivers.nodes.is_empty();
         for (queue, all) in queues {
             let mut clients = all
                 .iter()
@@ -101,6 +104,8 @@ impl Router {
             let mut nodes = nodes.filter_map(|(key, members)| Some((self.node_of(key)?, *members)));
 
             let here = clients.clone().count();
+            receivers.is_wanted |=
+                !queue.starts_with(OBSERVER) && (here > 0 || nodes.clone().next().is_some());
             let may_leave = here == 0 || sender != Sender::Consumer;
             let (mut members, mut chosen) = (here, None);
             for (node, weight) in nodes
@@ -125,7 +130,11 @@ impl Router {
 
     /// Sends a message to the subscribers of `to`. Returns whether there are any.
     pub(super) fn route(&mut self, to: &str, message: &Message<'_>, sender: Sender) -> bool {
-        let Receivers { clients, nodes } = self.receivers(to, sender);
+        let Receivers {
+            clients,
+            nodes,
+            is_wanted,
+        } = self.receivers(to, sender);
         if clients.is_empty() && nodes.is_empty() {
             return false;
         }
@@ -152,7 +161,7 @@ impl Router {
             outbox.push_message(message, None, shared.as_ref());
         }
         self.deliver(&clients, message, shared.as_ref());
-        true
+        is_wanted
     }
 
     /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
@@ -173,6 +182,7 @@ impl Router {
         for queue in queues {
             match clients_in(queue).choose(&mut runtime::rng()) {
                 Some(client) => clients.push(client.clone()),
+                None if queue.starts_with(OBSERVER) => {}
                 // The last member left while the message was on its way.
                 None => count(&self.counters.nats_dropped),
             }

@@ -191,3 +191,18 @@ fn a_new_connection_of_a_node_replaces_its_earlier_one() {
     );
     assert_eq!(router.subscribers.iter().count(), 0);
 }
+
+#[test]
+fn an_observer_gets_copies_but_is_no_receiver() {
+    let mut router = Router::new(Arc::default());
+    let (observer, outbox) = router.add_client();
+    let (from_node, to_node) = (router.add_node(RaftId(2)), router.open_to(RaftId(2), true));
+    for id in [observer, from_node] {
+        subscribe(&mut router, id, ">", &format!("{OBSERVER}{id}"), "1");
+    }
+    assert!(!router.publish(observer, OPTIONS, &message("x", b"hi")));
+    assert!(sent(&outbox).ends_with("hi|") && sent(&to_node).ends_with("hi|"));
+    assert_eq!(router.backlog_of("x"), None);
+    subscribe(&mut router, from_node, "x", "workers", "2");
+    assert!(router.publish(observer, OPTIONS, &message("x", b"hi")));
+}

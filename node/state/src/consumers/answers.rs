@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event,
+    life::LifeStepKind as Step,
     stream_op::{Ack, AckPolicy},
     work_op::{Expiry, NATS_ID_MODULUS, Receipt, Verdict},
 };
@@ -64,7 +65,11 @@ impl Consumer {
         if let Some(error) = error {
             self.note_error(offset, error);
         }
-        self.acknowledge(offset, ack, context)
+        let is_done = self.acknowledge(offset, ack, context);
+        if let Some(error) = error {
+            self.remember_error(offset, error, context);
+        }
+        is_done
     }
 
     pub(crate) fn note_error(&mut self, offset: u64, error: &str) {
@@ -86,6 +91,12 @@ impl Consumer {
             self.finish_below(offset, source);
         }
         if matches!(ack, Ack::Done | Ack::Terminate) && self.kept.remove(&offset) {
+            let step = if ack == Ack::Done {
+                Step::Acknowledged
+            } else {
+                Step::Rejected
+            };
+            self.remember(step, offset, context);
             return true;
         }
         if let Ack::Unsent(attempt) = ack
@@ -94,6 +105,7 @@ impl Consumer {
         {
             // The last attempt has timed out before its node could return it.
             self.exhausted = self.exhausted.saturating_sub(1);
+            self.remember(Step::Unsent, offset, context);
             self.revive(offset, None, source);
             self.change(offset, |pending| pending.attempts = attempt.saturating_sub(1));
             return false;
@@ -130,6 +142,16 @@ impl Consumer {
         if !matches!(ack, Ack::Unsent(_)) {
             self.crew.heard(holder, delivery, timeout_ms);
         }
+        let step = match ack {
+            Ack::Done => Some(Step::Acknowledged),
+            Ack::Terminate => Some(Step::Rejected),
+            Ack::Retry(_) if failure != Some(Failure::Nacked) => Some(Step::Nacked),
+            Ack::Unsent(attempt) if attempt == attempts => Some(Step::Unsent),
+            _ => None,
+        };
+        if let Some(step) = step {
+            self.remember(step, offset, context);
+        }
         match ack {
             Ack::Terminate if has_dead_letters => self.fail(offset, Failure::Rejected, now_ms),
             Ack::Done | Ack::Terminate => {
@@ -155,7 +177,7 @@ impl Consumer {
                     now_ms.saturating_add(if is_last { 0 } else { delay_ms }),
                 );
                 if self.kind == Kind::Group {
-                    self.note(now_ms, Event::Nacked, [holder, 0], offset);
+                    self.note(context.date_ms, Event::Nacked, [holder, 0], offset);
                 }
             }
             // An extension that was overtaken by the nack must not change its delay.

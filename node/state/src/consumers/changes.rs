@@ -32,6 +32,7 @@ impl State {
             self.next_index() - 1,
             self.consumers.pending_room(),
         );
+        let date_ms = self.date_ms();
         self.consumers.edit(key, |consumer, woken| {
             let source = Source::of(&self.topics, key, consumer);
             consumer.end_rest(source);
@@ -40,6 +41,7 @@ impl State {
                 &mut Context {
                     source,
                     now_ms,
+                    date_ms,
                     log_index,
                     room,
                     woken,
@@ -79,7 +81,7 @@ impl State {
                 if group.crew.number_of(joiner.token).is_none() {
                     group.join(
                         Holder::new(joiner, Some(record.node.clone()), context.now_ms),
-                        context.now_ms,
+                        context.date_ms,
                     );
                 }
                 WorkOutcome::Done(0)
@@ -138,6 +140,7 @@ impl State {
         self.stirred.push(key.topic.clone());
         // The topic may have been deleted with its settings.
         self.consumers.summary.repinned.insert(name.clone());
+        let date_ms = self.date_ms();
         self.consumers.edit(key, |consumer, woken| {
             let source = Source::of(&self.topics, key, consumer);
             consumer.end_rest(source);
@@ -147,6 +150,7 @@ impl State {
                 &Context {
                     source,
                     now_ms,
+                    date_ms,
                     log_index,
                     room: 0,
                     woken,

@@ -13,7 +13,9 @@ use wiber_protocol::{
     stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart},
 };
 
-use super::{Failure, Key, Kind, Selector, crew::Crew, letters::Marks, locks::Locks, turns::Turns};
+use super::{
+    Failure, Key, Kind, Selector, crew::Crew, history::History, letters::Marks, locks::Locks, turns::Turns,
+};
 use crate::{Topic, Topics};
 
 /// A record whose member was lost this often goes alone.
@@ -82,6 +84,7 @@ pub struct Consumer {
     /// A rising number, and the first and last offset, of the latest ranges that were deleted before their delivery.
     pub(super) skips: VecDeque<[u64; 3]>,
     pub(super) events: Events,
+    pub(super) history: History,
 }
 
 /// Where a pending record is.
@@ -218,6 +221,7 @@ impl Consumer {
             is_resting: false,
             skips: VecDeque::new(),
             events: Events::default(),
+            history: History::default(),
         }
     }
 

@@ -22,7 +22,7 @@ pub struct Holder {
     pub token: u64,
     /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
     pub node: Option<Arc<str>>,
-    pub(super) address: Option<String>,
+    pub(super) address: Option<Arc<str>>,
     pub(super) joined_ms: u64,
     pub(super) max_in_flight: u64,
     /// How many more records the holder may receive.
@@ -69,7 +69,7 @@ impl Holder {
         Self {
             token: joiner.token,
             node,
-            address: joiner.address.clone(),
+            address: joiner.address.as_deref().map(Into::into),
             joined_ms,
             max_in_flight: joiner.max_in_flight,
             remaining: joiner.limit,

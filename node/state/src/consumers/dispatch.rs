@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event,
+    life::LifeStepKind as Step,
     work_op::{Joiner, Parting},
 };
 
@@ -39,6 +40,8 @@ const MAX_SKIPS: usize = 16;
 pub(crate) struct Context<'a> {
     pub source: Source<'a>,
     pub now_ms: u64,
+    /// Cluster time, for what is only shown. `now_ms` stands while the cluster is down.
+    pub date_ms: u64,
     pub log_index: u64,
     /// How many more records may be pending in the cluster.
     pub room: u64,
@@ -50,10 +53,10 @@ pub(crate) struct Context<'a> {
 type Takers = VecDeque<(u64, u64)>;
 
 impl Consumer {
-    pub(super) fn note(&mut self, now_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
+    pub(super) fn note(&mut self, date_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
         let [member, from] = holders.map(|number| Some(number).filter(|number| *number > 0));
         self.events
-            .note(now_ms.cast_signed(), event, member, from, offset);
+            .note(date_ms.cast_signed(), event, member, from, offset);
     }
 
     /// Makes the group dispatch at the end of the entry, if a member could get something.
@@ -65,15 +68,15 @@ impl Consumer {
         };
     }
 
-    pub(super) fn join(&mut self, member: Holder, now_ms: u64) {
-        let address = member.address.clone();
+    pub(super) fn join(&mut self, member: Holder, date_ms: u64) {
+        let address = member.address.as_deref().map(str::to_owned);
         let skips_before = self.skips.back().map_or(0, |[number, ..]| *number);
         let number = self.crew.add(Holder {
             skips_before,
             ..member
         });
         self.events
-            .note_member(now_ms.cast_signed(), Event::Joined, number, address, &[]);
+            .note_member(date_ms.cast_signed(), Event::Joined, number, address, &[]);
     }
 
     /// Removes a holder, and makes its records wait for another one.
@@ -88,12 +91,26 @@ impl Consumer {
             let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
             offsets.sort_unstable();
             context.woken.push(holder.token);
-            let address = holder.address.clone();
-            self.events
-                .note_member(now_ms.cast_signed(), Event::Left, number, address, &offsets);
+            let address = holder.address.as_deref().map(str::to_owned);
+            self.events.note_member(
+                context.date_ms.cast_signed(),
+                Event::Left,
+                number,
+                address,
+                &offsets,
+            );
         }
         for (delivery, held) in held {
             let is_last = self.is_exhausted(&self.pending[&held.offset]);
+            self.remember(
+                if delivery > sent {
+                    Step::Unsent
+                } else {
+                    Step::MemberLeft
+                },
+                held.offset,
+                context,
+            );
             if delivery > sent {
                 self.refund(held.offset);
             } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
@@ -136,7 +153,8 @@ impl Consumer {
                 pending.losses = if is_suspect { LOSSES_TO_ISOLATE } else { 0 };
                 (pending.failure, pending.due_ms) = (Some(Failure::Timeout), now_ms);
             });
-            self.note(now_ms, Event::TimedOut, [number, 0], offset);
+            self.note(context.date_ms, Event::TimedOut, [number, 0], offset);
+            self.remember(Step::TimedOut, offset, context);
             if extends {
                 // The process is frozen. It joins again when it runs.
                 self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
@@ -329,7 +347,7 @@ impl Consumer {
             } else {
                 Event::Redelivered
             };
-            self.note(context.now_ms, event, [number, pending.holder], offset);
+            self.note(context.date_ms, event, [number, pending.holder], offset);
         }
         let (grant, pending) = self.count_delivery(offset);
         let held = Held {
@@ -355,5 +373,13 @@ impl Consumer {
             },
         );
         self.lock_delivered(offset, context.source);
+        let member = self
+            .crew
+            .get(number)
+            .filter(|holder| holder.node.is_some())
+            .map(|member| (number, member.address.clone()));
+        if let Some(step) = self.remember(Step::Delivered, offset, context) {
+            (step.number, step.text) = member.unwrap_or_default();
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! The dedup window remembers each message of a finish under the receipt, so that a repeat gets the first answer.
 
 use wiber_protocol::{
+    life::LifeStepKind as Step,
     record::Record,
     rpc::PublishOutcome,
     work_op::{Expiry, Receipt, Verdict, WorkOutcome},
@@ -99,6 +100,11 @@ impl State {
         for (at, outcome) in outcomes.iter().enumerate() {
             if let PublishOutcome::Published { offset, .. } = outcome {
                 self.remember(&finish.mark(at), FINISHES, *offset);
+                self.edit_consumer(&finish.key, |consumer, context| {
+                    if let Some(step) = consumer.remember(Step::Produced, finish.receipt.offset, context) {
+                        (step.number, step.text) = (*offset, Some(finish.messages[at].topic.clone()));
+                    }
+                });
             }
         }
     }

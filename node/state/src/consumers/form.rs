@@ -10,6 +10,7 @@
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · is_hungry + is_resting · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · history
 //! ```
 
 use std::sync::Arc;
@@ -83,8 +84,9 @@ impl Consumer {
     pub(crate) fn encoded_bytes(&self) -> u64 {
         let items =
             self.pending.len() + self.locks.iter().len() + self.crew.iter().len() + self.events.0.len();
-        (128 + self.definition.config.len() + 64 * items + 8 * (self.marks.ranges.len() + self.kept.len()))
-            as u64
+        (128 + self.definition.config.len()
+            + 64 * (items + self.history.len())
+            + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
     }
 
     pub(crate) fn put_base(&self, out: &mut BytesMut) {
@@ -217,6 +219,7 @@ impl Consumer {
         for offset in &self.kept {
             put_varint(out, *offset);
         }
+        self.history.put(out);
     }
 
     fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
@@ -269,17 +272,18 @@ impl Consumer {
             .list("kept messages", |reader| reader.varint("kept message"))?
             .into_iter()
             .collect();
+        self.history = super::history::History::read(reader)?;
         Ok(())
     }
 }
 
-fn read_variant<T: Copy>(reader: &mut Reader, all: &[T]) -> Result<T, DecodeError> {
+pub(super) fn read_variant<T: Copy>(reader: &mut Reader, all: &[T]) -> Result<T, DecodeError> {
     let tag = reader.u8("state of a pending record")?;
     let variant = all.get(usize::from(tag)).copied();
     variant.ok_or(DecodeError::unknown("state of a pending record", tag))
 }
 
-fn read_numbers<const N: usize>(reader: &mut Reader) -> Result<[u64; N], DecodeError> {
+pub(super) fn read_numbers<const N: usize>(reader: &mut Reader) -> Result<[u64; N], DecodeError> {
     let mut numbers = [0; N];
     for number in &mut numbers {
         *number = reader.varint("state of a consumer")?;
@@ -340,7 +344,7 @@ fn read_holder(reader: &mut Reader) -> Result<Holder, DecodeError> {
         skips_before,
         lapsed,
         node: reader.optional_text("member node")?.map(Into::into),
-        address: reader.optional_text("member address")?,
+        address: reader.optional_text("member address")?.map(Into::into),
         extends: reader.flag("member extends")?,
         is_alone: reader.flag("holder is alone")?,
         silent_since_ms: reader.option("silence")?,

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use wiber_protocol::{
     group_op::MAX_GROUP_BYTES,
     group_report::GroupEventKind as Event,
+    life::LifeStepKind as Step,
     record::MAX_TOPIC_BYTES,
     topic_op::TopicSettings,
     work_op::{Letter, WorkOutcome},
@@ -95,6 +96,15 @@ pub(super) struct Marks {
 }
 
 impl Marks {
+    /// Counts the stored dead letters without a mark.
+    pub(super) fn unmarked_in(&self, dead: &Topic) -> u64 {
+        let ranges = self.ranges.iter().filter(|_| self.scope == dead.created_index);
+        dead.records()
+            - ranges
+                .map(|(first, last)| dead.count(*first..last + 1))
+                .sum::<u64>()
+    }
+
     /// Returns the last offset of the range that contains `offset`.
     fn end_of_range(&self, offset: u64) -> Option<u64> {
         let (_, last) = self.ranges.range(..=offset).next_back()?;
@@ -164,7 +174,11 @@ impl Consumer {
     pub(super) fn bury(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
         self.enter_scope(dead);
         self.exhausted += 1;
-        self.note(context.now_ms, Event::DeadLettered, [0, 0], offset);
+        self.remember_timeout(offset, context);
+        if let Some(step) = self.remember(Step::DeadLettered, offset, context) {
+            step.number = dead.high_watermark;
+        }
+        self.note(context.date_ms, Event::DeadLettered, [0, 0], offset);
         if self.definition.rules.holds
             && self
                 .pending
@@ -234,6 +248,11 @@ impl Consumer {
                 }
                 self.revive(offset, copy, source);
             }
+            self.remember(
+                if redrives { Step::Redriven } else { Step::Dropped },
+                offset,
+                context,
+            );
             if is_stored {
                 self.marks.insert(dead_offset);
             }

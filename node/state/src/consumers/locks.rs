@@ -220,6 +220,18 @@ impl Consumer {
         }
     }
 
+    /// Counts the records that wait for the lock of `key`.
+    pub(super) fn waiting_for(&self, key: &str, source: Source<'_>) -> u64 {
+        let count = |lock: &Lock| {
+            let first = self
+                .first_passed(key, lock.from, source)
+                .filter(|_| lock.has_passed)
+                .unwrap_or(self.next);
+            Some(source.topic.table()?.of_key(key)?.count_from(first) + lock.queued.len() as u64)
+        };
+        self.locks.by_key.get(key).and_then(count).unwrap_or(0)
+    }
+
     /// Counts the records that the search has passed, and returns the lowest offset among them.
     pub(super) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = (0, None);

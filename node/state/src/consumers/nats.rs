@@ -1,7 +1,7 @@
 //! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
 //! be reset.
 
-use wiber_protocol::stream_op::AckPolicy;
+use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
 
 use super::{Consumer, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
 use crate::{
@@ -38,6 +38,19 @@ impl Consumer {
                 .values()
                 .filter(|pending| pending.attempts > 1)
                 .count()
+    }
+
+    /// A NATS consumer does nothing at a timeout. So the history gets it with the next step of the message.
+    pub(super) fn remember_timeout(&mut self, offset: u64, context: &Context<'_>) {
+        let unanswered = self
+            .pending
+            .get(&offset)
+            .filter(|pending| self.kind == Kind::Nats && pending.failure.is_none() && pending.delivery > 0);
+        if let Some(due_ms) = unanswered.map(|pending| pending.due_ms)
+            && let Some(step) = self.remember(Step::TimedOut, offset, context)
+        {
+            step.at_ms = step.at_ms.saturating_sub(context.now_ms.saturating_sub(due_ms));
+        }
     }
 
     pub(crate) fn kept_count(&self) -> u64 {
@@ -223,6 +236,8 @@ impl State {
         self.edit_consumer(key, |consumer, context| {
             let due = consumer.burials(context.now_ms).take(GIVEN_UP_AT_ONCE);
             for offset in due.map(|burial| burial.offset).collect::<Vec<_>>() {
+                consumer.remember_timeout(offset, context);
+                consumer.remember(Step::DeadLettered, offset, context);
                 grants.extend(consumer.forget(offset, context.source));
                 consumer.keep(offset);
                 consumer.exhausted += 1;

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use wiber_protocol::{record::Record, stream_op::AckPolicy};
+use wiber_protocol::{life::LifeStepKind as Step, record::Record, stream_op::AckPolicy};
 
 use super::{Consumer, Delivery, Key, Source, dispatch::Context, locks::Passed};
 use crate::{
@@ -214,7 +214,11 @@ impl Consumer {
         }
         let exhausted = self.prepare(plan, source);
         let grant = |offset: &u64| {
+            self.remember_timeout(*offset, context);
             let grant = self.grant(*offset, now_ms);
+            if let Some(step) = self.remember(Step::Delivered, *offset, context) {
+                step.text = Some(record.node.clone());
+            }
             self.lock_delivered(*offset, source);
             grant
         };

@@ -1,7 +1,7 @@
 //! What a consumer tells its node and the listings. Nothing here decides anything.
 
 use wiber_protocol::{
-    group_report::{GroupMember, GroupReport, OffsetRange, ParkedKey, PendingRecords},
+    group_report::{GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords},
     line::GroupLine,
     work::{GroupConfig, OnExhausted, Order},
 };
@@ -83,6 +83,10 @@ impl Consumer {
         self.exhausted.saturating_sub(self.marks.count)
     }
 
+    pub fn parked_count(&self) -> u64 {
+        self.parked.len() as u64
+    }
+
     fn pending_ranges(&self, now_ms: u64) -> Vec<PendingRecords> {
         let held = self.crew.iter().flat_map(|(_, holder)| holder.deadlines());
         let deadlines: std::collections::BTreeMap<_, _> =
@@ -124,6 +128,19 @@ impl Consumer {
 }
 
 impl State {
+    /// Counts the dead letters that need a person. For a NATS consumer that stores none, these are the messages that it gave up.
+    pub fn open_letters(&self, key: &Key, consumer: &Consumer) -> u64 {
+        match consumer.unsettled() {
+            0 => 0,
+            count if consumer.definition.rules.has_dead_letters => count.min(
+                self.topics
+                    .get(&key.dead_topic())
+                    .map_or(0, |dead| consumer.marks.unmarked_in(dead)),
+            ),
+            count => count.min(consumer.kept_count()),
+        }
+    }
+
     /// Counts the records that wait for their keys behind the search of a consumer.
     pub fn passed_count(&self, key: &Key) -> u64 {
         let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
@@ -224,13 +241,21 @@ impl State {
             .rev();
         let members = consumer.crew.iter().filter(|(_, holder)| holder.node.is_some());
         let parked = consumer.parked().take(MAX_PARKED);
+        let source = Source::of(&self.topics, key, consumer);
+        let mut locked: Vec<_> = consumer
+            .locks
+            .iter()
+            .filter(|(_, lock)| lock.has_passed)
+            .map(|(key, lock)| (lock.from, key))
+            .collect();
+        locked.sort_unstable();
         GroupReport {
             undelivered_from: self.position(key, consumer),
             pending: consumer.pending_ranges(now_ms),
             members: members
                 .map(|(number, member)| GroupMember {
                     number,
-                    address: member.address.clone(),
+                    address: member.address.as_deref().map(str::to_owned),
                     joined_ms: member.joined_ms.cast_signed(),
                     max_in_flight: member.max_in_flight,
                     received: member.received,
@@ -242,10 +267,21 @@ impl State {
             parked: parked
                 .map(|(letter, key)| ParkedKey {
                     key: key.to_owned(),
+                    waiting: consumer.waiting_for(key, source),
                     offset: letter.offset,
                     dead_offset: letter.dead_offset,
                 })
                 .collect(),
+            locked: locked
+                .iter()
+                .take(MAX_PARKED)
+                .map(|&(from, key)| LockedKey {
+                    key: key.to_string(),
+                    from,
+                })
+                .collect(),
+            locked_count: locked.len() as u64,
+            open_letters: Some(self.open_letters(key, consumer)),
             settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
             ..GroupReport::default()
         }

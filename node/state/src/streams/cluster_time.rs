@@ -29,6 +29,8 @@ pub(crate) struct ClusterTime {
     pub downtime_ms: u64,
     /// Cluster time minus the replicated clock.
     lead_ms: Option<i64>,
+    /// The same by the newest record of an unsynchronised node. It only dates the histories of consumers.
+    guessed_lead_ms: i64,
     /// The term in which `lead_ms` was last checked.
     term: u64,
     /// Whether `lead_ms` comes from a synchronised node.
@@ -51,7 +53,15 @@ impl ClusterTime {
         put_option(out, self.lead_ms.map(i64::cast_unsigned));
         out.put_u8(self.is_synchronised.into());
         put_option(out, self.unsure_index);
-        put_varints(out, &[self.unsure_term, self.term_index, self.term_ms]);
+        put_varints(
+            out,
+            &[
+                self.unsure_term,
+                self.term_index,
+                self.term_ms,
+                self.guessed_lead_ms.cast_unsigned(),
+            ],
+        );
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
@@ -64,6 +74,7 @@ impl ClusterTime {
             unsure_term: reader.varint("unsure term")?,
             term_index: reader.varint("unsure entry")?,
             term_ms: reader.varint("unsure clock")?,
+            guessed_lead_ms: reader.varint("guessed cluster time")?.cast_signed(),
         })
     }
 }
@@ -94,6 +105,15 @@ impl State {
         self.applied.map_or(0, |applied| applied.term)
     }
 
+    /// Returns the cluster time of the entry that is being applied, in Unix milliseconds.
+    pub(crate) fn date_ms(&self) -> u64 {
+        let time = self.streams.time;
+        let guessed = Some(time.guessed_lead_ms)
+            .filter(|_| time.term != self.term() && time.unsure_term == self.term());
+        self.clock_ms
+            .saturating_add_signed(guessed.or(time.lead_ms).unwrap_or(0))
+    }
+
     /// Counts the downtime that the records of an entry show.
     pub(crate) fn observe_time(&mut self, log_index: u64, records: &[Record]) {
         if !self.is_format_3 {
@@ -109,6 +129,7 @@ impl State {
         let (term, time) = (self.term(), &mut self.streams.time);
         match time.lead_ms {
             Some(_) if !is_synchronised => {
+                time.guessed_lead_ms = lead_ms;
                 if time.term != term && time.unsure_term != term {
                     time.unsure_index.get_or_insert(log_index);
                     (time.unsure_term, time.term_index, time.term_ms) = (term, log_index, self.clock_ms);

@@ -139,6 +139,9 @@ impl State {
                     done.extend(consumer.open_below(offset));
                 }
                 done.extend(consumer.acknowledge(offset, ack, context).then_some(offset));
+                if !reason.is_empty() {
+                    consumer.remember_error(offset, reason, context);
+                }
                 if matches!(ack, Ack::Done | Ack::Terminate) || !is_format_3 {
                     consumer.acknowledged_us = Some(record.corrected_us);
                 }

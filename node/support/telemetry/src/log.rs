@@ -9,7 +9,7 @@ use std::{borrow::Cow, env, io::IsTerminal};
 use serde_json::Value;
 use tracing::Level;
 
-pub use self::text::{date, render_date};
+pub use self::text::{date, render_date, utc_offset_min};
 
 /// Maximum number of characters of a log message or a field's value. A longer text is cut and ends in an ellipsis.
 const MAX_TEXT_CHARS: usize = 1_000;

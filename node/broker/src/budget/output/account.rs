@@ -78,6 +78,11 @@ impl Drop for Room {
 }
 
 impl Account {
+    /// Returns the memory of the output that waits for the client.
+    pub fn bytes(&self) -> usize {
+        self.held.lock().bytes
+    }
+
     pub fn open(budget: &Arc<OutputBudget>) -> Arc<Self> {
         let account = Arc::new(Self {
             budget: budget.clone(),

@@ -6,12 +6,14 @@
 
 use std::{
     io,
+    pin::Pin,
     sync::{Arc, OnceLock},
+    task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt as _, TryStreamExt as _, sink};
+use futures_util::{Sink, SinkExt as _, TryStreamExt as _, sink};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::Instant,
@@ -62,6 +64,39 @@ impl Transport for FaultyTransport {
     }
 }
 
+/// Passes frames on directly, and inserts the queue when faults are switched on.
+struct Dormant {
+    out: FramesOut,
+    waiting: Option<(Faults, Arc<OnceLock<Peer>>)>,
+}
+
+impl Sink<Bytes> for Dormant {
+    type Error = io::Error;
+
+    fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some((faults, peer)) = self.waiting.take_if(|(faults, _)| faults.are_allowed()) {
+            let direct = std::mem::replace(
+                &mut self.out,
+                Box::pin(sink::drain().sink_map_err(io::Error::other)),
+            );
+            self.out = faults.queued(direct, peer);
+        }
+        self.out.as_mut().poll_ready(context)
+    }
+
+    fn start_send(mut self: Pin<&mut Self>, frame: Bytes) -> io::Result<()> {
+        self.out.as_mut().start_send(frame)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.out.as_mut().poll_flush(context)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.out.as_mut().poll_close(context)
+    }
+}
+
 impl Faults {
     /// Subjects the answers on an accepted connection to the faults. `sender` finds the peer's name in a received frame.
     pub(crate) fn accepted(
@@ -84,6 +119,12 @@ impl Faults {
 
     /// Puts a queue in front of `out`. Dropping the result closes `out` and discards the queue.
     pub(super) fn queued(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
+        if !self.are_allowed() {
+            return Box::pin(Dormant {
+                out,
+                waiting: Some((self.clone(), peer)),
+            });
+        }
         let (queue, queued) = mpsc::channel(WINDOW_FRAMES);
         let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
         let task = AbortOnDropHandle::new(runtime::spawn(self.clone().deliver(queued, out, peer)));

@@ -4,6 +4,9 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
+/// A node asks for votes after the lease and one timeout. After this many timeouts, it has asked in vain.
+const OUTAGE_TIMEOUTS: u32 = 3;
+
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
 pub(super) fn cause(
     replica: &Replica,
@@ -18,6 +21,12 @@ pub(super) fn cause(
         _ if term <= 1 => ElectionCause::First,
         (None, None) => ElectionCause::NoLeaderSinceStart,
         (Some((_, led)), _) if led + 1 < term => ElectionCause::NoWinner { term: term - 1 },
+        (Some((leader, _)), Some(silence))
+            if leader != replica.own
+                && silence.ran >= replica.timings.election_timeout_max * OUTAGE_TIMEOUTS =>
+        {
+            ElectionCause::Outage { leader, silence }
+        }
         // A shorter silence did not cause the election: a late heartbeat has ended the silence that did.
         (Some((leader, _)), Some(silence))
             if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
@@ -42,9 +51,17 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             silence,
             suspicion,
         } => {
-            let phi = suspicion.map_or_else(String::new, |phi| format!(", φ {phi:.0}"));
+            // A leader that answers time probes raises no suspicion.
+            let phi = suspicion
+                .filter(|phi| *phi >= 1.0)
+                .map_or_else(String::new, |phi| format!(", φ {phi:.0}"));
             format!("{} was {}{phi}", names.of(leader), silent_for(silence))
         }
+        ElectionCause::Outage { leader, silence } => format!(
+            "{} was {}, and until now it found no majority",
+            names.of(leader),
+            silent_for(silence)
+        ),
         ElectionCause::Handover { leader } => format!("{} handed leadership over", names.of(leader)),
         ElectionCause::First => "the first election of a new cluster".to_owned(),
         ElectionCause::NoLeaderSinceStart => "it has heard no leader since it started".to_owned(),

@@ -6,15 +6,31 @@ use super::{StatusBoard, millis};
 use crate::clock::FaultError;
 
 impl StatusBoard {
+    pub(crate) fn allow_faults(&self) {
+        if let Some(faults) = &self.faults {
+            faults.allow();
+            self.local.cluster_clock.allow_faults();
+            self.touch();
+        }
+    }
+
     pub(super) fn fault_status(&self) -> Option<FaultStatus> {
         Some(FaultStatus {
-            injected: self.faults.as_ref()?.injected(),
+            injected: self
+                .faults
+                .as_ref()
+                .filter(|faults| faults.are_allowed())?
+                .injected(),
             heartbeat_ms: millis(self.local.timings.heartbeat),
         })
     }
 
     pub(super) fn change_fault(&self, fault: Fault) -> Result<Vec<Fault>, FaultError> {
-        let faults = self.faults.as_ref().ok_or(FaultError::NotAllowed)?;
+        let faults = self
+            .faults
+            .as_ref()
+            .filter(|faults| faults.are_allowed())
+            .ok_or(FaultError::NotAllowed)?;
         let own = &self.local.member.name;
         if fault.node != *own {
             return Err(FaultError::Invalid(format!(

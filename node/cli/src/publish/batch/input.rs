@@ -16,7 +16,8 @@ use crate::{
 /// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
 const MAX_INPUT_BYTES: u64 = 32 << 20;
 /// The fields that the cluster assigns. They are ignored, so that the output of `wiber history --json` is a batch.
-const ASSIGNED: [&str; 12] = [
+const ASSIGNED: [&str; 13] = [
+    "header_block",
     "more_headers",
     "offset",
     "ts",

@@ -207,3 +207,8 @@ fn a_session_that_outlives_downtime_is_detected() {
 fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
     is_detected_as(Broken::EraseKeepsFile, "erasure");
 }
+
+#[test]
+fn a_history_that_a_restart_loses_is_detected() {
+    is_detected(Broken::HistoryNotInCheckpoint);
+}

@@ -69,6 +69,11 @@ pub fn render_date(date: &str, coloured: bool, out: &mut String) {
     let _ = writeln!(out, "{dim}{date}{reset}");
 }
 
+/// Returns the time zone of the lines that this machine writes now.
+pub fn utc_offset_min() -> i32 {
+    Local::now().offset().local_minus_utc() / 60
+}
+
 fn time_of_day(at_us: i64) -> impl std::fmt::Display {
     local(at_us).format("%H:%M:%S%.3f")
 }

@@ -1,0 +1,53 @@
+//! Collects what the groups remember of one message.
+
+use std::ops::Bound;
+
+use wiber_protocol::{
+    group_report::MAX_REPORTED_GROUPS,
+    life::{Job, Life},
+};
+use wiber_state::Key;
+
+use crate::{platform::pauses::share_thread, replica::Replica};
+
+/// The histories of this many consumers are searched under one lock of the state.
+const STEP: usize = 64;
+
+impl Replica {
+    pub async fn life(&self, topic: &str, offset: u64) -> Life {
+        let origin = self.origin(topic, offset).await;
+        let state = self.state.read();
+
+        let all = state
+            .consumers
+            .starting_at(Bound::Included(&Key::group(topic, "")))
+            .take_while(|(key, _)| *key.topic == *topic);
+        Life {
+            origin,
+            groups: all
+                .take(MAX_REPORTED_GROUPS)
+                .map(|(key, consumer)| state.life(key, consumer, offset))
+                .collect(),
+        }
+    }
+
+    async fn origin(&self, topic: &str, offset: u64) -> Option<Job> {
+        let mut from = Bound::Unbounded;
+        loop {
+            share_thread().await;
+            let state = self.state.read();
+            let (created_index, mut last) = (state.topics.get(topic)?.created_index, None);
+            for (key, consumer) in state.consumers.starting_at(from.as_ref()).take(STEP) {
+                if let Some(offset) = consumer.producer_of(topic, created_index, offset) {
+                    return Some(Job {
+                        topic: key.topic.to_string(),
+                        offset,
+                        group: key.listed_name(),
+                    });
+                }
+                last = Some(key);
+            }
+            from = Bound::Excluded(last?.clone());
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The documents `/clients`, `/nats/tail` and `/nats/request` of the admin port.
+
+use serde::{Deserialize, Serialize};
+
+/// A node lists at most this many connections of each kind, and this many subscriptions of each.
+pub const MAX_LISTED_CLIENTS: usize = 200;
+pub const MAX_LISTED_SUBSCRIPTIONS: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeClients {
+    pub node: String,
+    /// Cluster time, in Unix milliseconds.
+    pub at_ms: i64,
+    /// The number of connections, also of those that are not listed.
+    pub count: u64,
+    /// Those with the largest backlog and the most messages.
+    pub clients: Vec<ConnectedClient>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ConnectedClient {
+    /// `line`, `nats` or `websocket`.
+    pub port: String,
+    pub address: String,
+    pub user: Option<String>,
+    /// What a NATS client calls itself.
+    pub name: Option<String>,
+    pub since_ms: i64,
+    pub subscriptions: Vec<String>,
+    pub subscription_count: u64,
+    /// The messages and acknowledgements that the client has sent.
+    pub sent: u64,
+    pub received: u64,
+    /// The output that waits for the client.
+    pub backlog_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NatsTail {
+    /// A number of the caller's choice. Requests with the same number and pattern continue one subscription.
+    pub session: u64,
+    pub pattern: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NatsRequest {
+    pub subject: String,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NatsMessages {
+    pub messages: Vec<NatsMessage>,
+    /// Whether the subscription has only just begun, or has left messages out.
+    pub has_gap: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NatsMessage {
+    pub subject: String,
+    pub headers: String,
+    /// The start of the body.
+    pub text: String,
+    pub bytes: u64,
+}

@@ -1,0 +1,67 @@
+//! The document `/life` of the admin port: what the groups have done with one message.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Life {
+    /// The job whose finish has published the message, if its group still remembers that.
+    pub origin: Option<Job>,
+    /// Up to 100 groups of the topic.
+    pub groups: Vec<GroupLife>,
+}
+
+/// A message, and a group that works on it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Job {
+    pub topic: String,
+    pub offset: u64,
+    pub group: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupLife {
+    pub group: String,
+    /// Oldest first.
+    pub steps: Vec<LifeStep>,
+    /// Steps up to this cluster time may be forgotten, in Unix milliseconds.
+    pub forgotten_until_ms: Option<i64>,
+    /// The offset of the earlier message of the same key for which this one waits.
+    pub waits_for: Option<u64>,
+    /// The number of later messages of the same key that wait for this one.
+    pub holds_up: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LifeStep {
+    /// Cluster time, in Unix milliseconds.
+    pub at_ms: i64,
+    pub kind: LifeStepKind,
+    /// The number of deliveries so far. A redrive starts it again.
+    pub attempt: u64,
+    /// For `delivered` the member, or 0 for a pull. For `dead_lettered` and `produced`, the offset of the new record.
+    pub number: u64,
+    /// For `delivered` the worker's address or node, for `nacked` and `rejected` its error, for `produced` the topic.
+    pub text: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum LifeStepKind {
+    #[default]
+    Delivered,
+    Acknowledged,
+    Produced,
+    Nacked,
+    Rejected,
+    TimedOut,
+    MemberLeft,
+    Unsent,
+    DeadLettered,
+    Redriven,
+    Dropped,
+}

@@ -1,0 +1,62 @@
+//! `/clients` lists the connections of all ports for clients. `/nats/tail` and `/nats/request` act like a NATS client with the
+//! rights of the request's user.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension, Json, Router,
+    body::Body,
+    extract::State,
+    http::{HeaderMap, StatusCode},
+    routing::{get, post},
+};
+use futures_util::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use wiber_broker::rights::Rights;
+use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
+
+use super::post::large_json_body;
+
+const MAX_BODY_BYTES: usize = 128 << 10;
+
+pub(crate) type Refusal = (StatusCode, String);
+
+/// What the other ports do for these routes.
+pub(crate) trait Ports: Send + Sync {
+    fn clients(&self) -> NodeClients;
+    fn tail(&self, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal>;
+    fn request(&self, request: NatsRequest, rights: Rights) -> BoxFuture<'_, Result<NatsMessage, Refusal>>;
+}
+
+type Shared = State<Arc<dyn Ports>>;
+
+pub(crate) fn routes(ports: Arc<dyn Ports>) -> Router {
+    Router::new()
+        .route("/clients", get(async |ports: Shared| Json(ports.clients())))
+        .route("/nats/tail", post(tail))
+        .route("/nats/request", post(request))
+        .with_state(ports)
+}
+
+async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T, Refusal> {
+    let bytes = large_json_body(headers, body, "see docs/http.md", MAX_BODY_BYTES).await?;
+    serde_json::from_slice(&bytes).map_err(|error| (StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
+}
+
+async fn tail(
+    ports: Shared,
+    Extension(rights): Extension<Rights>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<NatsMessages>, Refusal> {
+    ports.tail(read(&headers, body).await?, &rights).map(Json)
+}
+
+async fn request(
+    ports: Shared,
+    Extension(rights): Extension<Rights>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<NatsMessage>, Refusal> {
+    ports.request(read(&headers, body).await?, rights).await.map(Json)
+}

@@ -1,0 +1,79 @@
+//! The connections of the port, for the list of clients.
+
+use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use parking_lot::Mutex;
+use wiber_broker::{budget::output::Account, rights::Rights};
+use wiber_protocol::clients::{ConnectedClient, MAX_LISTED_CLIENTS};
+
+use super::Clients;
+
+#[derive(Default)]
+pub(super) struct Register {
+    last_id: u64,
+    open: BTreeMap<u64, (Arc<Mutex<ConnectedClient>>, Arc<Account>)>,
+}
+
+/// Lists a connection until it is dropped.
+pub(super) struct Listed {
+    clients: Arc<Clients>,
+    id: u64,
+    pub facts: Arc<Mutex<ConnectedClient>>,
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.clients.register.lock().open.remove(&self.id);
+    }
+}
+
+impl Clients {
+    pub(super) fn list(
+        self: &Arc<Self>,
+        address: Option<SocketAddr>,
+        rights: &Rights,
+        account: Arc<Account>,
+    ) -> Listed {
+        let facts = Arc::new(Mutex::new(ConnectedClient {
+            port: "line".to_owned(),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            user: if let Rights::Of(user) = rights {
+                Some(user.name.clone())
+            } else {
+                None
+            },
+            since_ms: self.broker.stamper().moment().corrected_us / 1_000,
+            ..ConnectedClient::default()
+        }));
+        let register = &mut *self.register.lock();
+        register.last_id += 1;
+        register.open.insert(register.last_id, (facts.clone(), account));
+        Listed {
+            clients: self.clone(),
+            id: register.last_id,
+            facts,
+        }
+    }
+
+    /// Returns the number of clients, and the busiest ones.
+    pub(crate) fn connected(&self) -> (usize, Vec<ConnectedClient>) {
+        let register = self.register.lock();
+        let mut all: Vec<_> = register
+            .open
+            .values()
+            .map(|(facts, account)| (account.bytes() as u64, facts))
+            .collect();
+        all.sort_by_cached_key(|(backlog_bytes, facts)| {
+            let facts = facts.lock();
+            Reverse((*backlog_bytes, facts.sent + facts.received))
+        });
+        let listed = all
+            .iter()
+            .take(MAX_LISTED_CLIENTS)
+            .map(|&(backlog_bytes, facts)| ConnectedClient {
+                backlog_bytes,
+                ..facts.lock().clone()
+            });
+        (all.len(), listed.collect())
+    }
+}

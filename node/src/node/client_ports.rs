@@ -1,0 +1,51 @@
+//! Lets the admin port look into the ports for clients.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use wiber_broker::{Broker, rights::Rights};
+use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
+
+use crate::{
+    admin::clients::{self, Ports, Refusal},
+    line::Clients,
+    nats,
+};
+
+struct ClientPorts {
+    broker: Arc<Broker>,
+    line: Arc<Clients>,
+    nats: Arc<nats::Port>,
+}
+
+pub(super) fn routes(broker: &Arc<Broker>, line: Arc<Clients>, nats: Arc<nats::Port>) -> axum::Router {
+    clients::routes(Arc::new(ClientPorts {
+        broker: broker.clone(),
+        line,
+        nats,
+    }))
+}
+
+impl Ports for ClientPorts {
+    fn clients(&self) -> NodeClients {
+        let (line, nats, stamper) = (
+            self.line.connected(),
+            self.nats.connected(),
+            self.broker.stamper(),
+        );
+        NodeClients {
+            node: stamper.node().to_owned(),
+            at_ms: stamper.moment().corrected_us / 1_000,
+            count: (line.0 + nats.0) as u64,
+            clients: [line.1, nats.1].concat(),
+        }
+    }
+
+    fn tail(&self, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal> {
+        self.nats.tail(tail, rights)
+    }
+
+    fn request(&self, request: NatsRequest, rights: Rights) -> BoxFuture<'_, Result<NatsMessage, Refusal>> {
+        Box::pin(self.nats.request(request, rights))
+    }
+}

@@ -1,0 +1,247 @@
+//! The newest steps of a consumer's messages, from log format 3 on. They are only shown: no decision depends on them.
+//!
+//! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints},
+    life::{GroupLife, LifeStep, LifeStepKind as Kind},
+};
+
+use super::{
+    Consumer, Key, Source,
+    dispatch::Context,
+    form::{read_numbers, read_variant},
+};
+use crate::{
+    State,
+    mutant::{self, Mutant},
+};
+
+/// A consumer keeps its share of [`ALL_STEPS`] of each sort, within these limits.
+const FEWEST_STEPS: usize = 4;
+const MOST_STEPS: usize = 1_024;
+const ALL_STEPS: usize = 32_768;
+const MAX_ERROR_BYTES: usize = 200;
+const KINDS: [Kind; 11] = [
+    Kind::Delivered,
+    Kind::Acknowledged,
+    Kind::Produced,
+    Kind::Nacked,
+    Kind::Rejected,
+    Kind::TimedOut,
+    Kind::MemberLeft,
+    Kind::Unsent,
+    Kind::DeadLettered,
+    Kind::Redriven,
+    Kind::Dropped,
+];
+
+/// See [`LifeStep`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Step {
+    log_index: u64,
+    pub at_ms: u64,
+    offset: u64,
+    kind: Kind,
+    attempt: u64,
+    pub number: u64,
+    pub text: Option<Arc<str>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct History {
+    plain: VecDeque<Step>,
+    troubled: VecDeque<Step>,
+    forgotten_until_ms: Option<u64>,
+}
+
+impl History {
+    pub(super) fn len(&self) -> usize {
+        self.plain.len() + self.troubled.len()
+    }
+
+    /// Forgets the oldest steps. The cluster has this number of `consumers`.
+    pub(super) fn trim(&mut self, consumers: usize) {
+        let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
+        for steps in [&mut self.plain, &mut self.troubled] {
+            if steps.len() > most {
+                let newest_ms = steps.drain(..steps.len() - most).map(|step| step.at_ms).max();
+                self.forgotten_until_ms = self.forgotten_until_ms.max(newest_ms);
+                steps.shrink_to(2 * most);
+            }
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        let left_out = if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
+            usize::MAX
+        } else {
+            0
+        };
+        for steps in [&self.plain, &self.troubled].map(|steps| steps.iter().skip(left_out)) {
+            put_varint(out, steps.len() as u64);
+            for step in steps {
+                put_varints(
+                    out,
+                    &[
+                        step.log_index,
+                        step.at_ms,
+                        step.offset,
+                        step.attempt,
+                        step.number,
+                        step.kind as u64,
+                    ],
+                );
+                put_optional_text(out, step.text.as_deref());
+            }
+        }
+        put_option(out, self.forgotten_until_ms);
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let step = |reader: &mut Reader| {
+            let [log_index, at_ms, offset, attempt, number] = read_numbers(reader)?;
+            let (kind, text) = (
+                read_variant(reader, &KINDS)?,
+                reader.optional_text("text of a step")?.map(Into::into),
+            );
+            Ok(Step {
+                log_index,
+                at_ms,
+                offset,
+                kind,
+                attempt,
+                number,
+                text,
+            })
+        };
+        Ok(Self {
+            plain: reader.list("steps", step)?.into(),
+            troubled: reader.list("steps", step)?.into(),
+            forgotten_until_ms: reader.option("end of the history")?,
+        })
+    }
+
+    /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.
+    fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
+        self.troubled
+            .iter()
+            .chain(&self.plain)
+            .filter(move |step| step.log_index >= first_index)
+    }
+}
+
+impl Consumer {
+    /// Notes a step of the record at `offset`. If that is pending, the step must not have finished it yet.
+    pub(super) fn remember(&mut self, kind: Kind, offset: u64, context: &Context<'_>) -> Option<&mut Step> {
+        let (history, pending) = (
+            self.has_receipts.then_some(&mut self.history)?,
+            self.pending.get(&offset),
+        );
+        let attempt = pending.map_or((kind == Kind::Delivered).into(), |pending| pending.attempts);
+        let is_plain = match kind {
+            Kind::Delivered | Kind::Acknowledged | Kind::Unsent => {
+                attempt == 1 && pending.is_none_or(|pending| pending.copy.is_none())
+            }
+            Kind::Produced => history.troubled.back().is_none_or(|last| last.offset != offset),
+            _ => false,
+        };
+        if !is_plain && attempt == 1 {
+            let delivery = history.plain.iter().rposition(|step| step.offset == offset);
+            history
+                .troubled
+                .extend(delivery.and_then(|at| history.plain.remove(at)));
+        }
+        let steps = if is_plain {
+            &mut history.plain
+        } else {
+            &mut history.troubled
+        };
+        Some(steps.push_back_mut(Step {
+            log_index: context.log_index,
+            at_ms: context.date_ms,
+            offset,
+            kind,
+            attempt,
+            number: 0,
+            text: None,
+        }))
+    }
+
+    /// Adds the worker's error to the failure that was just noted.
+    pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
+        let is_it = |step: &&mut Step| {
+            (step.offset, step.log_index) == (offset, context.log_index)
+                && matches!(step.kind, Kind::Nacked | Kind::Rejected)
+        };
+        if let Some(step) = self.history.troubled.back_mut().filter(is_it) {
+            let cut = if error.len() > MAX_ERROR_BYTES { "…" } else { "" };
+            step.text = Some(
+                [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], cut]
+                    .concat()
+                    .into(),
+            );
+        }
+    }
+
+    /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
+    pub fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
+        let mut results = self
+            .history
+            .since(created_index)
+            .filter(|step| step.kind == Kind::Produced);
+        Some(
+            results
+                .find(|step| step.number == offset && step.text.as_deref() == Some(topic))?
+                .offset,
+        )
+    }
+}
+
+impl State {
+    /// Tells what a consumer has done with the record at `offset`.
+    pub fn life(&self, key: &Key, consumer: &Consumer, offset: u64) -> GroupLife {
+        let source = Source::of(&self.topics, key, consumer);
+        let mut steps: Vec<_> = consumer
+            .history
+            .since(source.topic.created_index)
+            .filter(|step| step.offset == offset)
+            .collect();
+        steps.sort_by_key(|step| step.log_index);
+
+        let own_key = consumer
+            .pending
+            .get(&offset)
+            .and_then(|pending| pending.key.as_deref());
+        let awaited = source
+            .key_of(offset, None)
+            .filter(|_| consumer.is_passed(offset, source));
+        GroupLife {
+            group: key.listed_name(),
+            steps: steps
+                .into_iter()
+                .map(|step| LifeStep {
+                    at_ms: step.at_ms.cast_signed(),
+                    kind: step.kind,
+                    attempt: step.attempt,
+                    number: step.number,
+                    text: step.text.as_deref().map(str::to_owned),
+                })
+                .collect(),
+            forgotten_until_ms: consumer.history.forgotten_until_ms.map(u64::cast_signed),
+            waits_for: awaited.and_then(|key| {
+                Some(
+                    *consumer
+                        .pending
+                        .iter()
+                        .find(|(_, pending)| pending.key.as_ref() == Some(key))?
+                        .0,
+                )
+            }),
+            holds_up: own_key.map_or(0, |key| consumer.waiting_for(key, source)),
+        }
+    }
+}

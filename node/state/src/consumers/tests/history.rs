@@ -1,0 +1,98 @@
+//! Tests what a group tells of its messages.
+
+use wiber_protocol::life::{GroupLife, LifeStepKind as Step};
+
+use super::*;
+
+fn life(case: &Case, offset: u64) -> GroupLife {
+    case.state.life(&Key::group("t", "g"), case.group(), offset)
+}
+
+fn kinds(case: &Case, offset: u64) -> Vec<Step> {
+    life(case, offset).steps.iter().map(|step| step.kind).collect()
+}
+
+#[test]
+fn a_life_has_every_attempt_and_outlasts_healthy_traffic() {
+    let mut case = Case::new("aa", by_key);
+    case.join(1, 1_000);
+    case.answer(
+        1,
+        Verdict::Nack {
+            delay_ms: None,
+            error: Some("€".repeat(100)),
+        },
+    );
+    assert_eq!((life(&case, 1).holds_up, life(&case, 2).waits_for), (1, Some(1)));
+    case.answer(1, REJECT);
+    case.bury();
+    case.answer(2, Verdict::Ack);
+    case.settle(true, 1, 1);
+    case.answer(1, Verdict::Ack);
+    assert_eq!(kinds(&case, 2), [Step::Delivered, Step::Acknowledged]);
+    assert_eq!(life(&case, 2).forgotten_until_ms, None);
+
+    case.fill(&"-".repeat(600));
+    case.act_as_released(GroupAction::Ack {
+        offsets: vec![3..=602],
+    });
+    assert_eq!(
+        (kinds(&case, 2), life(&case, 2).forgotten_until_ms),
+        (vec![], Some(0))
+    );
+    assert_eq!(
+        kinds(&case, 1),
+        [
+            Step::Delivered,
+            Step::Nacked,
+            Step::Delivered,
+            Step::Rejected,
+            Step::DeadLettered,
+            Step::Redriven,
+            Step::Delivered,
+            Step::Acknowledged
+        ]
+    );
+    assert_eq!(life(&case, 1).steps[1].text, Some("€".repeat(66) + "…"));
+}
+
+#[test]
+fn a_purged_dead_letter_does_not_make_a_dropped_one_open() {
+    let mut case = Case::new("--", |_| {});
+    case.join(1, 2);
+    case.answer(1, REJECT);
+    case.answer(2, REJECT);
+    case.bury();
+    let topic_op = Some(TopicOp::Purge {
+        before: Some(2),
+        key: None,
+    });
+    case.apply(vec![record(
+        "dead.t.g",
+        Extras {
+            topic_op,
+            ..Extras::default()
+        },
+    )]);
+    let open = |case: &Case| case.state.open_letters(&Key::group("t", "g"), case.group());
+    assert_eq!(open(&case), 1);
+    case.settle(false, 2, 2);
+    assert_eq!(open(&case), 0);
+}
+
+#[test]
+fn downtime_moves_no_earlier_step() {
+    let mut case = Case::new("", |_| {});
+    case.join(1, 10);
+    for corrected_us in [5_000_000, 9_000_000] {
+        case.apply(vec![Record {
+            corrected_us,
+            synchronised: true,
+            ..record("t", Extras::default())
+        }]);
+    }
+    assert_eq!(
+        [1, 2].map(|offset| life(&case, offset).steps[0].at_ms),
+        [5_000, 9_000]
+    );
+}
