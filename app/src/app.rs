@@ -120,6 +120,8 @@ pub fn App() -> impl IntoView {
                     <Route path=path!("/topics") view=page(lazy::Topics) />
                     <Route path=path!("/topics/:topic") view=page(lazy::Topic) />
                     <Route path=path!("/topics/:topic/groups/:group") view=page(lazy::Group) />
+                    <Route path=path!("/groups") view=page(lazy::GroupList) />
+                    <Route path=path!("/clients") view=page(lazy::Clients) />
                     <Route path=path!("/timeline") view=page(lazy::Timeline) />
                     <Route path=path!("/timeline/message") view=page(lazy::Message) />
                     <Route path=path!("/timeline/election") view=page(lazy::Election) />

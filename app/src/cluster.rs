@@ -10,5 +10,5 @@ pub mod icons;
 pub mod members;
 pub mod row;
 pub mod scales;
-pub mod spark;
+
 pub mod trouble;

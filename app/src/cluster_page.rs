@@ -1,7 +1,10 @@
 //! The Cluster page: a headline with the state of the cluster, the log of every node on one shared scale, the list of
 //! cluster events, a conversation, the timeline and the terminals.
 
+mod attention;
 mod dock;
+
+pub use self::attention::addresses;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
@@ -18,7 +21,6 @@ use crate::{
         members::Members,
         row::{NodeRow, coarse},
         scales::{ClockAxis, LatencyAxis},
-        spark::Spark,
     },
     conversation::{Conversation, OpenConversation},
     lazy,
@@ -45,6 +47,7 @@ pub fn ClusterPage() -> impl IntoView {
         <div class="cluster-page" class:on-tour=on_tour>
             <div class="cluster-stage">
                 <Lede facts />
+                {attention::attention()}
                 {tour(on_tour)}
                 <TheLog facts />
                 <div class="two">
@@ -114,7 +117,7 @@ fn Lede(facts: Facts) -> impl IntoView {
                 <span class="pulse" class:absent=move || commit_rate.get().is_none()>
                     {separator()}
                     <span class="nw">{commit_rate}</span>
-                    <Spark />
+                    {crate::ui::trend::spark(String::new())}
                 </span>
             </h1>
             <ClusterControls facts />

@@ -40,7 +40,7 @@ use crate::{
 pub use open::OpenConversation;
 
 /// The topic that is shown if the URL does not select one.
-pub const DEFAULT_CONVO: &str = "dm:alice:bob";
+pub const DEFAULT_CONVO: &str = "lobby";
 /// The number of messages that are read from the history when a conversation is opened.
 pub const HISTORY_COUNT: usize = 50;
 

@@ -60,6 +60,22 @@ fn stage(studio: Studio) -> AnyView {
 }
 
 fn how_to_allow(studio: Studio) -> AnyView {
+    let allowing = crate::group::parts::Operation::default();
+    let can_allow = move || {
+        studio
+            .report
+            .value
+            .read()
+            .as_ref()
+            .is_some_and(|report| report.can_allow)
+    };
+    let allow = move |_| {
+        allowing.start(async {
+            crate::rest::send::<serde::de::IgnoredAny>("POST", "/api/faults/allow", None)
+                .await
+                .map(|_| String::new())
+        });
+    };
     let body = view! {
         <div class="fault-help">
             <p hidden=move || !studio.model.read().running.is_empty()>
@@ -67,9 +83,12 @@ fn how_to_allow(studio: Studio) -> AnyView {
             </p>
             <p>
                 "Here you can cut and delay links, lose packets, slow a disk, set a clock wrong and freeze a node. \
-                 Nodes accept these faults only if they were started with one of:"
+                 To allow this from the start, use one of:"
             </p>
             <pre><code>"wiber up --allow-faults\n./dev run --allow-faults"</code></pre>
+            <p hidden=move || !can_allow()>
+                <button class="btn needs-wasm" on:click=allow>"Switch faults on"</button>" "{allowing.note()}
+            </p>
             <p class="q">"No fault needs root, and each ends with its node’s process. The invariants are checked either way."</p>
         </div>
     };

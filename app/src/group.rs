@@ -3,6 +3,8 @@
 mod dead_letters;
 mod events;
 mod headline;
+mod life;
+pub mod list;
 mod members;
 mod moving;
 mod nats;
@@ -15,7 +17,6 @@ mod states;
 #[cfg(test)]
 mod tests;
 mod track;
-mod trend;
 
 use leptos::prelude::*;
 use wiber_api::words::encoded;
@@ -28,6 +29,7 @@ use crate::{
 };
 
 pub use self::{
+    dead_letters::redrive_button,
     headline::trouble,
     nats::stream_note,
     page::GroupPage,
@@ -47,6 +49,15 @@ pub fn use_groups(topic: Memo<String>) -> Groups {
 }
 
 impl Groups {
+    /// Returns whether the topic is known to be no NATS stream.
+    pub fn is_plain_topic(self) -> bool {
+        self.read(|topic| topic.is_detailed && topic.nats_subjects.is_none())
+    }
+
+    pub fn are_none(self) -> bool {
+        self.read(|topic| topic.group_count == 0)
+    }
+
     fn load(topic: Memo<String>, only: Option<Memo<String>>) -> Self {
         let report = rest::load(Refresh::Seconds(1), move || {
             let (topic, only) = (topic.get(), only.map(|name| name.get()));

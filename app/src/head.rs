@@ -1,5 +1,7 @@
 //! The header of every page: the navigation, the state of the connection, the theme switch and the keyboard shortcuts.
 
+mod zone;
+
 use leptos::prelude::*;
 use leptos_router::components::A;
 
@@ -24,6 +26,7 @@ pub fn Head() -> impl IntoView {
                 </nav>
                 <div class="head-end">
                     <Freshness />
+                    {zone::switch()}
                     <ThemeSwitch />
                     <KeysButton />
                 </div>

@@ -57,6 +57,8 @@ parts! {
     Topics in topics = crate::topics::TopicsPage;
     Topic in topics = crate::topic::TopicPage;
     Group in topics = crate::group::GroupPage;
+    GroupList in topics = crate::group::list::GroupListPage;
+    Clients in topics = crate::clients::ClientsPage;
     Timeline in timeline = crate::timeline::TimelinePage;
     DockedTimeline in timeline = crate::timeline::DockedTimeline;
     Message in replay = crate::message::MessagePage;
@@ -82,7 +84,12 @@ impl<P: Part> LazyRoute for Page<P> {
     }
 
     async fn view(_: Self) -> AnyView {
-        named(P::NAME, P::download().await.unwrap_or(not_downloaded))
+        named(
+            P::NAME,
+            P::download()
+                .await
+                .unwrap_or(|| shown_while::<P>(crate::reactive::memo(|| true))),
+        )
     }
 }
 
@@ -96,13 +103,31 @@ fn named(name: &'static str, create: fn() -> AnyView) -> AnyView {
 
 /// Shows the part `P` while `wanted` is true. The server renders nothing.
 pub fn when<P: Part>(_: P, wanted: Memo<bool>) -> AnyView {
+    shown_while::<P>(wanted)
+}
+
+/// Waits before another attempt to download a part.
+pub async fn retry_pause() {
+    #[cfg(feature = "hydrate")]
+    gloo_timers::future::TimeoutFuture::new(2_000).await;
+    #[cfg(not(feature = "hydrate"))]
+    std::future::pending::<()>().await;
+}
+
+fn shown_while<P: Part>(wanted: Memo<bool>) -> AnyView {
     let create = RwSignal::new(None::<fn() -> AnyView>);
     Effect::new(move |_| {
         if wanted.get() {
             leptos::task::spawn_local(async move {
-                let downloaded = P::download().await.unwrap_or(not_downloaded);
-                if wanted.try_get_untracked() == Some(true) {
-                    create.try_set(Some(downloaded));
+                for attempt in 0_u64.. {
+                    let downloaded = P::download().await;
+                    match downloaded {
+                        _ if wanted.try_get_untracked() != Some(true) => return,
+                        Ok(downloaded) => return create.set(Some(downloaded)),
+                        Err(_) if attempt == 0 => create.set(Some(not_downloaded)),
+                        Err(_) => {}
+                    }
+                    retry_pause().await;
                 }
             });
         } else {
@@ -115,7 +140,7 @@ pub fn when<P: Part>(_: P, wanted: Memo<bool>) -> AnyView {
 fn not_downloaded() -> AnyView {
     view! {
         <p class="gloss alarm" role="alert">
-            "This part of the dashboard could not be downloaded: the gateway is down or was upgraded. "
+            "This part of the dashboard could not be downloaded: the gateway is down or was upgraded. The page keeps trying. "
             <a href="" rel="external">"Reload the page"</a>"."
         </p>
     }

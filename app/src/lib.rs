@@ -15,6 +15,7 @@
 
 pub mod api;
 pub mod app;
+pub mod clients;
 pub mod cluster;
 pub mod cluster_page;
 pub mod conversation;

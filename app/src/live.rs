@@ -21,9 +21,6 @@ use wiber_protocol::event::TraceEvent;
 /// WebSocket.
 pub const RENDERED_TRACE_EVENTS: usize = 200;
 
-/// Maximum number of commit-rate samples that the page keeps. One sample is taken each second.
-pub const RATE_SAMPLES: usize = 60;
-
 /// The state of the page's connection to the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Connection {
@@ -68,7 +65,6 @@ pub struct Live {
     heard_at_ms: RwSignal<i64>,
     /// The offset of the browser's time zone from UTC in minutes; 0 until the browser reports it.
     utc_offset_min: RwSignal<i32>,
-    rates: RwSignal<VecDeque<f64>>,
     /// How far the gateway's clock was ahead of the browser's when the newest frame arrived.
     #[cfg(feature = "hydrate")]
     clock_offset_ms: StoredValue<Option<i64>>,
@@ -129,7 +125,6 @@ impl Live {
             now_ms: RwSignal::new(view.at_ms),
             heard_at_ms: RwSignal::new(view.at_ms),
             utc_offset_min: RwSignal::new(0),
-            rates: RwSignal::new(VecDeque::new()),
             #[cfg(feature = "hydrate")]
             clock_offset_ms: StoredValue::new(None),
             seconds_shown: RwSignal::new(0),
@@ -259,9 +254,8 @@ impl Live {
         self.utc_offset_min.get()
     }
 
-    /// Returns the newest commit rates, oldest first: one for each second, and at most [`RATE_SAMPLES`].
-    pub fn rates(self) -> VecDeque<f64> {
-        self.rates.get()
+    pub fn set_utc_offset_min(self, minutes: i32) {
+        self.utc_offset_min.set(minutes);
     }
 
     fn cell(self, id: &str) -> Option<ArcRwSignal<NodeView>> {

@@ -6,9 +6,11 @@ use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.
-pub const PAGES: [(&str, &str, &str); 6] = [
+pub const PAGES: [(&str, &str, &str); 8] = [
     ("c", "/", "Cluster"),
     ("o", "/topics", "Topics"),
+    ("r", "/groups", "Groups"),
+    ("e", "/clients", "Clients"),
     ("t", "/timeline", "Timeline"),
     ("i", "/time", "Time"),
     ("f", "/faults", "Faults"),

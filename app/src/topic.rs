@@ -4,16 +4,18 @@
 
 mod body;
 mod browser;
-mod calendar;
-mod controls;
+
+mod delayed;
 mod detail;
 mod facts;
+mod keys;
 mod lede;
 mod list;
 mod manage;
 mod place;
 mod publish;
 mod state;
+mod tabs;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
@@ -28,6 +30,7 @@ use crate::{
     group,
     reactive::{derived, memo},
     role::may,
+    ui::{calendar, controls},
 };
 
 #[component]
@@ -59,7 +62,7 @@ fn page(topic: Topic) -> AnyView {
                     .then(|| untrack(|| detail::detail(feed, composer)))
             };
             (
-                list::messages(feed, publish::form(composer)),
+                tabs::tabs(topic, move || list::messages(feed, publish::form(composer))),
                 Some(detail.into_any()),
             )
         }
@@ -68,7 +71,7 @@ fn page(topic: Topic) -> AnyView {
     view! {
         <div class="topic-page">
             {lede::lede(topic)}
-            <div hidden=derived(move || topic.details.read().is_none())>{group::readers(topic.groups, shown.into())}</div>
+            <div hidden=derived(move || topic.details.read().is_none() || topic.groups.are_none())>{group::readers(topic.groups, shown.into())}</div>
             <div class="topic-panes">
                 {messages}
                 {detail}

@@ -1,8 +1,12 @@
 //! Components and types that several pages share: the headline, the state of a node, and error messages.
 
+pub(crate) mod calendar;
+pub(crate) mod controls;
 pub mod glossary;
 pub mod headline;
+pub(crate) mod sheet;
 pub mod stale;
+pub(crate) mod trend;
 
 use leptos::{prelude::*, text_prop::TextProp};
 

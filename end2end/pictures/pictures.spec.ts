@@ -1,4 +1,4 @@
-// Takes the README's screenshots from a running cluster: `./dev pictures`.
+// Takes the manual's screenshots from a running cluster: `./dev pictures`.
 import { resolve } from 'node:path';
 import { Publisher } from '../fixtures/publisher.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -41,6 +41,18 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   await picture('timeline', 'light');
   await publisher.stop();
+});
+
+test('screenshots of a stuck order', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await dashboard.open();
+  await dashboard.press('Start sample traffic');
+  await dashboard.attention.getByRole('link', { name: 'parked key' }).click();
+  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText('5 messages', { timeout: 40_000 });
+  await page.screenshot({ path: `${FOLDER}/group-light.png` });
+  await page.getByRole('link', { name: 'offset 12' }).first().click();
+  await expect(page.getByText('It holds up')).toBeVisible();
+  await page.screenshot({ path: `${FOLDER}/life-light.png` });
 });
 
 test.describe('with false clocks', () => {

@@ -2,6 +2,7 @@
 import type { Page } from '@playwright/test';
 import { ADMIN, leaderOf } from '../fixtures/admin.ts';
 import type { Cluster } from '../fixtures/cluster.ts';
+import { newestElection } from '../fixtures/election.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { Publisher } from '../fixtures/publisher.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -46,14 +47,19 @@ test.describe('with --allow-faults', () => {
         await button(page, 'Heal everything').click();
         await expect(dashboard.headline).toContainText('No fault is injected');
         await soon(async () => (await publishes()).every(({ took_ms }) => took_ms !== null)).toBe(true);
+        await newestElection(page.request);
       });
 
     try {
       for (const [title, state] of [['Freeze the leader', 'frozen'], ['Cut off the leader', 'deposed']] as const) {
-        await play(title, async ({ leader, one, other }) => {
+        await play(title, async ({ leader, term, one, other }) => {
           await expect(dashboard.headline).toContainText(new RegExp(`(${one}|${other}) leads`));
           await expect(node(page, leader)).toContainText(state);
           await fastest();
+          const { steps } = await newestElection(page.request, term);
+          const drawn = steps.map(({ nodes }) => nodes.find(({ id }) => id === leader)?.role);
+          expect(drawn).toContain('silent');
+          expect(drawn).not.toContain('follower');
         });
       }
       await play('Half a conversation', async ({ leader, term, one }) => {
@@ -185,5 +191,7 @@ test('without --allow-faults the page says how to allow them, and a node can onl
   await expect(dashboard.standing('follower')).toHaveCount(2);
   await page.getByRole('link', { name: 'Faults', exact: true }).click();
   await expect(page.getByText('wiber up --allow-faults')).toBeVisible();
+  await expect(button(page, 'Switch faults on')).toBeHidden();
+  expect((await post(`${cluster.url}/api/faults/allow`)).status).toBe(403);
   await expectGoodLooks(page, 'faults-off');
 });

@@ -42,7 +42,10 @@ test('the list puts trouble first, filters, pages and creates', async ({ cluster
   await expect(page.locator('.gloss')).toContainText('uploads is full and refuses messages. export has no member on orders.us');
   await expect(page.locator('.gloss')).toContainText('The cluster allows');
   const names = page.locator('tbody tr:not(.rest) th a');
-  await expect(names).toContainText(['uploads', '<i>lobby', 'orders.us', 'orders.eu']);
+  await expect(names).toContainText(['uploads', 'orders.us', 'orders.eu']);
+  await expect(names.nth(1)).toHaveText('orders.us');
+  await dashboard.open();
+  await expect(dashboard.attention).toContainText(/uploads is full.*export on orders.us has no member/);
   expect(await (await request.get('/topics?filter=orders.*')).text()).toContain('export 100, no member');
   await dashboard.open('/topics');
   await expectGoodLooks(page, 'topics');
@@ -88,7 +91,7 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
     'left without acknowledging offsets 27–30',
   ]);
   heir.send('NACK', '28');
-  await expect(page.locator('.group-dead li')).toContainText('returned by its member, after 2 deliveries<b>order 28</b>');
+  await expect(page.locator('.dead-cause')).toContainText(/returned by its member, after 2\sdeliveries.*<b>order 28<\/b>/);
 
   await page.locator('.pickable').click({ position: { x: 1, y: 10 } });
   await expect(page.locator('#move')).toContainText('Offsets 1–33 will be delivered again');
@@ -125,9 +128,9 @@ test('a dead letter is published again exactly and once', async ({ cluster, dash
 
   const html = async (role: 'look' | 'publish') =>
     (await request.get('/topics/jobs/groups/work', { headers: { authorization: `Bearer ${cluster.token(role)}` } })).text();
-  expect(await html('publish')).toContain(bytes.toString('base64'));
+  expect(await html('publish')).toContain('(binary)');
   expect(await html('look')).toContain('returned by its member');
-  expect(await html('look')).not.toContain(bytes.toString('base64'));
+  expect(await html('look')).not.toContain('(binary)');
 
   expectedConsole.push(/status of 503/);
   const [second, last] = cluster.ids.filter((id) => id !== leader);
@@ -148,7 +151,7 @@ test('a redriven dead letter is no trouble any more', async ({ cluster, dashboar
   await expect(dashboard.headline).toContainText(/2\sdead letters/);
   await call('redrive', { offsets: [1] });
   await expect(dashboard.headline).toContainText(/1\sdead letter/);
-  await expect(page.locator('.group-dead li')).toContainText(['rejected by its member, after 1 delivery']);
+  await expect(page.locator('.dead-cause h3')).toContainText(['rejected by its member, after 1 delivery']);
   await expect(page.locator('.gloss')).toContainText('Its workers pull');
   await expectGoodLooks(page, 'pulled-group');
   await call('drop', { all: true });

@@ -1,10 +1,11 @@
 // The Cluster page and what all pages share: the first screen, keys, glossary, old data, conversations and the tour.
 import type { Page } from '@playwright/test';
+import { newestElection } from '../fixtures/election.ts';
 import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-const CONVO = 'dm:alice:bob';
+const CONVO = 'lobby';
 
 async function setHidden(page: Page, hidden: boolean): Promise<void> {
   await page.evaluate((value) => {
@@ -130,6 +131,11 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await expect(tour.getByRole('list').getByRole('link')).toHaveText(['Your message', 'The election', 'Faults', 'Topics', 'Time']);
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
+
+  const story = await newestElection(page.request);
+  expect(story.headline).toContain('a majority was back');
+  const waiting = story.steps.find(({ label }) => label === 'no majority');
+  expect(waiting?.nodes.map(({ role }) => role).sort()).toEqual(['follower', 'silent', 'silent']);
 });
 
 test.describe('with faults', () => {

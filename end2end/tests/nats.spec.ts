@@ -1,34 +1,11 @@
-// A NATS stream and its consumers on the dashboard.
-import net from 'node:net';
-import { createInterface } from 'node:readline';
+// NATS streams, consumers, buckets and object stores on the dashboard.
+import { readFileSync } from 'node:fs';
 import { expectGoodLooks } from '../fixtures/looks.ts';
+import { startWithNats } from '../fixtures/nats.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-/** Connects a NATS client on a raw socket. Its messages must not contain line breaks. */
-function connect(port: number) {
-  const socket = net.connect({ port, host: '127.0.0.1' }).unref();
-  const lines: string[] = [];
-  createInterface(socket)
-    .on('line', (line) => lines.push(line))
-    .on('error', (error) => lines.push(error.message));
-  socket.write('CONNECT {"verbose":false,"headers":true}\r\nSUB _INBOX.a 1\r\n');
-  const answers = () => lines.flatMap((line, at) => (line.startsWith('MSG') ? [{ line, body: lines[at + 1] }] : []));
-  /** Sends requests, each a subject and a body, and returns `count` answers. */
-  return async (requests: [string, string][], count = requests.length) => {
-    lines.length = 0;
-    for (const [subject, body] of requests) socket.write(`PUB ${subject} _INBOX.a ${body.length}\r\n${body}\r\n`);
-    await expect.poll(() => answers().filter(({ body }) => body !== undefined).length).toBe(count);
-    expect(lines.join()).not.toContain('"error"');
-    return answers().map(({ line }) => line.split(' ')[3]!);
-  };
-}
-
 test('a stream shows how far its consumers are, by their filters', async ({ cluster, dashboard, page }) => {
-  await cluster.stopGateway('SIGTERM');
-  cluster.openNatsPort();
-  await cluster.startGateway();
-  await cluster.startNodes();
-  const ask = connect(cluster.ports.nats);
+  const { ask } = await startWithNats(cluster);
   await ask([['$JS.API.STREAM.CREATE.ORDERS', '{"name":"ORDERS","subjects":["orders.>"]}']]);
   for (const config of [{ durable_name: 'europe', filter_subject: 'orders.eu', max_ack_pending: 4 }, { durable_name: 'export' }]) {
     const body = { stream_name: 'ORDERS', config: { ...config, ack_policy: 'explicit', ack_wait: 600e9 } };
@@ -51,7 +28,6 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   await page.getByRole('link', { name: 'europe (NATS)' }).click();
   await expect(page.locator('.gloss')).toContainText('A NATS pull consumer of the subject “orders.eu”. It has reached max_ack_pending');
   await expect(page.getByRole('region', { name: 'What its clients hold' })).toContainText('offsets 149, 179, 209 and 239');
-  await expect(page.getByLabel('move to')).toHaveCount(0);
   await expectGoodLooks(page, 'consumer');
   await acknowledge(held);
   await acknowledge(await pull(2));
@@ -62,4 +38,79 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   await dashboard.open('/topics');
   await expect(page.locator('td.lags')).toContainText('export (NATS) 300');
   await expect(page.locator('main')).not.toContainText('No leader answers');
+});
+
+test('a consumer is moved and deleted like a group, and says what it gave up on', async ({ cluster, dashboard, page }) => {
+  const { ask, addStream } = await startWithNats(cluster);
+  await addStream('JOBS', { retention: 'workqueue' });
+  const config = { durable_name: 'c', ack_policy: 'explicit', max_deliver: 1 };
+  await ask([['$JS.API.CONSUMER.DURABLE.CREATE.JOBS.c', JSON.stringify({ stream_name: 'JOBS', config })]]);
+  await ask([['JOBS', 'first'], ['JOBS', 'second', 'Tag: red', 'Tag: blue']]);
+  const pull = async () => (await ask([['$JS.API.CONSUMER.MSG.NEXT.JOBS.c', '1']]))[0]!;
+  await ask([[await pull(), '-NAK']]);
+
+  await dashboard.open('/topics/JOBS');
+  await expect(page.locator('.topic-facts')).toContainText('this is a work queue');
+  await expect(page.locator('.topic-facts')).not.toContainText('keep for');
+  await expect(page.locator('td[data-label="dead letters"]')).toHaveText('1');
+  const detail = page.getByRole('region', { name: 'Selected message' });
+  await page.locator('li[data-offset="2"] a').click();
+  await expect(detail).toContainText(/Tag: red\s+Tag: blue/);
+  await page.locator('li[data-offset="1"] a').click();
+  await expect(detail).toContainText(/delivery 1, to a client of n1.*returned.*given up/);
+
+  await detail.getByRole('link', { name: 'c (NATS)' }).click();
+  await page.getByLabel('move to').fill('10m ago');
+  await page.keyboard.press('Enter');
+  await expect(page.locator('#move')).toContainText('Moved to offset 1.');
+  expect(await pull()).toMatch(/^\$JS\.ACK\.JOBS\.c\.1\.1\./);
+  await page.getByText('Delete this group…').click();
+  await page.getByRole('button', { name: 'Delete for good' }).click();
+  await expect(dashboard.headline).toContainText('deleted');
+});
+
+test('a bucket is a table, and an object store a list of files', async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/status of 409/);
+  const { ask, addStream, lines } = await startWithNats(cluster);
+  await addStream('KV_config', { subjects: ['$KV.config.>'], max_msgs_per_subject: 5, deny_delete: true, discard: 'new' });
+  await ask([['$KV.config.colour', 'red'], ['$KV.config.size', '<b>7</b>'], ['$KV.config.old', '', 'KV-Operation: DEL']]);
+  const expectStored = async (key: string, value: string) => {
+    await ask([['$JS.API.STREAM.MSG.GET.KV_config', JSON.stringify({ last_by_subj: `$KV.config.${key}` })]]);
+    expect(lines.join()).toContain(`"${btoa(value)}"`);
+  };
+  await dashboard.open('/topics/KV_config');
+  const [values, editor] = [page.locator('td[data-label="value"]'), page.getByRole('form', { name: 'Save' })];
+  await expect(values).toHaveText(['red', 'deleted', '<b>7</b>']);
+  for (const [seen, result] of [['red', 'has changed since you opened it'], ['green', 'Saved.']] as const) {
+    await dashboard.press('edit colour');
+    await expect(editor.getByLabel('value')).toHaveValue(seen);
+    if (seen === 'red') await ask([['$KV.config.colour', 'green']]);
+    await editor.getByLabel('value').fill('blue');
+    await dashboard.press('Save');
+    await expect(page.getByRole('region', { name: 'Keys' })).toContainText(result);
+  }
+  await expectStored('colour', 'blue');
+  await dashboard.press('edit size');
+  await expectGoodLooks(page, 'bucket');
+  await dashboard.press('delete this key');
+  await expect(values).toHaveText(['blue', 'deleted', 'deleted']);
+  await page.getByRole('link', { name: 'history' }).first().click();
+  await expect(page.locator('li .topic-text')).toHaveText(['red', 'green', 'blue']);
+
+  const composer = page.getByRole('form', { name: 'Publish' });
+  for (const [key, result] of [['', 'needs a key'], ['shape', 'Published']] as const) {
+    await composer.getByLabel('key').fill(key);
+    await composer.getByLabel('Message', { exact: true }).fill('round');
+    await page.keyboard.press('Enter');
+    await expect(composer).toContainText(result);
+  }
+  await expectStored('shape', 'round');
+
+  await addStream('OBJ_scans', { subjects: ['$O.scans.C.>', '$O.scans.M.>'] });
+  const info = { name: 'bill 1.txt', bucket: 'scans', nuid: 'N', size: 6, chunks: 2 };
+  await ask([['$O.scans.C.N', 'one'], ['$O.scans.C.N', 'two'], [`$O.scans.M.${btoa(info.name)}`, JSON.stringify(info)]]);
+  await dashboard.open('/topics/OBJ_scans');
+  await expectGoodLooks(page, 'files');
+  const file = await dashboard.download('download bill 1.txt');
+  expect([file.suggestedFilename(), readFileSync(await file.path(), 'utf8')]).toEqual([info.name, 'onetwo']);
 });

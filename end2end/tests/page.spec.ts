@@ -10,6 +10,8 @@ import { expect, test } from '../fixtures/test.ts';
 const PLACES = [
   '/',
   '/dm/dm:ada:bob',
+  '/groups',
+  '/clients',
   '/topics',
   '/topics/dm:ada:bob',
   '/topics/dm:ada:bob/groups/none',

@@ -8,9 +8,10 @@
 pub fn hydrate() {
     console_error_panic_hook::set_once();
     wasm_bindgen_futures::spawn_local(async {
-        match wiber_app::lazy::download_rendered().await {
-            Ok(()) => leptos::mount::hydrate_body(wiber_app::App),
-            Err(error) => leptos::logging::error!("the page will not update itself: {error}"),
+        while let Err(error) = wiber_app::lazy::download_rendered().await {
+            leptos::logging::error!("the page does not update itself yet: {error}");
+            wiber_app::lazy::retry_pause().await;
         }
+        leptos::mount::hydrate_body(wiber_app::App);
     });
 }

@@ -24,6 +24,24 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
+    /// Switches faults on for the nodes of this machine, also for those that start later.
+    pub(crate) async fn allow(&self, key: &str) -> Result<(), ServiceError> {
+        self.supervisor.allow_faults();
+        for node in self
+            .cluster
+            .view()
+            .nodes
+            .iter()
+            .filter(|node| node.process.is_running())
+        {
+            let index = self.supervisor.index_of(&node.id)?;
+            if self.supervisor.is_local(index) {
+                admin::allow(&self.supervisor.spec(index), key).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Injects, changes or heals one fault.
     pub(crate) async fn set(&self, fault: &Fault) -> Result<(), ServiceError> {
         let id = &fault.node;

@@ -129,7 +129,7 @@ impl Gateway {
             config: absolute(path)?,
             data_root: absolute(data_root)?,
             log_format,
-            allow_faults,
+            allow_faults: Arc::new(allow_faults.into()),
             restart_nodes,
         };
         let tls = reach.tls().map_err(StartError::Https)?;
@@ -215,6 +215,8 @@ impl Gateway {
             messages: messages.clone(),
         });
         let state = request::GatewayState {
+            trends: crate::trends::Trends::start(cluster.clone(), &closing),
+            sample: crate::sample::Sample::new(closing.clone()).into(),
             commit: self.commit,
             player: player.clone(),
             service,

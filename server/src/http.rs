@@ -7,7 +7,9 @@
 mod access;
 mod batch;
 mod body;
+mod clients;
 mod compat;
+mod download;
 mod error_codes;
 mod faults;
 mod functions;
@@ -26,6 +28,7 @@ mod page_data;
 mod prefix;
 mod records;
 mod rest;
+mod sample;
 mod search;
 mod serve;
 mod site;
@@ -33,6 +36,7 @@ mod topic_params;
 mod topics;
 mod trace;
 mod unread_body;
+mod values;
 
 use std::sync::Arc;
 
@@ -66,6 +70,9 @@ pub(crate) fn router(
         .merge(faults::routes())
         .merge(search::routes())
         .merge(keys::routes())
+        .merge(values::routes())
+        .merge(clients::routes())
+        .merge(sample::routes())
         .merge(listing::routes())
         .merge(groups::routes())
         .merge(jobs::routes())

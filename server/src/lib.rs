@@ -46,10 +46,12 @@ mod own_cluster;
 mod program;
 pub mod reach;
 mod request;
+mod sample;
 mod service;
 mod supervisor;
 mod tail;
 mod trace;
+mod trends;
 mod ws;
 
 pub use program::main;

@@ -31,6 +31,8 @@ pub(crate) struct GatewayState {
     pub(crate) cluster: Cluster,
     pub(crate) supervisor: Supervisor,
     pub(crate) messages: Messages,
+    pub(crate) trends: crate::trends::Trends,
+    pub(crate) sample: Arc<crate::sample::Sample>,
     pub(crate) player: Arc<Player>,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,

@@ -62,6 +62,14 @@ struct Inner {
 }
 
 impl Supervisor {
+    /// Starts nodes with `--allow-faults` from now on.
+    pub(crate) fn allow_faults(&self) {
+        self.inner
+            .launcher
+            .allow_faults
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Finds the nodes that are already running. Starts a task that also finds nodes that users start later by hand.
     pub(crate) fn new(config: &ClusterConfig, launcher: Launcher, cluster: Cluster) -> Self {
         let slot = |spec: &NodeSpec| {

@@ -67,9 +67,9 @@ fn clock_agreement(clock: &ClockStatus, is_outvoted: bool) -> &'static str {
 pub fn ClockAxis() -> impl IntoView {
     view! {
         <div class="scale-axis clock-axis">
-            <span class="axis-name">{explained_text("[Lamport time], [clock]", &[Word::Lamport, Word::ClusterTime])}</span>
+            <span class="axis-name">{explained_text("[Lamport]; [clock], log scale", &[Word::Lamport, Word::ClusterTime])}</span>
             <div class="clock-ticks" aria-hidden="true">
-                {[(-1_000.0, "−1 s"), (-1.0, ""), (0.0, "0"), (1.0, ""), (1_000.0, "+1 s")]
+                {[(-1_000.0, "−s"), (-1.0, "−ms"), (0.0, "0"), (1.0, "ms"), (1_000.0, "s")]
                     .map(|(ms, text)| {
                         view! {
                             <span
@@ -92,7 +92,7 @@ pub fn LatencyAxis() -> impl IntoView {
     view! {
         <div class="scale-axis latency-axis">
             <span class="axis-name">
-                {explained_text("[fsync] [p50 to p99], round trips, ms; [suspicion φ]", &[Word::Flush, Word::Percentile, Word::Phi])}
+                {explained_text("[disk] and network, [in ms]; [suspicion φ]", &[Word::Flush, Word::Percentile, Word::Phi])}
             </span>
             <div class="latency-ticks" aria-hidden="true">
                 {[(0.01, "0.01"), (0.1, ""), (1.0, "1"), (10.0, ""), (100.0, "100")]

@@ -1,4 +1,4 @@
-//! Removes purged and deleted messages from an open conversation. Its socket only tells of new messages.
+//! Removes purged, replaced and expired messages from an open conversation. Its socket only tells of new messages.
 
 use gloo_timers::future::TimeoutFuture;
 use leptos::{logging::warn, prelude::*, task::spawn_local};
@@ -12,6 +12,17 @@ use crate::{reactive::memo, rest};
 const LOOK_AFTER_MS: u32 = 2_000;
 
 #[derive(Deserialize)]
+struct Kept {
+    records: Vec<Offset>,
+    before: u64,
+}
+
+#[derive(Deserialize)]
+struct Offset {
+    offset: u64,
+}
+
+#[derive(Deserialize)]
 struct Listing {
     topics: Vec<Listed>,
 }
@@ -20,12 +31,15 @@ struct Listing {
 struct Listed {
     topic: String,
     log_start_offset: u64,
+    high_watermark: u64,
+    records: u64,
 }
 
 /// Looks at the start of the topic after the cluster's log has grown.
 pub(super) fn watch(context: Context) {
     let live = context.live;
     let committed = memo(move || live.commit_index());
+    let gaps = StoredValue::new(0);
     let is_waiting = StoredValue::new(false);
     Effect::new(move |before: Option<()>| {
         // `track` alone would not compute the memo, which would then never change.
@@ -37,13 +51,13 @@ pub(super) fn watch(context: Context) {
         spawn_local(async move {
             TimeoutFuture::new(LOOK_AFTER_MS).await;
             is_waiting.try_set_value(false);
-            look(context).await;
+            look(context, gaps).await;
         });
     });
 }
 
 /// Drops the messages before the topic's start. After a failed request, the next change of the log causes another look.
-async fn look(context: Context) -> Option<()> {
+async fn look(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;
     let convo = context.convo.try_get_value()?;
@@ -52,6 +66,23 @@ async fn look(context: Context) -> Option<()> {
         .inspect_err(|error| warn!("cannot check for deleted messages: {}", error.detail))
         .ok()?;
     let start = if let Some(listed) = listing.topics.iter().find(|listed| listed.topic == convo) {
+        let deleted = listed.high_watermark.saturating_sub(listed.records);
+        if deleted >= listed.log_start_offset && Some(deleted) != gaps.try_get_value() {
+            let kept = rest::get::<Kept>(&format!(
+                "/api/topics/{}/search?from={first}&order=oldest&limit=1000",
+                encoded(&convo)
+            ))
+            .await;
+            let kept = kept
+                .inspect_err(|error| warn!("cannot check for replaced messages: {}", error.detail))
+                .ok()?;
+            context.transcript.try_update(|shown| {
+                shown.retain(&|offset| {
+                    offset >= kept.before || kept.records.iter().any(|record| record.offset == offset)
+                });
+            });
+            gaps.try_set_value(deleted);
+        }
         listed.log_start_offset
     } else {
         // The list may come from a node that lags. This route asks a majority.

@@ -161,8 +161,13 @@ impl Transcript {
 
     /// Removes the stored messages below `offset`, because the cluster has deleted them.
     pub fn drop_before(&mut self, offset: u64) {
-        self.stored.retain(|stored| stored.view.offset >= offset);
-        self.by_id.retain(|_, stored| *stored >= offset);
+        self.retain(&|stored| stored >= offset);
+    }
+
+    /// Keeps only the messages whose offset `is_stored`.
+    pub fn retain(&mut self, is_stored: &dyn Fn(u64) -> bool) {
+        self.stored.retain(|stored| is_stored(stored.view.offset));
+        self.by_id.retain(|_, offset| is_stored(*offset));
     }
 
     /// Removes the stored messages, because the cluster's data was replaced. The outbox keeps its messages.

@@ -1,51 +1,69 @@
-//! The dead letters of a group, with their reasons and "publish again".
+//! The parked keys and the dead letters of a group, and redriving or dropping them.
+
+use std::collections::BTreeSet;
 
 use leptos::prelude::*;
-use leptos_router::hooks::use_query_map;
 use serde::{Deserialize, Serialize};
 use wiber_api::{
     role::UserRole,
     words::{counted, encoded, grouped},
 };
-use wiber_protocol::group_report::{DeadLetter, GroupReport};
+use wiber_protocol::{
+    group_report::{DeadLetter, GroupReport},
+    line::RecordDetails,
+};
 
 use super::{
     Group,
-    parts::{Operation, link, paragraph, section, span, text_if, when},
+    headline::messages,
+    parts::{Operation, link, section, text_if, when},
 };
 use crate::{
+    api::ApiError,
     live::use_live,
+    markup::{Markup, markup},
     pages,
-    reactive::{each_name, memo},
-    rest::{self, Body, Loaded, Refresh},
+    reactive::memo,
+    rest::{self, Body},
     role::may,
+    ui::{
+        controls::{button, is_empty, text},
+        sheet::{Columns, Row, action, anchor, sheet},
+    },
 };
 
-/// The number of dead letters on a page.
-const PAGE_LETTERS: usize = 8;
-/// The letters of a page beyond this total size have no preview.
-const PREVIEW_BYTES: usize = 64 << 10;
-const PREVIEW_CHARS: usize = 160;
-
-#[derive(Deserialize)]
-struct Contents {
-    records: Vec<Content>,
-}
-
-#[derive(Deserialize)]
-struct Content {
-    offset: u64,
-    text: String,
-    data: Option<String>,
-}
+const PARKED: Columns = &[
+    ("m", "key"),
+    ("", "parked by"),
+    ("", "why"),
+    ("", "behind it"),
+    ("acts", "actions"),
+];
+const LETTERS: Columns = &[
+    ("", "message"),
+    ("m", "when"),
+    ("m", "key"),
+    ("m cut", "content"),
+    ("acts", "actions"),
+];
+/// So many letters of each error are listed until the user asks for all.
+const FIRST_LETTERS: usize = 5;
 
 #[derive(Serialize)]
-struct Republish {
-    offset: u64,
+#[serde(rename_all = "lowercase")]
+enum Chosen {
+    Offsets(Vec<u64>),
+    All(bool),
+    Offset(u64),
 }
 
-#[derive(Deserialize)]
-struct Republished {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Answer {
+    redriven: u64,
+    dropped: u64,
+    outdated: u64,
+    more: bool,
     offset: u64,
     duplicate: bool,
 }
@@ -65,153 +83,396 @@ fn reason(letter: &DeadLetter) -> String {
     format!("{reason}, after {}", deliveries(letter.deliveries))
 }
 
-fn note(group: &GroupReport) -> String {
-    match &group.dead {
-        None => "The dead letters cannot be read now.".to_owned(),
-        Some(_) if group.summary.dead_letters == 0 => {
-            format!(
-                "None. A message ends here after {} without an acknowledgement.",
-                deliveries(group.summary.max_deliveries)
-            )
-        }
-        Some(letters) => text_if(
-            letters.is_empty(),
-            "The group’s dead letters were redriven, dropped or deleted.",
-        ),
+fn cause(letter: &DeadLetter) -> String {
+    if letter.error.is_empty() {
+        reason(letter)
+    } else {
+        letter.error.clone()
     }
 }
 
-pub(super) fn dead_letters(group: Group) -> AnyView {
-    let query = use_query_map();
-    let from = move || {
-        query
-            .read()
-            .get("dead")
-            .and_then(|offset| offset.parse::<u64>().ok())
+fn nothing(group: &GroupReport) -> String {
+    match &group.dead {
+        None => "The dead letters cannot be read now.".to_owned(),
+        Some(_) if group.dead_topic.is_empty() => format!(
+            "This consumer stores no dead letters. It gave up on {}; move it back to deliver them again.",
+            messages(group.open_letters.unwrap_or(group.summary.dead_letters))
+        ),
+        Some(_) if group.open_letters > Some(0) => {
+            "The open dead letters are too far back to list.".to_owned()
+        }
+        Some(_) => "The group’s dead letters were redriven, dropped or deleted.".to_owned(),
+    }
+}
+
+/// `verb` is `redrive` or `drop`.
+async fn settle(group_path: String, verb: &str, chosen: Chosen) -> Result<String, ApiError> {
+    let answer: Answer =
+        rest::send("POST", &format!("{group_path}/{verb}"), Some(Body::json(&chosen))).await?;
+    let done = match (answer.redriven, answer.dropped) {
+        (0, 0) => "Nothing changed: no such dead letter is open.".to_owned(),
+        (0, count) => format!("Dropped {}.", messages(count)),
+        (count, _) => format!("The group gets {} again.", messages(count)),
     };
-    // The offsets in the dead-letter topic, of this page and of the older ones.
-    let offsets = move || -> Vec<String> {
-        let from = from().unwrap_or(u64::MAX);
+    Ok([
+        done,
+        text_if(answer.more, " It takes no more at once: redrive the rest later."),
+        text_if(
+            answer.outdated > 0,
+            " Some belong to a former topic of this name, and can only be dropped.",
+        ),
+    ]
+    .concat())
+}
+
+async fn republish(dead_topic: String, offset: u64) -> Result<String, ApiError> {
+    let path = format!("/api/topics/{}/republish", encoded(&dead_topic));
+    let answer: Answer = rest::send("POST", &path, Some(Body::json(&Chosen::Offset(offset)))).await?;
+    Ok(format!(
+        "{} as offset {}, for every group.",
+        if answer.duplicate {
+            "Already published"
+        } else {
+            "Published"
+        },
+        grouped(answer.offset)
+    ))
+}
+
+/// If `record` is a dead letter, returns the button that gives it to its group again.
+pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
+    let (topic, group) = (
+        record.headers.get("dead-topic")?,
+        record.headers.get("dead-group")?,
+    );
+    // The offset means nothing to the group in a copy of its topic. A name that is too long has a hash after a `~`.
+    let own = format!("dead.{topic}.{group}");
+    if record.topic != own
+        && record
+            .topic
+            .rsplit_once('~')
+            .is_none_or(|(start, _)| !own.starts_with(start))
+    {
+        return None;
+    }
+
+    let (path, offset, settling) = (
+        format!("/api/groups/{}/{}", encoded(topic), encoded(group)),
+        record.offset,
+        Operation::default(),
+    );
+    let redrive = button(
+        "btn",
+        text_if(may(UserRole::Operate), format!("Redrive to {group}")),
+        move || settling.start(settle(path.clone(), "redrive", Chosen::Offsets(vec![offset]))),
+    );
+    let original = pages::record(topic, record.headers.get("dead-offset")?.parse().ok()?);
+    Some(
+        vec![
+            redrive,
+            link(
+                "btn",
+                memo(move || original.clone()),
+                memo(|| "Open the original".to_owned()),
+            ),
+            settling.note(),
+        ]
+        .into_any(),
+    )
+}
+
+fn original(group: &GroupReport, offset: u64) -> Markup {
+    anchor(
+        &pages::record(&group.summary.topic, offset),
+        &format!("offset {}", grouped(offset)),
+    )
+}
+
+fn unless(is_hidden: Memo<bool>, content: AnyView) -> AnyView {
+    view! { <div hidden=is_hidden>{content}</div> }.into_any()
+}
+
+pub(super) fn parked(group: Group, settling: Operation) -> AnyView {
+    let may_operate = may(UserRole::Operate);
+    let rows: Memo<Vec<Row>> = memo(move || {
         group.read(|_, group| {
-            let letters = group
+            let rows = group.parked.iter().map(|parked| {
+                let letter = group
+                    .dead
+                    .iter()
+                    .flatten()
+                    .find(|letter| letter.dead_offset == parked.dead_offset);
+                let why = letter.map_or_else(
+                    || {
+                        anchor(
+                            &pages::record(&group.dead_topic, parked.dead_offset),
+                            "see its dead letter",
+                        )
+                    },
+                    |letter| Markup::of(&cause(letter)),
+                );
+                let later = format!(
+                    "{}?key={}&from={}",
+                    pages::topic(&group.summary.topic),
+                    encoded(&parked.key),
+                    parked.offset
+                );
+                let cells = vec![
+                    Markup::of(&parked.key),
+                    original(group, parked.offset),
+                    why,
+                    anchor(&later, &messages(parked.waiting)),
+                    if may_operate {
+                        action("redrive", &parked.key)
+                    } else {
+                        Markup::default()
+                    },
+                ];
+                (format!("{} {}", parked.dead_offset, parked.offset), cells)
+            });
+            rows.collect()
+        })
+    });
+    let act = Callback::new(move |(_, key): (String, String)| {
+        let request = settle(
+            group.api_path(),
+            "redrive",
+            Chosen::Offsets(key.split(' ').take(1).flat_map(str::parse).collect()),
+        );
+        settling.start(async move { request.await.inspect(|_| group.all.report.reload()) });
+    });
+    let hint = "The later messages of these keys wait until the dead letter is redriven or dropped.";
+    unless(
+        memo(move || rows.read().is_empty()),
+        section(
+            "",
+            "Parked keys",
+            hint.into_any(),
+            vec![sheet(PARKED, rows, memo(String::new), Some(act))],
+        ),
+    )
+}
+
+/// Returns the errors of the listed letters, the newest first.
+fn causes(group: Group) -> Memo<Vec<String>> {
+    memo(move || {
+        group.read(|_, group| {
+            let mut seen = BTreeSet::new();
+            group
                 .dead
                 .iter()
                 .flatten()
                 .rev()
-                .filter(|letter| letter.dead_offset <= from);
-            letters.map(|letter| letter.dead_offset.to_string()).collect()
+                .map(cause)
+                .filter(|cause| seen.insert(cause.clone()))
+                .collect()
         })
-    };
-    let page: Memo<Vec<String>> = memo(move || offsets().into_iter().take(PAGE_LETTERS).collect());
-    let dead_topic = group.text(|_, group| group.dead_topic.clone());
-    let may_read = may(UserRole::Publish);
-    let contents = rest::load(Refresh::Never, move || {
-        page.get()
-            .pop()
-            .filter(|_| may_read)
-            .map_or_else(String::new, |oldest| {
-                format!(
-                    "/api/topics/{}/records?from={oldest}&limit={PAGE_LETTERS}&bytes={PREVIEW_BYTES}",
-                    encoded(&dead_topic.get())
-                )
-            })
-    });
-    let rows = each_name(page, move |offset| {
-        line(group, offset.parse().unwrap_or_default(), dead_topic, contents)
-    });
-    let (here, older) = (group.href(), move || offsets().into_iter().nth(PAGE_LETTERS));
-    let links = vec![
-        link("word", here, memo(move || text_if(from().is_some(), "newest"))),
-        link(
-            "word",
-            memo(move || format!("{}?dead={}", here.get(), older().unwrap_or_default())),
-            memo(move || text_if(older().is_some(), "older")),
-        ),
-        link(
-            "word",
-            memo(move || pages::topic(&dead_topic.get())),
-            memo(move || {
-                text_if(
-                    !page.read().is_empty(),
-                    format!("read or purge all in {}", dead_topic.get()),
-                )
-            }),
-        ),
-        span(
-            "small alarm",
-            memo(move || contents.error.get().map(|error| error.detail).unwrap_or_default()),
-        ),
-    ];
-    let content = view! {
-        <div class="set"><ol>{rows}</ol>{paragraph("no-rows", group.text(|_, group| note(group)))}</div>
-        <div class="more-links">{links}</div>
-    };
-    let hint = if may_read {
-        "The group gave up on these. Published again, they reach every group."
-    } else {
-        "The group gave up on these. Your role may not read or publish them."
-    };
-    section(
-        "group-dead",
-        "Dead letters",
-        hint.into_any(),
-        vec![content.into_any()],
+    })
+}
+
+/// The letters that the user has selected, by their offsets in the dead-letter topic.
+type Selection = RwSignal<BTreeSet<u64>>;
+
+fn selection_box(offset: u64, name: &str, is_selected: bool) -> Markup {
+    markup!(
+        r#"<input type="checkbox" class="needs-wasm" data-act="select" id="letter-{offset}" aria-label="select {name}" {}>"#,
+        text_if(is_selected, "checked"); offset, name
     )
 }
 
-fn line(group: Group, offset: u64, dead_topic: Memo<String>, contents: Loaded<Contents>) -> AnyView {
-    let live = use_live();
-    let letter = move || {
-        group
-            .read(|_, group| {
-                group
-                    .dead
-                    .iter()
-                    .flatten()
-                    .find(|letter| letter.dead_offset == offset)
-                    .cloned()
-            })
-            .unwrap_or_default()
-    };
-    let preview = memo(move || {
-        let contents = contents.value.read();
-        match contents
-            .iter()
-            .flat_map(|page| &page.records)
-            .find(|record| record.offset == offset)
-        {
-            Some(Content { data: Some(_), .. }) => "(binary)".to_owned(),
-            Some(Content { text, .. }) => text.chars().take(PREVIEW_CHARS).collect(),
-            None => String::new(),
+fn of_cause(group: Group, wanted: String, selection: Selection, settling: Operation) -> AnyView {
+    let (live, title, shows_all) = (use_live(), wanted.clone(), RwSignal::new(false));
+    let (may_operate, may_publish) = (may(UserRole::Operate), may(UserRole::Publish));
+    let letters: Memo<Vec<DeadLetter>> = memo(move || {
+        group.read(|_, group| {
+            group
+                .dead
+                .iter()
+                .flatten()
+                .rev()
+                .filter(|letter| cause(letter) == wanted)
+                .cloned()
+                .collect()
+        })
+    });
+    let rows = memo(move || {
+        group.read(|topic, group| {
+            let row = |letter: &DeadLetter| {
+                let (offset, name) = (letter.dead_offset, format!("offset {}", grouped(letter.offset)));
+                let mark =
+                    may_operate.then(|| selection_box(offset, &name, selection.read().contains(&offset)));
+                let content = anchor(
+                    &pages::record(&group.dead_topic, offset),
+                    if letter.preview.trim().is_empty() {
+                        "open the dead letter"
+                    } else {
+                        &letter.preview
+                    },
+                );
+                let again = if may_publish {
+                    action("publish again", &name)
+                } else {
+                    Markup::default()
+                };
+                let cells = vec![
+                    mark.into_iter().chain([original(group, letter.offset)]).collect(),
+                    Markup::of(&when(live, letter.at_ms, topic.at_ms)),
+                    Markup::of(&letter.key),
+                    content,
+                    again,
+                ];
+                (offset.to_string(), cells)
+            };
+            letters
+                .read()
+                .iter()
+                .take(if shows_all.get() {
+                    usize::MAX
+                } else {
+                    FIRST_LETTERS
+                })
+                .map(row)
+                .collect()
+        })
+    });
+    let act = Callback::new(move |(verb, key): (String, String)| {
+        let offset = key.parse().unwrap_or_default();
+        if verb == "select" {
+            selection.update(|all| {
+                if !all.remove(&offset) {
+                    all.insert(offset);
+                }
+            });
+            // The box is drawn anew.
+            request_animation_frame(move || crate::ui::controls::focus(&format!("#letter-{key}")));
+        } else {
+            settling.start(republish(group.read(|_, group| group.dead_topic.clone()), offset));
         }
     });
-    let publishing = Operation::default();
-    let publish = move |event: leptos::ev::MouseEvent| {
-        // The second click of a double click would replace the answer to the first one.
-        if event.detail() > 1 {
-            return;
-        }
-        let path = format!("/api/topics/{}/republish", encoded(&dead_topic.get()));
-        publishing.start(async move {
-            let answer: Republished =
-                rest::send("POST", &path, Some(Body::json(&Republish { offset }))).await?;
-            let verb = if answer.duplicate {
-                "Already published"
+    let controls = vec![
+        button("word", text_if(may_operate, "select these"), move || {
+            selection
+                .write()
+                .extend(letters.read().iter().map(|letter| letter.dead_offset));
+        }),
+        button(
+            "word",
+            text(move || {
+                text_if(
+                    letters.read().len() > FIRST_LETTERS,
+                    if shows_all.get() { "list fewer" } else { "list all" },
+                )
+            }),
+            move || shows_all.set(!shows_all.get()),
+        ),
+    ];
+    view! {
+        <div class="dead-cause">
+            <div class="sheet-form"><h3><b>{text(move || format!("{} × ", letters.read().len()))}</b><bdi>{title}</bdi></h3>{controls}</div>
+            {sheet(LETTERS, rows, memo(String::new), Some(act))}
+        </div>
+    }.into_any()
+}
+
+pub(super) fn dead_letters(group: Group, settling: Operation) -> AnyView {
+    let (selection, may_operate, is_armed) =
+        (Selection::default(), may(UserRole::Operate), RwSignal::new(false));
+
+    let open = move || {
+        group.read(|_, group| {
+            group
+                .open_letters
+                .filter(|_| !group.dead_topic.is_empty())
+                .unwrap_or(0)
+        })
+    };
+    let label = move |verb: &str| {
+        text_if(
+            may_operate && open() > 0,
+            match selection.read().len() {
+                0 => format!("{verb} all {}", grouped(open())),
+                count => format!("{verb} {count} selected"),
+            },
+        )
+    };
+    let run = move |verb| {
+        let offsets = Vec::from_iter(selection.get());
+        let request = settle(
+            group.api_path(),
+            verb,
+            if offsets.is_empty() {
+                Chosen::All(true)
             } else {
-                "Published"
-            };
-            Ok(format!("{verb} as offset {}.", grouped(answer.offset)))
+                Chosen::Offsets(offsets)
+            },
+        );
+        // After a failure, the selection stays. Otherwise the same button would mean all letters.
+        settling.start(async move {
+            let done = request.await?;
+            selection.try_set(BTreeSet::new());
+            group.all.report.reload();
+            Ok(done)
         });
     };
-    let name = memo(move || format!("offset {}", grouped(letter().offset)));
-    let facts = vec![
-        link("", memo(move || pages::record(&dead_topic.get(), offset)), name),
-        span("small q", memo(move || format!(" {}", reason(&letter())))),
-        paragraph("m", preview),
-        publishing.note(),
+    Effect::new(move |_| {
+        selection.track();
+        is_armed.set(false);
+    });
+    let (title, pressed) = (
+        text(move || label("Redrive")),
+        move |event: leptos::ev::MouseEvent| {
+            // The first click of a double click may have used up the selection.
+            if event.detail() < 2 {
+                run("redrive");
+            }
+        },
+    );
+    let redrive =
+        view! { <button class="btn needs-wasm" hidden=is_empty(title) on:click=pressed>{title}</button> };
+    let controls = vec![
+        redrive.into_any(),
+        button("btn", text(move || label("Drop")), move || {
+            is_armed.set(!is_armed.get());
+        }),
+        button(
+            "btn alarm",
+            text(move || text_if(is_armed.get(), "Yes, never deliver them")),
+            move || run("drop"),
+        ),
+        button(
+            "word",
+            text(move || text_if(!selection.read().is_empty(), "select none")),
+            move || selection.write().clear(),
+        ),
+        link(
+            "word",
+            group.text(|_, group| pages::topic(&group.dead_topic)),
+            group.text(|_, group| {
+                text_if(
+                    !group.dead_topic.is_empty(),
+                    format!("read all in {}", group.dead_topic),
+                )
+            }),
+        ),
+        settling.note(),
     ];
-    let label = memo(move || format!("publish again: {}", name.get()));
-    let button = may(UserRole::Publish).then(|| view! { <button class="word needs-wasm" aria-label=label on:click=publish>"publish again"</button> });
-    let time = memo(move || when(live, letter().at_ms, group.all.read(|topic| topic.at_ms)));
-    view! { <li>{span("num qq", time)}<div>{facts}</div>{button}</li> }.into_any()
+    let note = group.text(|_, group| match group.dead.as_ref().map_or(0, Vec::len) {
+        0 => nothing(group),
+        listed => text_if(
+            group.open_letters > Some(listed as u64),
+            format!("These are the newest {listed}."),
+        ),
+    });
+    let content = vec![
+        view! { <div class="sheet-form">{controls}</div> }.into_any(),
+        crate::reactive::each_name(causes(group), move |cause| {
+            of_cause(group, cause, selection, settling)
+        }),
+        super::parts::paragraph("no-rows", note),
+    ];
+    let hint = "By error. Redriven, they reach only this group. Published again, they reach every group.";
+    unless(
+        memo(move || group.read(|_, group| group.summary.dead_letters == 0)),
+        section("group-dead", "Dead letters", hint.into_any(), content),
+    )
 }

@@ -10,7 +10,10 @@ pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
 }
 
 pub(super) fn has_dead_letters(group: &GroupReport) -> bool {
-    group.dead.as_ref().is_none_or(|letters| !letters.is_empty())
+    group.open_letters.map_or_else(
+        || group.dead.as_ref().is_none_or(|letters| !letters.is_empty()),
+        |count| count > 0,
+    )
 }
 
 pub(super) fn messages(count: u64) -> String {
@@ -24,7 +27,7 @@ pub fn trouble(groups: Groups) -> Option<String> {
             .groups
             .iter()
             .max_by_key(|group| (health(topic, group), has_dead_letters(group), group.summary.lag))?;
-        let verb = if health(topic, group) == Health::Behind {
+        let verb = if health(topic, group) == Health::Behind && group.parked.is_empty() {
             "is"
         } else {
             "has"
@@ -39,6 +42,10 @@ pub fn trouble(groups: Groups) -> Option<String> {
 
 pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String> {
     match health(topic, group) {
+        _ if !group.parked.is_empty() => Some(
+            counted(group.parked.len() as u64, "parked key", "parked keys")
+                + if group.parked.len() >= 100 { " or more" } else { "" },
+        ),
         Health::NoMember => Some("no member".to_owned()),
         Health::Behind => Some(format!("{} behind", messages(group.summary.lag))),
         Health::Fine => has_dead_letters(group).then(|| {
@@ -49,7 +56,9 @@ pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String
                 .sum();
             let listed = group.dead.as_ref().map_or(0, |letters| letters.len() as u64);
             counted(
-                group.summary.dead_letters.saturating_sub(settled).max(listed),
+                group
+                    .open_letters
+                    .unwrap_or(group.summary.dead_letters.saturating_sub(settled).max(listed)),
                 "dead letter",
                 "dead letters",
             )

@@ -1,7 +1,7 @@
 //! The figure "Where it stands", with the form that moves a group.
 
 use leptos::{ev::SubmitEvent, prelude::*};
-use serde::{Serialize, de::IgnoredAny};
+use serde::Serialize;
 use wiber_api::{role::UserRole, words::grouped};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
@@ -12,15 +12,39 @@ use super::{
     scale::Scale,
 };
 use crate::{
+    live::{Live, use_live},
     markup::Markup,
     reactive::memo,
     rest::{self, Body},
     role::may,
+    ui::calendar::Zone,
 };
 
 #[derive(Serialize)]
-struct Seek {
-    next_offset: u64,
+#[serde(rename_all = "snake_case")]
+enum Seek {
+    NextOffset(u64),
+    Since(f64),
+}
+
+#[derive(serde::Deserialize)]
+struct Moved {
+    offset: u64,
+}
+
+/// Returns the time that is typed instead of an offset, in Unix milliseconds.
+const DELETES: &str =
+    " A stream with retention by interest deletes skipped messages that no other consumer needs.";
+
+fn consequence_of_time(live: Live, ms: i64) -> String {
+    let (day, time) = (Zone(live.utc_offset_min()).date(ms).0, live.time_of_day(ms));
+    format!(
+        "Messages since {day} {time} will be delivered, even if acknowledged. Earlier ones will be skipped."
+    )
+}
+
+fn typed_time(live: Live, typed: &str) -> Option<i64> {
+    Zone(live.utc_offset_min()).parse(typed.trim(), untrack(|| live.now_ms()))
 }
 
 /// Returns the offset that the user has typed, if the group can continue there.
@@ -41,7 +65,7 @@ pub(super) fn consequence(topic: &TopicGroups, group: &GroupReport, typed: &str)
     let Scale { start, end } = Scale::of(topic);
     let Some(target) = target(topic, typed) else {
         return format!(
-            "Enter an offset from {} to {}, or click the line.",
+            "Enter an offset from {} to {}, or a time such as 11:58 or 10m ago, or click the line.",
             grouped(start),
             grouped(end)
         );
@@ -86,24 +110,38 @@ fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> Markup {
 }
 
 pub(super) fn position(group: Group) -> AnyView {
+    let live = use_live();
     let (typed, moving) = (RwSignal::new(String::new()), Operation::default());
     let (mut rows, mut form) = (vec![readers::row(group)], None);
-    if may(UserRole::Operate) && !group.is_nats() {
+    if may(UserRole::Operate) {
         let submit = move |event: SubmitEvent| {
             event.prevent_default();
-            if let Some(next_offset) = group.all.read(|topic| target(topic, &typed.get())) {
+            let since =
+                typed_time(live, &typed.get()).map(|ms| Seek::Since(wiber_api::words::real(ms) / 1_000.0));
+            if let Some(seek) = group
+                .all
+                .read(|topic| target(topic, &typed.get()))
+                .map(Seek::NextOffset)
+                .or(since)
+            {
                 let path = group.api_path() + "/seek";
                 moving.start(async move {
-                    rest::send::<IgnoredAny>("POST", &path, Some(Body::json(&Seek { next_offset }))).await?;
+                    let Moved { offset } = rest::send("POST", &path, Some(Body::json(&seek))).await?;
                     group.all.report.reload();
                     typed.try_set(String::new());
-                    Ok(format!("Moved to offset {}.", grouped(next_offset)))
+                    Ok(format!("Moved to offset {}.", grouped(offset)))
                 });
             }
         };
         let consequence = span(
             "q",
-            group.text(move |topic, group| consequence(topic, group, &typed.get())),
+            group.text(move |topic, group| {
+                let effect = typed_time(live, &typed.get()).map_or_else(
+                    || consequence(topic, group, &typed.get()),
+                    |ms| consequence_of_time(live, ms),
+                );
+                effect + &text_if(group.nats.is_some(), DELETES)
+            }),
         );
         rows.push(controls(group, typed));
         form = Some(
@@ -120,12 +158,11 @@ pub(super) fn position(group: Group) -> AnyView {
 }
 
 fn controls(group: Group, typed: RwSignal<String>) -> AnyView {
+    let live = use_live();
     let is_disabled = memo(move || {
-        group
-            .all
-            .read(|topic| target(topic, &typed.get()))
-            .is_none()
-            .to_string()
+        (group.all.read(|topic| target(topic, &typed.get())).is_none()
+            && typed_time(live, &typed.get()).is_none())
+        .to_string()
     });
     let preview = drawing(
         "lag-track",

@@ -39,6 +39,13 @@ pub fn stream_note(groups: Groups) -> String {
 
 /// Returns whether the group is a consumer whose filters exclude a message with this key.
 pub(super) fn leaves_out(group: &GroupReport, key: Option<&str>) -> bool {
+    if let Some(keys) = group
+        .config
+        .as_ref()
+        .and_then(|config| Pattern::new(config.keys.as_ref()?).ok())
+    {
+        return !key.is_some_and(|key| keys.matches(key));
+    }
     let subject = key.unwrap_or(&group.summary.topic);
     let matches = |filter: &String| Pattern::new(filter).is_ok_and(|filter| filter.matches(subject));
     let filters = group.nats.as_ref().map_or(&[][..], |consumer| &consumer.filters);
@@ -76,10 +83,7 @@ pub(super) fn explanation(summary: &GroupLine, consumer: &NatsConsumer) -> Strin
         ),
         text_if(
             summary.dead_letters > 0,
-            format!(
-                " It gave up on {} after the last attempt, and counts them as done.",
-                messages(summary.dead_letters)
-            ),
+            format!(" So far, it gave up on {}.", messages(summary.dead_letters)),
         ),
     ]
     .concat()
@@ -104,7 +108,7 @@ fn pending_text(group: &GroupReport) -> String {
         ),
         text_if(
             most > 0 && most == group.summary.max_deliveries,
-            "A message whose last attempt has timed out is given up at the next pull. ",
+            "A message whose last attempt has timed out is given up. ",
         ),
         text_if(
             unlisted(group) > 0,
@@ -151,7 +155,7 @@ pub(super) fn settings(group: Group) -> AnyView {
             messages(max_pending)
         )
     });
-    let hint = "Only NATS clients can change or delete this consumer.";
+    let hint = "NATS clients change them.";
     section(
         "",
         "Settings",

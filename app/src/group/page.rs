@@ -6,7 +6,7 @@ use leptos_router::hooks::use_location;
 
 use super::{
     Group, Groups,
-    dead_letters::dead_letters,
+    dead_letters::{dead_letters, parked},
     events::events,
     headline,
     members::members,
@@ -14,12 +14,11 @@ use super::{
     nats,
     parts::{Operation, link, paragraph, parameter, span, stale_note},
     settings::{deletion, settings},
-    trend::trend,
 };
 use crate::{
     pages,
     reactive::memo,
-    ui::{headline::separator, title_text},
+    ui::{headline::separator, title_text, trend::trend},
 };
 
 #[component]
@@ -65,7 +64,11 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
         } else if matches!(deleting.result.get(), Some(Ok(_))) {
             (
                 "deleted",
-                "The topic’s messages stay. A member that joins under this name creates a new group.",
+                if group.is_nats() {
+                    "Its clients get no more messages."
+                } else {
+                    "The topic’s messages stay. A member that joins under this name creates a new group."
+                },
             )
         } else if group.is_nats() {
             (
@@ -107,24 +110,17 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
 }
 
 fn figures(group: Group, deleting: Operation) -> AnyView {
-    let (left, right) = if group.is_nats() {
-        (
-            vec![nats::pending(group), nats::settings(group)],
-            vec![trend(group)],
-        )
+    let lag = trend(group.all.topic, Some(group.name));
+    let (left, rules) = if group.is_nats() {
+        (vec![nats::pending(group)], nats::settings(group))
     } else {
-        (
-            vec![members(group), events(group)],
-            vec![
-                dead_letters(group),
-                trend(group),
-                settings(group),
-                deletion(group, deleting),
-            ],
-        )
+        (vec![members(group), events(group)], settings(group))
     };
+    let (right, settling) = (vec![lag, rules, deletion(group, deleting)], Operation::default());
     view! {
         {position(group)}
+        {parked(group, settling)}
+        {dead_letters(group, settling)}
         <div class="two">
             <div>{left}</div>
             <div>{right}</div>

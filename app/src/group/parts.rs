@@ -24,7 +24,7 @@ pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) 
 
 /// Returns the `rel` of a link. The router would put a wrong URL into the history if a name contains `%`.
 pub(crate) fn relation(href: &str) -> Option<&'static str> {
-    href.contains("%25").then_some("external")
+    (href.contains("%25") || href.contains("%5C")).then_some("external")
 }
 
 /// Returns the value of `name` in a URL's query, or an empty text.
@@ -47,7 +47,7 @@ pub(crate) fn drawing(class: &'static str, html: Memo<Markup>) -> AnyView {
     view! { <div class=class aria-hidden="true" inner_html=shown(move || html.get())></div> }.into_any()
 }
 
-pub(super) fn section(
+pub(crate) fn section(
     class: &'static str,
     title: &'static str,
     hint: AnyView,
@@ -87,7 +87,7 @@ pub(crate) fn setting_ms(ms: u64) -> String {
 }
 
 /// Formats a time of day to the second, or the age of a time that is not within a day before `now_ms`.
-pub(super) fn when(live: Live, at_ms: i64, now_ms: i64) -> String {
+pub(crate) fn when(live: Live, at_ms: i64, now_ms: i64) -> String {
     match (now_ms - at_ms) / 86_400_000 {
         ..1 => live.time_of_day(at_ms).chars().take(8).collect(),
         days => format!("{days} d ago"),

@@ -147,7 +147,9 @@ pub(super) fn row(group: Group) -> AnyView {
             Some(count_or_none(group.summary.redelivered))
         }),
         figure("num alarm", "dead letters", |_, group| {
-            Some(count_or_none(group.summary.dead_letters))
+            Some(count_or_none(
+                group.open_letters.unwrap_or(group.summary.dead_letters),
+            ))
         }),
     ];
     let trouble = group.text(|topic, group| {

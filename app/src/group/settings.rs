@@ -3,6 +3,7 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use wiber_api::{role::UserRole, words::counted};
+use wiber_protocol::work::{GroupConfig, OnExhausted, Order};
 
 use super::{
     Group,
@@ -11,15 +12,35 @@ use super::{
 };
 use crate::{rest, role::may};
 
+fn rules(config: &GroupConfig) -> String {
+    [
+        text_if(
+            config.order == Order::Key,
+            " Messages of one key go one after the other.",
+        ),
+        text_if(
+            config.on_exhausted == OnExhausted::Hold,
+            " A dead letter parks its key.",
+        ),
+        config
+            .keys
+            .as_ref()
+            .map(|keys| format!(" It reads only the keys “{keys}”."))
+            .unwrap_or_default(),
+    ]
+    .concat()
+}
+
 pub(super) fn settings(group: Group) -> AnyView {
     let text = group.text(|_, group| {
         format!(
-            "A member must acknowledge within {}. A message is delivered at most {}.",
+            "A member must acknowledge within {}. A message is delivered at most {}.{}",
             setting_ms(group.summary.ack_timeout_ms),
-            counted(group.summary.max_deliveries.into(), "time", "times")
+            counted(group.summary.max_deliveries.into(), "time", "times"),
+            group.config.as_ref().map(rules).unwrap_or_default()
         )
     });
-    let hint = "A member sets them when it joins.";
+    let hint = "Change them with wiber groups set.";
     section(
         "",
         "Settings",
@@ -34,9 +55,14 @@ pub(super) fn deletion(group: Group, deleting: Operation) -> AnyView {
             .into_any();
     }
     let consequence = group.text(|_, group| {
+        let kept = if group.nats.is_some() {
+            "A stream with retention by interest deletes the messages that only this consumer needs."
+        } else {
+            "The topic’s messages and the dead letters stay."
+        };
         let (lag, members) = (group.summary.lag, group.summary.members.unwrap_or(0));
         format!(
-            "The group forgets its position{}.{} The topic’s messages and the dead letters stay.",
+            "The group forgets its position{}.{} {kept}",
             text_if(lag > 0, format!(", with {} not acknowledged", messages(lag))),
             text_if(
                 members > 0,

@@ -24,6 +24,8 @@ pub(super) enum State {
     /// A delivery has failed.
     Waiting,
     Undelivered,
+    /// It waits for an earlier message of its key.
+    Blocked,
     Dead,
     /// The filter of a NATS consumer leaves the message out.
     Filtered,
@@ -32,11 +34,12 @@ pub(super) enum State {
 }
 
 impl State {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Done,
         Self::InFlight,
         Self::Waiting,
         Self::Undelivered,
+        Self::Blocked,
         Self::Dead,
         Self::Filtered,
         Self::Unknown,
@@ -50,6 +53,19 @@ impl State {
             // The message is newer than the report.
             None if offset > topic.high_watermark => Self::Unknown,
             None if offset >= group.undelivered_from => Self::Undelivered,
+            None if group.parked.iter().any(|parked| parked.offset == offset) => Self::Dead,
+            None if group
+                .locked
+                .iter()
+                .any(|lock| Some(&*lock.key) == key && offset >= lock.from) =>
+            {
+                Self::Blocked
+            }
+            None if group.locked_count > group.locked.len() as u64
+                && group.locked.last().is_none_or(|lock| offset >= lock.from) =>
+            {
+                Self::Unknown
+            }
             None if nats::may_be_unlisted(group, offset) => Self::Unknown,
             None if group.dead.iter().flatten().any(|letter| letter.offset == offset) => Self::Dead,
             None if topic.is_detailed || offset < group.summary.next_offset => Self::Done,
@@ -63,6 +79,7 @@ impl State {
             Self::InFlight => "in flight",
             Self::Waiting => "to be delivered again",
             Self::Undelivered => "not delivered yet",
+            Self::Blocked => "waits for its key",
             Self::Dead => "dead letter",
             Self::Filtered => "left out by the filter",
             Self::Unknown => "not known",
@@ -73,7 +90,7 @@ impl State {
         let name = match self {
             Self::Done => "done",
             Self::InFlight => "held",
-            Self::Waiting => "waiting",
+            Self::Waiting | Self::Blocked => "waiting",
             Self::Undelivered => "undelivered",
             Self::Dead => "dead",
             Self::Filtered => "filtered",
@@ -128,11 +145,12 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
 }
 
 /// Lists the state of a message in each group.
-pub fn states(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
+pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String>) -> AnyView {
     let key = StoredValue::new(key);
     let state = move |topic: &TopicGroups, group: &GroupReport| {
         State::of(topic, group, offset, key.read_value().as_deref())
     };
+    let life = super::life::Story::load(groups, offset, published_ms);
     let lines = each_name(memo(move || groups.names()), move |name| {
         let group = groups.group(name);
         let square = group.drawn(move |topic, group| state(topic, group).square());
@@ -148,11 +166,12 @@ pub fn states(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
             <div>
                 <span class="group-squares" inner_html=shown(move || square.get())></span>
                 {link("", group.href(), group.name)}" "{span("q", words)}
+                {life.of(group)}
             </div>
         }
         .into_any()
     });
     let none =
         memo(move || groups.read(|topic| text_if(topic.groups.is_empty(), "no group reads this topic")));
-    view! { <div class="group-states">{lines}{span("q", none)}</div> }.into_any()
+    view! { <div class="group-states">{life.origin()}{lines}{span("q", none)}</div> }.into_any()
 }

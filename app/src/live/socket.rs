@@ -16,7 +16,7 @@ use wiber_api::{
     view::LiveFrame,
 };
 
-use super::{Connection, Live, RATE_SAMPLES};
+use super::{Connection, Live};
 use crate::{
     reactive::memo,
     reconnect::{Backoff, socket_url},
@@ -27,9 +27,6 @@ const FRAME_TIMEOUT_MS: u32 = 2 * IDLE_FRAME_MS + 500;
 
 /// Reads the WebSocket and advances the gateway's clock whenever the page is visible.
 pub(super) fn keep_current(live: Live) {
-    #[expect(clippy::cast_possible_truncation, reason = "minutes, less than a day of them")]
-    live.utc_offset_min
-        .set(-js_sys::Date::new_0().get_timezone_offset() as i32);
     live.hidden.set(document().hidden());
     window_event_listener_untyped("visibilitychange", move |_| live.hidden.set(document().hidden()));
     let with_trace = memo(move || live.trace_readers.get() > 0);
@@ -89,7 +86,7 @@ fn apply(live: Live, decoder: &mut Decoder, message: &[u8]) -> Result<(), String
     Ok(())
 }
 
-/// Once a second, advances the estimate of the gateway's clock and samples the commit rate.
+/// Once a second, advances the estimate of the gateway's clock.
 async fn tick(live: Live) {
     let rendered_offset_ms = live.now_ms.get_untracked() - browser_ms();
     loop {
@@ -98,13 +95,6 @@ async fn tick(live: Live) {
             .set(browser_ms() + live.clock_offset_ms.get_value().unwrap_or(rendered_offset_ms));
         if live.connection.get_untracked() == Connection::Live && !live.paused.get_untracked() {
             live.seconds_shown.update(|seconds| *seconds += 1);
-            let rate = live.records_per_s.get_untracked();
-            live.rates.update(|rates| {
-                if rates.len() == RATE_SAMPLES {
-                    rates.pop_front();
-                }
-                rates.push_back(rate);
-            });
         }
     }
 }

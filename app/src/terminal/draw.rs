@@ -20,7 +20,12 @@ const COPIED_MS: u32 = 1_500;
 
 pub(super) fn keep_drawn(screen: Screen) {
     let (settings, is_scheduled) = (screen.settings, StoredValue::new(false));
-    Effect::new(move |_| screen.edit(|lines| lines.search(&settings.search.get())));
+    Effect::new(move |_| {
+        screen.edit(|lines| {
+            lines.page_zone = screen.live.utc_offset_min();
+            lines.search(&settings.search.get());
+        });
+    });
     Effect::new(move |_| {
         screen.lines.track();
         // These move the end of the lines.

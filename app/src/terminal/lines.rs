@@ -24,6 +24,9 @@ pub struct Lines {
     outdated: usize,
     /// The newest lines, even if the terminal was cleared.
     anchor: Vec<String>,
+    /// The time zones of the kept lines and of the page, in minutes ahead of UTC.
+    pub log_zone: i32,
+    pub page_zone: i32,
 }
 
 /// The changes that the page draws in one animation frame.
@@ -50,7 +53,7 @@ impl Lines {
         self.anchor
             .drain(..self.anchor.len().saturating_sub(ANCHOR_LINES));
         for line in lines {
-            let is_match = matches(&line, &self.search);
+            let is_match = matches(&shifted(&line, self.page_zone - self.log_zone), &self.search);
             self.kept.push_back((line, is_match));
         }
         self.drop_oldest(self.kept.len().saturating_sub(self.length));
@@ -79,7 +82,7 @@ impl Lines {
         self.remove_from_page(self.drawn);
         self.search = folded(text);
         for (line, is_match) in &mut self.kept {
-            *is_match = matches(line, &self.search);
+            *is_match = matches(&shifted(line, self.page_zone - self.log_zone), &self.search);
         }
     }
 
@@ -95,7 +98,9 @@ impl Lines {
     /// Returns the matching lines without colours.
     pub fn text(&self) -> String {
         let lines = self.kept.iter().filter(|(_, is_match)| *is_match);
-        lines.map(|(line, _)| plain(line) + "\n").collect()
+        lines
+            .map(|(line, _)| plain(&shifted(line, self.page_zone - self.log_zone)) + "\n")
+            .collect()
     }
 
     /// Returns the next changes for the page.
@@ -104,7 +109,8 @@ impl Lines {
         while append.len() < FRAME_LINES
             && let Some((line, is_match)) = self.kept.get(self.drawn)
         {
-            append.extend(is_match.then(|| html(line, &self.search)));
+            append
+                .extend(is_match.then(|| html(&shifted(line, self.page_zone - self.log_zone), &self.search)));
             self.drawn += 1;
         }
         Frame {
@@ -122,6 +128,26 @@ impl Lines {
         self.outdated += self.kept.range(..count).filter(|(_, is_match)| *is_match).count();
         self.drawn -= count;
     }
+}
+
+/// Moves the time of day at the start of a line.
+fn shifted(line: &str, by_min: i32) -> std::borrow::Cow<'_, str> {
+    let shift = || {
+        let (style, rest) = line.split_at(line.len() - line.trim_start_matches("\x1b[2m").len());
+        let (hour, minute) = rest.get(..6)?.strip_suffix(':')?.split_once(':')?;
+        let minutes =
+            (hour.parse::<i32>().ok()? * 60 + minute.parse::<i32>().ok()? + by_min).rem_euclid(24 * 60);
+        Some(format!(
+            "{style}{:02}:{:02}{}",
+            minutes / 60,
+            minutes % 60,
+            &rest[5..]
+        ))
+    };
+    (by_min != 0)
+        .then(shift)
+        .flatten()
+        .map_or(line.into(), Into::into)
 }
 
 fn matches(line: &str, search: &str) -> bool {

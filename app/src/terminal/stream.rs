@@ -18,6 +18,8 @@ struct LogFrame {
     lines: Vec<String>,
     #[serde(default)]
     detail: String,
+    #[serde(default)]
+    utc_offset_min: i32,
 }
 
 pub(super) fn keep_connected(screen: Screen) {
@@ -50,7 +52,13 @@ async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) 
         if let Some(mut socket) = socket_url(&path).and_then(|url| WebSocket::open(&url).ok()) {
             let mut is_first = true;
             while let Some(Ok(Message::Text(text))) = socket.next().await {
-                let Ok(LogFrame { event, lines, detail }) = serde_json::from_str(&text) else {
+                let Ok(LogFrame {
+                    event,
+                    lines,
+                    detail,
+                    utc_offset_min,
+                }) = serde_json::from_str(&text)
+                else {
                     screen
                         .notice
                         .set("The gateway’s answer cannot be read. Reload the page.".to_owned());
@@ -64,7 +72,10 @@ async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) 
                         backoff.reset();
                         screen.link.set(Link::Live);
                         screen.must_draw.set_value(is_new_length);
-                        screen.lines.update(|kept| kept.resume(lines, length));
+                        screen.lines.update(|kept| {
+                            kept.log_zone = utc_offset_min;
+                            kept.resume(lines, length);
+                        });
                         (is_first, is_new_length) = (false, false);
                     }
                     "lines" => screen.lines.update(|kept| kept.extend(lines)),

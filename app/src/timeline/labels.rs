@@ -82,8 +82,6 @@ pub struct LabelLayout {
 const BUCKET_PX: f64 = 96.0;
 /// Minimum distance between a label and the line of a lane, in pixels.
 const BAND_REACH_PX: f64 = 4.0;
-/// Maximum number of arrows that a label may cover.
-const LINES_COVERED: usize = 1;
 
 impl LabelLayout {
     /// Creates the layout of an empty diagram that is `width` pixels wide.
@@ -140,21 +138,10 @@ impl LabelLayout {
         {
             return false;
         }
-        let mut lines: Vec<&Line> = Vec::new();
-        for bucket in self.buckets(rect.x, rect.x + rect.width) {
-            if self.occupied[bucket].iter().any(|other| other.touches(rect)) {
-                return false;
-            }
-            for line in &self.lines[bucket] {
-                if rect.is_crossed_by(line) && !lines.contains(&line) {
-                    lines.push(line);
-                    if lines.len() > LINES_COVERED {
-                        return false;
-                    }
-                }
-            }
-        }
-        true
+        self.buckets(rect.x, rect.x + rect.width).all(|bucket| {
+            !self.occupied[bucket].iter().any(|other| other.touches(rect))
+                && !self.lines[bucket].iter().any(|line| rect.is_crossed_by(line))
+        })
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     live::Connection,
-    ui::glossary::{Word, explained},
+    ui::glossary::{Word, explained, explained_text},
 };
 
 /// On the raw axis, a clock is named if it differs from cluster time by this many microseconds.
@@ -140,50 +140,47 @@ pub fn oddities(figure: &Figure, axis: Axis) -> String {
 }
 
 pub fn legend() -> AnyView {
-    let mark = inline_mark;
     let marks = [
-        (mark(Mark::Publish), "\u{a0}received from a client, "),
-        (mark(Mark::Append), "\u{a0}"),
-        (
-            explained(Word::Entry, "entry"),
-            " appended in memory (the bar below lasts until the flush), ",
-        ),
-        (mark(Mark::Flush), "\u{a0}"),
-        (explained(Word::Flush, "flushed"), ", "),
-        (mark(Mark::Commit), "\u{a0}"),
-        (explained(Word::Commit, "committed"), ", "),
-        (mark(Mark::Apply), "\u{a0}"),
-        (explained(Word::Applied, "applied"), ", "),
-        (mark(Mark::Deliver), "\u{a0}answered or delivered, "),
-        (mark(Mark::Vote), "\u{a0}"),
-        (explained(Word::Vote, "voted"), " (after a "),
-        (explained(Word::PreVote, "pre-vote"), "), "),
-        (
-            mark(Mark::Fault),
-            "\u{a0}fault or lost message. A thick ochre lane is the ",
-        ),
-        (explained(Word::Leader, "leader"), ", a thin one a "),
-        (explained(Word::Follower, "follower"), ", a dashed violet one a "),
-        (
-            explained(Word::Candidate, "candidate"),
-            ", a dotted one a stopped or silent node. Clients record no events, so their ends (",
-        ),
-        (
-            mark(Mark::Client),
-            ") stand next to the node’s event. The numbers at an arrow are the ",
-        ),
-        (
-            explained(Word::Lamport, "Lamport times"),
-            " of its two ends. Corrected time is ",
-        ),
-        (
-            explained(Word::ClusterTime, "cluster time"),
-            "; raw clocks are the nodes’ own. In a hatched band, the axis skips ",
-        ),
-        (
-            explained(Word::Heartbeat, "heartbeats"),
-            " and other events that are not drawn. With “read?”, a follower asks how far the log is committed, and the “read index” is the answer.",
-        ),
+        (Mark::Publish, "received from a client".into_any()),
+        (Mark::Append, explained(Word::Entry, "entry appended")),
+        (Mark::Flush, explained(Word::Flush, "flushed")),
+        (Mark::Commit, explained(Word::Commit, "committed")),
+        (Mark::Apply, explained(Word::Applied, "applied")),
+        (Mark::Deliver, "answered or delivered".into_any()),
+        (Mark::Vote, explained(Word::Vote, "voted")),
+        (Mark::Fault, "fault or lost message".into_any()),
     ];
-    view! { <p class="read">{Vec::from(marks)}</p> }.into_any()
+    let marks = marks
+        .into_iter()
+        .map(|(mark, words)| view! { <li>{inline_mark(mark)}" "{words}</li> })
+        .collect_view();
+    let notes = [
+        explained_text(
+            "Lanes: thick for the [leader], thin for a [follower], dashed for a [candidate], dotted for a silent node.",
+            &[Word::Leader, Word::Follower, Word::Candidate],
+        ),
+        explained_text(
+            "The numbers at an arrow are the [Lamport times] of its two ends.",
+            &[Word::Lamport],
+        ),
+        explained_text(
+            "Corrected time is [cluster time]. Raw clocks are the nodes’ own.",
+            &[Word::ClusterTime],
+        ),
+        explained_text(
+            "A hatched band skips [heartbeats] and other events that are not drawn.",
+            &[Word::Heartbeat],
+        ),
+        "With “read?”, a follower asks how far the log is committed. The “read index” is the answer."
+            .into_any(),
+        "Clients record no events, so their ends stand next to the node’s event.".into_any(),
+    ];
+    view! {
+        <ul class="legend small q">{marks}</ul>
+        <details class="small q">
+            <summary>"How to read lanes and arrows"</summary>
+            <ul>{notes.into_iter().map(|note| view! { <li>{note}</li> }).collect_view()}</ul>
+        </details>
+    }
+    .into_any()
 }

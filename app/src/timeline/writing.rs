@@ -166,6 +166,8 @@ pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)
         EventKind::Fault => Some(0),
         EventKind::Role => Some(1),
         EventKind::Vote => Some(2),
+        EventKind::Publish => Some(3),
+        EventKind::Deliver => Some(4),
         _ => None,
     };
     let mut told: Vec<(u8, &Spot, &TraceEvent)> = spots
@@ -191,6 +193,7 @@ pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)
             let style = match event.kind {
                 EventKind::Fault => LabelStyle::Alarm,
                 EventKind::Vote => LabelStyle::Election,
+                EventKind::Publish | EventKind::Deliver => LabelStyle::Note,
                 _ => match role_in(&word) {
                     Some(Role::Leader) => LabelStyle::Leader,
                     Some(Role::Candidate) => LabelStyle::Election,
@@ -216,6 +219,7 @@ fn note_text(event: &TraceEvent, names: &[(String, String)]) -> Option<String> {
         .map(str::trim)
         .filter(|detail| !detail.is_empty());
     let text = match (event.kind, detail, event.peer.as_deref()) {
+        (EventKind::Publish | EventKind::Deliver, ..) => event.topic.clone()?,
         (EventKind::Vote, None, Some(peer)) => format!("votes for {peer}"),
         // No note for this vote: the note of the next role change names the winner.
         (EventKind::Vote, Some(detail), _) if detail.starts_with("follows") => return None,

@@ -83,7 +83,7 @@ pub(super) fn indented(json: &str) -> Markup {
 }
 
 /// Shows the preview of a JSON object as names and values on one line. Returns `None` for any other text.
-pub(super) fn fields(preview: &str) -> Option<Markup> {
+pub(super) fn fields(preview: &str) -> Option<Vec<Markup>> {
     let is_valid = match preview.strip_suffix('…') {
         Some(start) => serde_json::from_str::<IgnoredAny>(start).is_err_and(|error| error.is_eof()),
         None => is_json(preview),
@@ -92,7 +92,7 @@ pub(super) fn fields(preview: &str) -> Option<Markup> {
     if !is_valid || tokens.next()? != "{" || tokens.peek() == Some(&"}") {
         return None;
     }
-    let (mut html, mut depth) = (Markup::default(), 0);
+    let (mut all, mut html, mut depth) = (Vec::new(), Markup::default(), 0);
     while let Some(token) = tokens.next() {
         depth += i32::from(matches!(token, "{" | "["));
         let bare = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
@@ -105,9 +105,13 @@ pub(super) fn fields(preview: &str) -> Option<Markup> {
             _ if depth == 0 && tokens.peek() == Some(&":") => html.push(&markup!("<i>{}</i>", bare)),
             _ => html.push(&bare),
         }
+        if depth == 0 && token == "," {
+            all.push(std::mem::take(&mut html));
+        }
         depth -= i32::from(matches!(token, "}" | "]"));
     }
-    Some(html)
+    all.push(html);
+    Some(all)
 }
 
 pub(super) fn hex_dump(bytes: &[u8]) -> Markup {
@@ -134,6 +138,10 @@ pub(super) fn hex_dump(bytes: &[u8]) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn fields(preview: &str) -> Option<Markup> {
+        super::fields(preview).map(Markup::from_iter)
+    }
 
     #[test]
     fn indenting_changes_only_white_space() {

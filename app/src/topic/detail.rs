@@ -125,11 +125,13 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
 fn message(topic: Topic, composer: Composer, record: Arc<RecordDetails>) -> AnyView {
     let (body, facts) = (body(topic, record.clone()), facts(topic, &record));
     let follow = pages::message(&record.topic, record.offset);
-    let again = only_if(!record.ends_key, "Publish again…");
+    let redrive = crate::group::redrive_button(&record);
+    let again = only_if(!record.ends_key && redrive.is_none(), "Publish again…");
     view! {
         {body}
         {facts}
         <div class="topic-buttons">
+            {redrive}
             <a class="btn" href=follow>"Follow it on the timeline"</a>
             {button("btn", again, move || composer.fill(&record))}
         </div>

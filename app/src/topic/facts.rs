@@ -25,16 +25,28 @@ pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
             key: key.clone(),
             ..Place::default()
         });
-        let ends = record.ends_key.then_some(" ends with this tombstone");
+        let ends = record
+            .ends_key
+            .then_some(" ends with this tombstone")
+            .or(wiber_api::preview::deletes_key(record).then_some(" is deleted by this message"));
         facts.push(fact("key", (code_link(all, key), ends).into_any()));
     }
-    if !record.headers.is_empty() {
+    if !record.headers.is_empty() || record.more_headers {
         facts.push(fact("headers", code(header_lines(record).into())));
     }
     facts.push(fact("published", times(topic, record)));
     if let Some(ttl_ms) = record.ttl_ms {
         facts.push(fact("time to live", exact_span(ttl_ms).into_any()));
     }
+    facts.push(fact(
+        "life",
+        group::states(
+            topic.groups,
+            record.offset,
+            record.corrected_us / 1_000,
+            record.key.clone(),
+        ),
+    ));
     let entry = code_link(
         pages::log_entry(&record.node, record.log_index),
         grouped(record.log_index),
@@ -43,10 +55,7 @@ pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
         "stored",
         ("in ", explained(Word::Entry, "log entry"), " ", entry).into_any(),
     ));
-    facts.push(fact(
-        "groups",
-        group::states(topic.groups, record.offset, record.key.clone()),
-    ));
+
     facts.push(fact("id", code(record.id.clone().into())));
     view! { <dl class="topic-facts">{facts}</dl> }.into_any()
 }

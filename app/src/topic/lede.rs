@@ -1,7 +1,5 @@
 //! The headline of a topic: its name, its rate, and what needs attention.
 
-use std::collections::VecDeque;
-
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_api::{
@@ -17,12 +15,11 @@ use super::{
     state::Topic,
 };
 use crate::{
-    cluster::spark,
     group,
-    live::{Connection, RATE_SAMPLES},
+    live::Connection,
     prefix::prefixed,
     role::may,
-    ui::{headline::separator, title_text},
+    ui::{headline::separator, title_text, trend::spark},
 };
 
 pub(super) fn lede(topic: Topic) -> AnyView {
@@ -64,7 +61,7 @@ pub(super) fn lede(topic: Topic) -> AnyView {
                 <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{family.to_owned()}</span> })}{own.to_owned()}</bdi>
                 {clause("nw", state)}
                 {clause("alarm", trouble)}
-                {sparkline(topic)}
+                {spark(topic.name.get_value())}
             </h1>
             <div class="actions">{settings}</div>
             <p class="gloss">{gloss}" "<b role="status">{Signal::<String>::from(topic.changed)}</b></p>
@@ -143,26 +140,4 @@ fn contents(details: &TopicDetails) -> String {
         ),
         None => stored,
     }
-}
-
-/// The rate in the last minute in which the page was shown.
-fn sparkline(topic: Topic) -> AnyView {
-    let rates = RwSignal::new(VecDeque::new());
-    Effect::new(move |_| {
-        topic.live.seconds_shown();
-        let mut rates = rates.write();
-        rates.push_back(
-            topic
-                .details
-                .read_untracked()
-                .as_ref()
-                .map_or(0.0, |details| details.records_per_s),
-        );
-        if rates.len() > RATE_SAMPLES {
-            rates.pop_front();
-        }
-    });
-    let path = text(move || spark::path(rates.read().iter().copied()));
-    let size = format!("0 0 {} {}", RATE_SAMPLES - 1, spark::HEIGHT);
-    view! { <svg class="spark" viewBox=size preserveAspectRatio="none" aria-hidden="true"><path d=path /></svg> }.into_any()
 }

@@ -1,5 +1,6 @@
 //! The list of a topic's messages.
 
+mod columns;
 mod feed;
 mod line;
 mod request;
@@ -31,7 +32,7 @@ use crate::reactive::{derived, memo};
 pub(super) use self::feed::Feed;
 
 /// The column of keys is at most this many characters wide.
-const MAX_KEY_CHARS: usize = 16;
+const MAX_KEY_CHARS: usize = 24;
 
 /// The field *find*.
 #[derive(Clone, Copy)]
@@ -40,6 +41,7 @@ struct Finder {
     needle: Memo<Needle>,
     /// Whether the text filters the loaded messages, because it was not sent to the server.
     is_local: Memo<bool>,
+    shared: Memo<columns::Shared>,
 }
 
 impl Finder {
@@ -49,6 +51,18 @@ impl Finder {
         Effect::new(move |_| typed.set(listed.get().search));
         Self {
             typed,
+            shared: memo(move || {
+                columns::Shared::of(
+                    &feed
+                        .window
+                        .read()
+                        .rows
+                        .iter()
+                        .map(|row| &**row)
+                        .collect::<Vec<_>>(),
+                    &feed.opened.read().fields,
+                )
+            }),
             needle: memo(move || Needle::new(&typed.read())),
             is_local: memo(move || !typed.read().is_empty() && typed.get() != listed.read().search),
         }
@@ -72,6 +86,7 @@ pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
                 <p class="end needs-wasm" data-tail=state>{state}</p>
             </div>
             {tools::tools(feed, finder)}
+            <p class="topic-shared topic-text small q" inner_html=crate::markup::shown(move || finder.shared.read().note())></p>
             {scroller(feed, finder)}
             <div role="alert">{note("alarm small", error)}</div>
             {publish}
@@ -162,7 +177,10 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
         rows.cloned().map(Line::Message).collect()
     };
     // Another search gives the same message another excerpt.
-    let search = text(move || feed.opened.get().search);
+    let search = text(move || {
+        let place = feed.opened.get();
+        place.search + "\n" + &place.fields
+    });
     let key = move |line: &Line| match line {
         Line::Message(row) => (row.offset, row.at_us.cast_unsigned(), search.get_untracked()),
         Line::Deleted(offsets) => (offsets.start, offsets.end, String::new()),
@@ -171,7 +189,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
     let tab_index = RwSignal::new("0".to_owned());
     Effect::new(move |_| tab_index.set("-1".to_owned()));
     let draw = move |line| match line {
-        Line::Message(row) => line::message(feed.topic, row, finder.needle, tab_index.into()),
+        Line::Message(row) => line::message(feed.topic, row, finder, tab_index.into()),
         Line::Deleted(offsets) => line::deleted(offsets),
     };
     let widths = text(move || {
@@ -179,7 +197,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
         let keys = window
             .rows
             .iter()
-            .filter_map(|row| Some(row.key.as_ref()?.chars().count()));
+            .filter_map(|row| Some(finder.shared.read().own_key(row.key.as_ref()?).chars().count()));
         let key_chars = keys.max().unwrap_or(0).min(MAX_KEY_CHARS);
         format!(
             "--offset-chars:{};--key-chars:{key_chars}",
@@ -209,7 +227,7 @@ fn more(feed: Feed, request: Request) -> AnyView {
             String::new()
         } else if feed.running.get() == Some(request) {
             "loading…".to_owned()
-        } else if feed.opened.read().search.is_empty() {
+        } else if !feed.opened.read().searches() {
             format!("{word} messages")
         } else {
             format!(

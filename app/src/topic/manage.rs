@@ -35,9 +35,10 @@ pub(super) enum Change {
 
 pub(super) fn overview(topic: Topic) -> AnyView {
     let settings = memo(move || topic.details.get()?.settings);
+    let retention = memo(move || topic.details.get()?.retention);
     let is_missing = derived(move || topic.details.read().is_none());
     let facts = move || {
-        in_words(settings.get())
+        in_words(settings.get(), retention.get().as_deref())
             .into_iter()
             .map(|(name, value)| fact(name, value.into_any()))
             .collect_view()
@@ -77,13 +78,9 @@ pub(super) fn overview(topic: Topic) -> AnyView {
             is_missing,
             view! { <dl class="topic-facts">{facts}</dl> }.into_any(),
         ),
-        section(
-            "From a terminal",
-            false.into(),
-            note("topic-commands", commands(&topic.name.get_value()).into()),
-        ),
+        crate::ui::trend::trend(memo(move || topic.name.get_value()), None),
         view! { <div class="needs-wasm">{section("Delete", is_missing, deleting.into_any())}</div> }
-            .into_any(),
+            .into_any(), view! { <details class="small"><summary>"From a terminal"</summary>{note("topic-commands", commands(&topic.name.get_value()).into())}</details> }.into_any(),
     ]
     .into_any()
 }
@@ -98,7 +95,7 @@ fn section(title: &'static str, hidden: Signal<bool>, content: AnyView) -> AnyVi
     .into_any()
 }
 
-fn in_words(settings: Option<TopicSettings>) -> Vec<(&'static str, String)> {
+fn in_words(settings: Option<TopicSettings>, retention: Option<&str>) -> Vec<(&'static str, String)> {
     let Some(settings) = settings else {
         return vec![(
             "keep",
@@ -121,8 +118,19 @@ fn in_words(settings: Option<TopicSettings>) -> Vec<(&'static str, String)> {
     let mut facts = vec![
         ("description", settings.description),
         (
+            "keep until",
+            match retention {
+                Some("interest") => "every consumer has acknowledged the message",
+                Some(_) => "the message is acknowledged: this is a work queue",
+                None => "",
+            }
+            .to_owned(),
+        ),
+        (
             "keep for",
-            settings.max_age_ms.map_or_else(|| "ever".to_owned(), exact_span),
+            settings
+                .max_age_ms
+                .map_or_else(|| only_if(retention.is_none(), "ever"), exact_span),
         ),
         (
             "keep at most",

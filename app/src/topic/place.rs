@@ -39,6 +39,11 @@ pub(super) struct Place {
     pub(super) key: String,
     /// Only the messages that contain this text are listed.
     pub(super) search: String,
+    /// The JSON fields that are shown as columns, and the conditions for fields.
+    pub(super) fields: String,
+    pub(super) having: String,
+    /// `messages`, `keys` or `delayed`. Empty for what suits the topic.
+    pub(super) tab: String,
     /// The selected message.
     pub(super) offset: Option<u64>,
     /// The view of its body: `json`, `text` or `hex`.
@@ -62,6 +67,9 @@ impl Place {
                 ("offset", offset) => place.offset = offset.map(|offset| offset.max(1)),
                 ("key", _) => place.key = value,
                 ("q", _) => place.search = value,
+                ("fields", _) => place.fields = value,
+                ("having", _) => place.having = value,
+                ("tab", _) => place.tab = value,
                 ("view", _) => place.view = value,
                 _ => {}
             }
@@ -91,6 +99,9 @@ impl Place {
             self.start.parameter(),
             ("key", self.key.clone()),
             ("q", self.search.clone()),
+            ("fields", self.fields.clone()),
+            ("having", self.having.clone()),
+            ("tab", self.tab.clone()),
             (
                 "offset",
                 self.offset.map(|offset| offset.to_string()).unwrap_or_default(),
@@ -115,12 +126,17 @@ impl Place {
     }
 
     pub(super) fn is_filtered(&self) -> bool {
-        !self.key.is_empty() || !self.search.is_empty()
+        !self.key.is_empty() || self.searches()
+    }
+
+    /// Returns whether the gateway must look into the bodies.
+    pub(super) fn searches(&self) -> bool {
+        !self.search.is_empty() || !self.having.is_empty()
     }
 
     /// A search does not follow the topic, because the gateway would have to read every new message.
     pub(super) fn follows(&self) -> bool {
-        self.start == Start::End && self.offset.is_none() && self.search.is_empty()
+        self.start == Start::End && self.offset.is_none() && !self.searches()
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn form(composer: Composer) -> AnyView {
     };
     let is_interrupted = derived(move || matches!(*composer.phase.read(), Phase::Interrupted(_)));
     let options_label = text(move || {
-        let set = [composer.headers, composer.id, composer.ttl]
+        let set = [composer.headers, composer.id, composer.ttl, composer.delay]
             .iter()
             .filter(|field| !field.read().is_empty())
             .count();
@@ -116,6 +116,7 @@ fn options(composer: Composer) -> AnyView {
             </label>
             {field("id", "a new one", composer.id)}
             {field("time to live", "no limit, or 30 s", composer.ttl)}
+            {field("delay", "none, or 10 min", composer.delay)}
             <label class="word topic-files">"choose files…"<input class="vh" type="file" multiple on:change=choose /></label>
         </div>
     }

@@ -53,6 +53,28 @@ pub(super) fn name_in(path: &str) -> Option<String> {
 }
 
 impl Topic {
+    /// Returns what the keys begin with, if the topic is a NATS bucket.
+    pub(super) fn bucket_prefix(self) -> Option<String> {
+        let prefix = format!("$KV.{}.", self.name.read_value().strip_prefix("KV_")?);
+        // Until the report says otherwise, the name decides.
+        (!self.groups.is_plain_topic()).then_some(prefix)
+    }
+
+    /// Returns the record's key for a typed key. A bucket takes only keys that NATS clients can read.
+    pub(super) fn full_key(self, typed: &str) -> Result<String, String> {
+        let Some(prefix) = self.bucket_prefix() else {
+            return Ok(typed.to_owned());
+        };
+        let key = typed.strip_prefix(&prefix).unwrap_or(typed);
+        let is_valid = key.split('.').all(|part| {
+            !part.is_empty()
+                && part
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_/=".contains(&byte))
+        });
+        is_valid.then(|| prefix + key).ok_or_else(|| "A value in a bucket needs a key of letters, digits and - _ / =, with single dots between them.".to_owned())
+    }
+
     pub(super) fn new(name: String) -> Self {
         let (live, location, navigate) = (use_live(), use_location(), use_navigate());
         let (path, name) = (StoredValue::new(pages::topic(&name)), StoredValue::new(name));
@@ -94,7 +116,7 @@ impl Topic {
                 );
             }),
         };
-        if name.read_value().contains('%') {
+        if name.read_value().contains(['%', '\\']) {
             topic.keep_address_encoded();
         }
         topic

@@ -12,16 +12,21 @@ use crate::{
     ui::glossary::{Word, explained},
 };
 
+/// No family has this prefix, because a name has no space.
+const TROUBLED: &str = "in trouble";
+
+fn key_of(family: &TopicFamily) -> String {
+    if family.is_troubled {
+        TROUBLED
+    } else {
+        &family.prefix
+    }
+    .to_owned()
+}
+
 pub(super) fn table(list: List) -> AnyView {
-    let prefixes: Memo<Vec<String>> = memo(move || {
-        list.read(|overview| {
-            overview
-                .families
-                .iter()
-                .map(|family| family.prefix.clone())
-                .collect()
-        })
-    });
+    let prefixes: Memo<Vec<String>> =
+        memo(move || list.read(|overview| overview.families.iter().map(key_of).collect()));
     let is_plain = memo(move || prefixes.read().iter().all(String::is_empty));
     let lag = vec![
         explained(Word::Lag, "lag"),
@@ -53,7 +58,9 @@ pub(super) fn table(list: List) -> AnyView {
 }
 
 fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
-    let (title, all) = if prefix.is_empty() {
+    let (title, all) = if prefix == TROUBLED {
+        (prefix.clone(), href("^", TopicOrder::default(), ""))
+    } else if prefix.is_empty() {
         ("others".to_owned(), href("", TopicOrder::Name, ""))
     } else {
         (
@@ -66,7 +73,7 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
             overview
                 .families
                 .iter()
-                .find(|family| family.prefix == prefix)
+                .find(|family| key_of(family) == prefix)
                 .cloned()
         })
         .unwrap_or_default()
@@ -150,7 +157,7 @@ fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
         cell("num", "newest offset", text(|row| count_or_none(row.details.high_watermark))),
         lags.into_any(),
         cell("num alarm", "dead letters", text(|row| count_or_none(row.dead_letters))),
-        view! { <td class="kept small q" data-label="keeps">{full}{text(|row| texts::kept(row.details.settings.as_ref()))}</td> }.into_any(),
+        view! { <td class="kept small q" data-label="keeps">{full}{text(|row| texts::kept_by(&row.details))}</td> }.into_any(),
     ];
     view! { <tr><th scope="row">{title}{paragraph("small qq", text(texts::note))}</th>{cells}</tr> }
         .into_any()

@@ -157,6 +157,13 @@ pub(super) fn kept(settings: Option<&TopicSettings>) -> String {
     .concat()
 }
 
+pub(super) fn kept_by(topic: &wiber_protocol::line::TopicDetails) -> String {
+    match (kept(topic.settings.as_ref()), &topic.retention) {
+        (bounds, None) => bounds,
+        (bounds, Some(_)) => format!("until acknowledged, {bounds}").replace(", everything", ""),
+    }
+}
+
 fn joined(parts: Vec<Option<String>>) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -55,6 +55,9 @@ pub struct TimedPublish {
 pub struct FaultsReport {
     pub faults: Vec<Fault>,
     pub playback: Option<Playback>,
+    /// Whether this caller can switch faults on with `/api/faults/allow`.
+    #[serde(default)]
+    pub can_allow: bool,
 }
 
 /// The result of healing everything.

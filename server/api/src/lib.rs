@@ -2,6 +2,7 @@
 //! No Leptos and no I/O; also compiles to wasm.
 
 pub mod activity;
+pub mod console;
 pub mod election;
 pub mod faults;
 #[cfg(any(test, feature = "fixture"))]

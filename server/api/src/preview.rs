@@ -51,6 +51,22 @@ pub struct Preview {
     pub binary: bool,
     /// Whether the record is a tombstone.
     pub ends_key: bool,
+    /// Whether a NATS client has deleted the key of a bucket with this record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_key: bool,
+    /// The values of the requested `fields`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<Option<String>>,
+}
+
+/// Returns whether the record marks a key of a NATS bucket as deleted, purged or expired.
+pub fn deletes_key(record: &RecordDetails) -> bool {
+    let is_marker = record
+        .headers
+        .get("KV-Operation")
+        .is_some_and(|operation| operation != "PUT")
+        || record.headers.contains_key("Nats-Marker-Reason");
+    is_marker && record.topic.starts_with("KV_")
 }
 
 impl Preview {
@@ -76,6 +92,8 @@ impl Preview {
             bytes: body.len() as u64,
             binary,
             ends_key: record.ends_key,
+            deletes_key: deletes_key(record),
+            fields: Vec::new(),
         })
     }
 
@@ -87,6 +105,9 @@ impl Preview {
 
 /// Returns the headers as lines of `name: value`.
 pub fn header_lines(record: &RecordDetails) -> String {
+    if let Some(block) = &record.header_block {
+        return block.trim_end().lines().skip(1).collect::<Vec<_>>().join("\n");
+    }
     let lines = record
         .headers
         .iter()

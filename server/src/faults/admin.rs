@@ -38,6 +38,12 @@ pub(super) async fn heal(spec: &NodeSpec) -> Result<(), ServiceError> {
         .map(drop)
 }
 
+pub(super) async fn allow(spec: &NodeSpec, key: &str) -> Result<(), ServiceError> {
+    post::<IgnoredAny>(spec, "/faults/allow", "key", &serde_json::json!({ "key": key }))
+        .await
+        .map(drop)
+}
+
 pub(super) fn not_allowed(id: &str) -> ServiceError {
     ServiceError::Forbidden(format!("{id} was not started with --allow-faults."))
 }

@@ -54,6 +54,10 @@ pub(crate) struct Access {
     pub(crate) own_port: u16,
 }
 
+/// Whether a request comes from the gateway’s own machine.
+#[derive(Clone, Copy)]
+pub(super) struct IsLocal(pub(super) bool);
+
 impl Access {
     /// Returns these rules for the description of the API.
     pub(super) fn security(&self) -> Security<'_> {
@@ -134,6 +138,7 @@ pub(super) async fn check(
     match authorize(&request, &place, grant.as_ref(), has_token) {
         Ok(role) => {
             request.extensions_mut().insert(role);
+            request.extensions_mut().insert(IsLocal(place == Place::Local));
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }

@@ -1,6 +1,10 @@
 //! The routes that inject and heal faults.
 
-use axum::{Json, extract::State};
+use axum::{
+    Json,
+    extract::State,
+    http::{StatusCode, request::Parts},
+};
 use wiber_api::{
     faults::{FaultsReport, HealReport, MAX_FAULTS, MAX_SECONDS, MAX_TEXT_CHARS, Playback, Scenario},
     injected,
@@ -25,6 +29,12 @@ const KINDS: [(&str, FaultKind); 6] = [
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new()
         .add(
+            allow,
+            Route::post("/api/faults/allow", "allow_faults")
+                .summary(Section::Cluster, "Switch faults on")
+                .details("Only under `wiber up`, and from its machine. They stay on until it ends."),
+        )
+        .add(
             list,
             Route::get("/api/faults", "list_faults").summary(Section::Cluster, "List the injected faults"),
         )
@@ -48,7 +58,11 @@ pub(super) fn routes() -> Routes<GatewayState> {
         )
 }
 
-async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<FaultsReport> {
+async fn list(
+    State(gateway): State<GatewayState>,
+    request: Parts,
+    _: QueryOf<NoParams>,
+) -> Json<FaultsReport> {
     Json(FaultsReport {
         faults: gateway
             .cluster
@@ -58,6 +72,7 @@ async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json
             .flat_map(injected::faults_of)
             .collect(),
         playback: gateway.player.playback(),
+        can_allow: key_for(&request).is_some(),
     })
 }
 
@@ -68,6 +83,34 @@ async fn set(
 ) -> Result<Json<Fault>, ApiError> {
     gateway.player.faults.set(&fault).await?;
     Ok(Json(fault))
+}
+
+/// Returns the key that switches faults on, if the request may use it.
+fn key_for(request: &Parts) -> Option<String> {
+    request
+        .extensions
+        .get::<super::access::IsLocal>()
+        .filter(|is_local| is_local.0)?;
+    std::env::var(wiber_protocol::status::FAULTS_KEY_VARIABLE).ok()
+}
+
+async fn allow(
+    State(gateway): State<GatewayState>,
+    request: Parts,
+    query: QueryOf<NoParams>,
+) -> Result<Json<FaultsReport>, ApiError> {
+    let refusal = || {
+        ApiError::new(
+            StatusCode::FORBIDDEN,
+            "Faults can be switched on only under `wiber up`, from its machine. Start with --allow-faults.",
+        )
+    };
+    gateway
+        .player
+        .faults
+        .allow(&key_for(&request).ok_or_else(refusal)?)
+        .await?;
+    Ok(list(State(gateway), request, query).await)
 }
 
 async fn heal(

@@ -3,13 +3,16 @@
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{GroupChanges, GroupConfig, GroupSetup, Letters, OnExhausted, Order, SubscribeStart};
+use wiber_client::{
+    Consistency, GroupChanges, GroupConfig, GroupSetup, Letters, OnExhausted, Order, ReadFrom, SubscribeStart,
+};
 use wiber_protocol::{
     group_op::GroupSettings,
+    group_report::nats_consumer,
     work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
 };
 
-use super::body::JsonBody;
+use super::{body::JsonBody, clients::change_consumer};
 use crate::{
     batch_message::StoredResult,
     messages::CHANGE_TIMEOUT,
@@ -162,7 +165,10 @@ async fn delete(
     _: QueryOf<NoParams>,
 ) -> Result<Json<Changed>, ApiError> {
     let client = gateway.messages.running_client()?;
-    client.delete_group(&names.0, &names.1, CHANGE_TIMEOUT).await?;
+    match nats_consumer(&names.1) {
+        Some(name) => change_consumer(&gateway, "DELETE", [&names.0, name], String::new()).await?,
+        None => client.delete_group(&names.0, &names.1, CHANGE_TIMEOUT).await?,
+    }
     Ok(Changed::new(names, "deleted", None))
 }
 
@@ -188,6 +194,25 @@ async fn seek(
 ) -> Result<Json<Changed>, ApiError> {
     let (messages, (topic, group)) = (&gateway.messages, &names);
     let next_offset = match (seek.next_offset, seek.since) {
+        (offset, since)
+            if offset.is_some() != since.is_some()
+                && let Some(name) = nats_consumer(group) =>
+        {
+            let page = messages
+                .running_client()?
+                .read(
+                    topic,
+                    since.map_or(ReadFrom::Last, ReadFrom::Since),
+                    0,
+                    Consistency::Strong,
+                )
+                .await?;
+            let offset = offset
+                .unwrap_or(page.next_offset)
+                .clamp(1, page.high_watermark + 1);
+            change_consumer(&gateway, "RESET", [topic, name], format!(r#"{{"seq":{offset}}}"#)).await?;
+            offset
+        }
         (Some(offset), None) => {
             messages
                 .running_client()?

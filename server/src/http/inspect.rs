@@ -19,6 +19,11 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new()
         .add(
+            trend,
+            Route::get("/api/trend", "get_trend")
+                .summary(Section::Cluster, "Get the last hour of a rate or a lag"),
+        )
+        .add(
             log,
             Route::get("/api/nodes/{id}/log", "get_log_entries")
                 .summary(Section::Cluster, "Describe log entries of a node")
@@ -80,4 +85,28 @@ async fn activity(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> 
 
 async fn invariants(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<InvariantsReport> {
     Json(gateway.cluster.invariants())
+}
+
+#[derive(JsonSchema)]
+struct TrendQuery {
+    /// Returns this topic's messages a second instead of the cluster's.
+    topic: Option<String>,
+    /// Returns the lag of this group of the topic.
+    group: Option<String>,
+}
+
+from_params!(TrendQuery {
+    topic: text(),
+    group: text(),
+});
+
+async fn trend(
+    State(gateway): State<GatewayState>,
+    QueryOf(query): QueryOf<TrendQuery>,
+) -> Json<wiber_api::console::Trend> {
+    Json(
+        gateway
+            .trends
+            .of(&(query.topic.unwrap_or_default(), query.group.unwrap_or_default())),
+    )
 }

@@ -3,6 +3,7 @@
 //! A node may be too old for these reports, or deny them to the gateway's user. The gateway then makes a plainer report
 //! from the listings of the client port.
 
+mod attention;
 mod cache;
 mod dead_letters;
 mod groups;
@@ -46,6 +47,9 @@ struct Reports {
     overviews: Arc<Cache<Overview>>,
     dead_letters: Arc<Cache<Vec<DeadLetter>>>,
     scans: Arc<Semaphore>,
+    /// Limits the tasks of `/api/attention`.
+    attending: Arc<Semaphore>,
+    group_lists: Arc<Cache<wiber_protocol::group_report::GroupList>>,
     reads: Arc<Semaphore>,
 }
 
@@ -53,6 +57,8 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
     let reports = Reports {
         gateway,
         overviews: Arc::default(),
+        attending: Semaphore::new(32 * MAX_AT_ONCE).into(),
+        group_lists: Arc::default(),
         dead_letters: Arc::default(),
         scans: Semaphore::new(MAX_AT_ONCE).into(),
         reads: Semaphore::new(MAX_AT_ONCE).into(),
@@ -70,15 +76,28 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
                 .summary(Section::Groups, "Inspect groups")
                 .details("An unknown topic has no groups. Times are cluster time, in Unix milliseconds."),
         )
+        .add(
+            attention::report,
+            Route::get("/api/attention", "get_attention")
+                .summary(Section::Cluster, "List what needs a person"),
+        )
+        .add(
+            groups::list,
+            Route::get("/api/overview/groups", "rank_groups")
+                .summary(Section::Groups, "Rank and search groups"),
+        )
         .with_state(reports)
+        .add(
+            groups::life,
+            Route::get("/api/topics/{topic}/life", "get_life")
+                .summary(Section::Groups, "Tell what the groups did with a message"),
+        )
         .add(
             dead_letters::republish,
             Route::post("/api/topics/{topic}/republish", "republish_dead_letter")
                 .summary(Section::Groups, "Publish a dead letter again")
-                .details(
-                    "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
-                     own headers. Repeating the request within ten minutes stores nothing.",
-                )
+                .details("`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
+                     own headers. Repeating the request within ten minutes stores nothing.")
                 .errors(&[409, 410, 504, 507]),
         )
 }

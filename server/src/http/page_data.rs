@@ -73,7 +73,9 @@ async fn rendered(page: Response) -> Response {
 
 /// Returns `None` if the answer cannot be put into the page.
 async fn fetch(api: Router, path: String, user: &Extensions) -> Option<(String, Answer)> {
-    let request = Request::get(&path).extension(*user.get::<UserRole>()?);
+    let request = Request::get(&path)
+        .extension(*user.get::<UserRole>()?)
+        .extension(*user.get::<super::access::IsLocal>()?);
     let Ok(response) = api.oneshot(request.body(Body::empty()).ok()?).await;
     let status = response.status().as_u16();
     let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES).await.ok()?;

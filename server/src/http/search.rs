@@ -1,6 +1,8 @@
 //! The route `/api/topics/{topic}/search`, which lists previews of the messages that contain a text. Without a text,
 //! it lists all messages: the dashboard pages through a topic this way, without downloading large bodies.
 
+mod export;
+mod fields;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -27,15 +29,19 @@ const MAX_LIMIT: u64 = 1_000;
 const STRONG_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new().add(
-        search,
-        Route::get("/api/topics/{topic}/search", "search_records")
-            .summary(Section::Messages, "Search records")
-            .details(
-                "Returns previews of the matching records. One request reads at most about 32 MiB, for about \
-                 a second. The answer says which offsets it covers, so that the next request can continue.",
-            ),
-    )
+    Routes::new()
+        .add(
+            export::export,
+            Route::get("/api/topics/{topic}/export", "export_records")
+                .summary(Section::Messages, "Download records as JSON lines"),
+        )
+        .add(
+            search,
+            Route::get("/api/topics/{topic}/search", "search_records")
+                .summary(Section::Messages, "Search records")
+                .details("Returns previews of the matching records. One request reads at most about 32 MiB, for about \
+                 a second. The answer says which offsets it covers, so that the next request can continue."),
+        )
 }
 
 /// The end of the range at which a search begins.
@@ -50,6 +56,10 @@ enum SearchOrder {
 struct SearchQuery {
     /// The text to find in bodies, keys and headers, in any case. Without it, every record matches.
     q: Option<String>,
+    /// Fields of JSON bodies to return, such as `order,customer.name`.
+    fields: Option<String>,
+    /// Conditions for fields of JSON bodies, such as `order=4711,total>100`.
+    having: Option<String>,
     /// Searches only the records of this key.
     key: Option<String>,
     /// Searches only from this offset on.
@@ -75,6 +85,8 @@ const ORDERS: [(&str, SearchOrder); 2] = [("newest", SearchOrder::Newest), ("old
 
 from_params!(SearchQuery {
     q: text(),
+    fields: text(),
+    having: text(),
     key: checked(check_key),
     from: number(),
     before: number(),
@@ -89,6 +101,7 @@ async fn search(
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<SearchQuery>,
 ) -> Result<Json<SearchPage>, ApiError> {
+    let fields = fields::Fields::parse(query.fields.as_deref(), query.having.as_deref())?;
     let client = gateway.messages.running_client()?;
     let ends = read_ends(client, &topic, query.since).await?;
     let end = ends.high_watermark + 1;
@@ -106,7 +119,7 @@ async fn search(
         read = read.key(key);
     }
     let needle = Needle::new(&query.q.unwrap_or_default());
-    let scan = Scan::new(Nodes { client, read, end }, needle, query.limit);
+    let scan = Scan::new(Nodes { client, read, end }, needle, query.limit).with(fields);
     let (records, covered) = match query.order {
         SearchOrder::Newest => scan.backward(range).await?,
         SearchOrder::Oldest => scan.forward(range).await?,

@@ -11,6 +11,10 @@ use std::{
     io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
     process::Stdio,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use tokio::process::{Child, Command};
@@ -30,7 +34,7 @@ pub(crate) struct Launcher {
     pub(crate) data_root: PathBuf,
     pub(crate) log_format: LogFormat,
     /// Whether nodes are started with `--allow-faults`.
-    pub(crate) allow_faults: bool,
+    pub(crate) allow_faults: Arc<AtomicBool>,
     pub(crate) restart_nodes: bool,
 }
 
@@ -63,7 +67,7 @@ impl Launcher {
             .arg("--data-root")
             .arg(&self.data_root)
             .args(["--started-by", "gateway"])
-            .args(self.allow_faults.then_some("--allow-faults"))
+            .args(self.allow_faults.load(Relaxed).then_some("--allow-faults"))
             .env_remove(wiber_net::login::PASSWORD_VARIABLE)
             // A node of an older version ignores the variable, but would refuse the option.
             .env("WIBER_LOG_FORMAT", log_format)

@@ -106,12 +106,19 @@ fn at_start(facts: &Facts<'_>, id: &str, over_us: i64) -> ElectionNode {
         .filter_map(|rpc| rpc.received.or(rpc.returned))
         .chain(facts.own(id, EventKind::Append));
     let is_heard = asks || signs.any(|event| facts.shifts.time(event) <= over_us);
+    // In an outage, only the node that kept asking is known to have been there.
+    let was_there = facts.first_actor() == Some(id)
+        || !(facts.had_outage()
+            || facts
+                .started_us(id)
+                .zip(facts.last_heard_us())
+                .is_some_and(|(started_us, heard_us)| started_us > heard_us));
     let answered = rpcs()
         .filter_map(|rpc| Some(ballot(rpc.response())?.term))
         .find(|term| *term < facts.term);
     ElectionNode {
         id: id.to_owned(),
-        role: if is_heard {
+        role: if is_heard && was_there {
             ElectionRole::Follower
         } else {
             ElectionRole::Silent
@@ -137,6 +144,7 @@ fn headline(facts: &Facts<'_>, nodes: &[ElectionNode]) -> String {
     let cause = match facts.cause {
         Cause::First => "the cluster was new".to_owned(),
         Cause::Handover(old) => format!("{old} handed over"),
+        Cause::Gone(_) | Cause::Silent(_) if facts.had_outage() => "a majority was back".to_owned(),
         Cause::Gone(old) => format!("{old}’s process ended"),
         Cause::Silent(old) => format!("{old} fell silent"),
         Cause::Undecided => format!("term {} had no winner", term - 1),

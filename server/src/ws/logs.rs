@@ -51,6 +51,8 @@ pub(super) enum Frame {
     /// Only with `batch`.
     Lines {
         lines: Vec<String>,
+        /// The time zone of the lines.
+        utc_offset_min: i32,
     },
     /// Only with `batch`: the gateway has no such log, so reconnecting does not help.
     Unavailable {
@@ -64,6 +66,7 @@ impl LogsQuery {
         if self.batch {
             vec![Frame::Lines {
                 lines: lines.collect(),
+                utc_offset_min: wiber_telemetry::log::utc_offset_min(),
             }]
         } else {
             lines.map(|line| Frame::Log { line }).collect()

@@ -8,21 +8,18 @@ use wiber_api::{
     words::{bytes, grouped, head_and_tail, time_of_day},
 };
 
+use super::columns::Shared;
 use crate::{
     group,
     markup::{Markup, markup, shown},
     reactive::derived,
-    topic::{
-        body::{fields, visible},
-        calendar::Zone,
-        state::Topic,
-    },
+    topic::{body::visible, calendar::Zone, state::Topic},
 };
 
 pub(super) fn message(
     topic: Topic,
     preview: Arc<Preview>,
-    needle: Memo<Needle>,
+    finder: super::Finder,
     tab_index: Signal<String>,
 ) -> AnyView {
     let (offset, key) = (preview.offset, preview.key.clone());
@@ -34,7 +31,7 @@ pub(super) fn message(
                 tabindex=tab_index
                 draggable="false"
                 data-noscroll
-                inner_html=shown(move || html(&preview, &needle.read(), topic.zone.get()))
+                inner_html=shown(move || html(&preview, &finder.needle.read(), &finder.shared.read(), topic.zone.get()))
             ></a>
             {group::squares(topic.groups, offset, key)}
         </li>
@@ -54,32 +51,34 @@ pub(super) fn deleted(offsets: Range<u64>) -> AnyView {
     view! { <li class="topic-gap">{format!("{which} deleted: purged, expired or replaced.")}</li> }.into_any()
 }
 
-fn html(preview: &Preview, needle: &Needle, zone: Zone) -> Markup {
+fn html(preview: &Preview, needle: &Needle, shared: &Shared, zone: Zone) -> Markup {
     let (head, tail) = head_and_tail(preview.offset);
     let at_ms = preview.at_us / 1_000;
     let ((day, _), time) = (zone.date(at_ms), time_of_day(at_ms, zone.0));
     let (minute, second) = time.split_at("00:00:".len());
-    let key = preview.key.as_deref().unwrap_or_default();
+    let key = shared.own_key(preview.key.as_deref().unwrap_or_default());
     let key = marked(key, needle).unwrap_or_else(|| visible(key));
     markup!("<span class=topic-offset><span class=qq>{head}</span>{tail}</span> \
          <span><span class=qq>{day} {minute}</span>{second}</span> \
          <bdi class=topic-key>{key}</bdi> <span class=topic-text>{}</span>",
-        summary(preview, needle); head, tail, day, minute, second, key)
+        summary(preview, needle, shared); head, tail, day, minute, second, key)
 }
 
-fn summary(preview: &Preview, needle: &Needle) -> Markup {
+fn summary(preview: &Preview, needle: &Needle, shared: &Shared) -> Markup {
     let (text, size) = (&preview.text, bytes(preview.bytes));
     let kind = match preview.bytes {
         _ if preview.ends_key => markup!("<em>tombstone: the key has no value</em> "),
+        _ if preview.deletes_key => markup!("<em>deleted</em> "),
         _ if preview.binary => markup!("<em>binary, {size}</em> "; size),
         0 => markup!("<em>empty</em> "),
         count if count > PREVIEW_BYTES as u64 => markup!("<em>{size}</em> "; size),
         _ => Markup::default(),
     };
-    let body = marked(text, needle)
+    let body = shared
+        .columns(preview)
+        .or_else(|| marked(text, needle))
         .or_else(|| Some(markup!("<em>header</em> {}", marked(&preview.headers, needle)?)))
-        .or_else(|| fields(text))
-        .unwrap_or_else(|| visible(text));
+        .unwrap_or_else(|| shared.own_text(text));
     Markup::from_iter([kind, body.with_line_ends(&markup!("<span class=qq> ↵ </span>"))])
 }
 

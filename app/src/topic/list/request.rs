@@ -58,6 +58,8 @@ impl Request {
             ("limit", limit.to_string()),
             ("key", place.key.clone()),
             ("q", place.search.clone()),
+            ("fields", place.fields.clone()),
+            ("having", place.having.clone()),
         ]);
         format!("/search{query}")
     }
@@ -74,7 +76,7 @@ impl Request {
             Start::Last(count) => (count.min(MIN_ROWS), count <= MAX_ROWS as u64),
             _ => (MIN_ROWS, !opens_at_top(place)),
         };
-        if window.rows.len() as u64 >= wanted || !place.search.is_empty() {
+        if window.rows.len() as u64 >= wanted || place.searches() {
             None
         } else if may_go_back && window.older() > 0 {
             Some(Self::Older)

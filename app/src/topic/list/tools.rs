@@ -36,10 +36,14 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
     };
     let target = RwSignal::new(String::new());
     let go = move |event| {
-        open(
-            event,
-            Place::typed(&target.get(), topic.live.now_ms(), topic.zone.get()),
-        );
+        open(event, {
+            let typed = Place::typed(&target.get(), topic.live.now_ms(), topic.zone.get());
+            Place {
+                fields: topic.place.get().fields,
+                key: topic.full_key(&typed.key).unwrap_or_else(|_| typed.key.clone()),
+                ..typed
+            }
+        });
     };
     let search = move |event| {
         open(
@@ -68,6 +72,7 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
             </form>
             {link("show all", all)}
         </div>
+        {super::columns::tools(topic)}
     }
     .into_any()
 }
@@ -92,7 +97,7 @@ pub(super) fn caption(feed: Feed, finder: Finder) -> String {
         format!("{found} of {count} loaded previews. Enter searches whole messages on the server.")
     } else if feed.topic.listed.read().search != place.search {
         "Searching…".to_owned()
-    } else if !place.search.is_empty() {
+    } else if place.searches() {
         let range = if window.older() + window.newer() == 0 {
             "all messages".to_owned()
         } else {

@@ -42,6 +42,7 @@ pub(crate) struct Composer {
     pub(super) key: RwSignal<String>,
     pub(super) id: RwSignal<String>,
     pub(super) ttl: RwSignal<String>,
+    pub(super) delay: RwSignal<String>,
     pub(super) headers: RwSignal<String>,
     pub(super) shows_options: RwSignal<bool>,
     pub(super) phase: RwSignal<Phase>,
@@ -62,6 +63,7 @@ impl Composer {
             key: RwSignal::default(),
             id: RwSignal::default(),
             ttl: RwSignal::default(),
+            delay: RwSignal::default(),
             headers: RwSignal::default(),
             shows_options: RwSignal::default(),
             phase: RwSignal::new(Phase::Editing),
@@ -100,9 +102,11 @@ impl Composer {
         }
         self.key.set(record.key.clone().unwrap_or_default());
         self.ttl.set(record.ttl_ms.map(exact_span).unwrap_or_default());
-        self.headers.set(header_lines(record));
+        // Only NATS clients can publish the rest of a block of headers.
+        let lines = header_lines(&record.line.clone().into());
+        self.headers.set(lines.clone());
         self.copied_headers
-            .set_value((header_lines(record), record.headers.clone().into_iter().collect()));
+            .set_value((lines, record.headers.clone().into_iter().collect()));
         self.shows_options
             .set(!record.headers.is_empty() || record.ttl_ms.is_some());
         self.phase.set(Phase::Editing);
@@ -127,7 +131,8 @@ impl Composer {
             text: self.exact_text(),
             per_line: self.per_line.get(),
             files: self.files.get(),
-            key: self.key.get(),
+            key: self.topic.full_key(&self.key.get())?,
+            delay: self.delay.get(),
             id: self.id.get(),
             ttl: self.ttl.get(),
             headers: if typed == copied_text {

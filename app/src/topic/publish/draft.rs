@@ -32,6 +32,7 @@ pub(super) struct Draft {
     pub(super) key: String,
     pub(super) id: String,
     pub(super) ttl: String,
+    pub(super) delay: String,
     pub(super) headers: Headers,
 }
 
@@ -41,6 +42,13 @@ pub(super) struct Outgoing {
     pub(super) query: String,
     pub(super) http_headers: Headers,
     pub(super) body: Vec<u8>,
+}
+
+pub(crate) fn for_http(headers: &[(String, String)]) -> Vec<(String, String)> {
+    headers
+        .iter()
+        .map(|(name, value)| (http_name(name), encoded(value)))
+        .collect()
 }
 
 impl Draft {
@@ -72,11 +80,10 @@ impl Draft {
         let ttl_ms = parse_span("time to live", &self.ttl)?
             .map(|ms| ms.to_string())
             .unwrap_or_default();
-        let http_headers: Headers = self
-            .headers
-            .iter()
-            .map(|(name, value)| (http_name(name), encoded(value)))
-            .collect();
+        let delay_ms = parse_span("delay", &self.delay)?
+            .map(|ms| ms.to_string())
+            .unwrap_or_default();
+        let http_headers = for_http(&self.headers);
         let count = bodies.len();
         let request = |(number, body): (usize, Vec<u8>)| {
             check_size("The message", body.len() as u64)?;
@@ -86,7 +93,12 @@ impl Draft {
                 id => format!("{id}-{number}"),
             };
             check_id(&id).map_err(refused)?;
-            let query = query(&[("id", id), ("key", self.key.clone()), ("ttl_ms", ttl_ms.clone())]);
+            let query = query(&[
+                ("id", id),
+                ("key", self.key.clone()),
+                ("ttl_ms", ttl_ms.clone()),
+                ("delay_ms", delay_ms.clone()),
+            ]);
             Ok(Outgoing {
                 query,
                 http_headers: http_headers.clone(),

@@ -72,6 +72,7 @@ impl Outbox {
             .map(|offset| format!(" at offset {}", grouped(offset)))
             .unwrap_or_default();
         match (self.stored.len(), duplicates) {
+            (_, 0) if offset.is_none() => format!("Stored {new} for later delivery."),
             (1, 0) => format!("Published{at}."),
             (1, _) => format!("Duplicate: this id is already stored{at}. Nothing was added."),
             (_, 0) => format!("Published {new}, the last{at}."),

@@ -5,8 +5,10 @@ use std::time::Duration;
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use tokio::time::timeout;
-use wiber_client::{Consistency, GroupLine, Publish, PublishOptions, Read, ReadFrom, RecordLine};
-use wiber_protocol::group_report::{DeadLetter, GroupReport};
+use wiber_client::{
+    Client, Consistency, GroupLine, Publish, PublishOptions, Read, ReadError, ReadFrom, RecordDetails,
+};
+use wiber_protocol::group_report::{DeadLetter, GroupReport, OffsetRange};
 
 use super::Reports;
 use crate::{
@@ -17,6 +19,9 @@ use crate::{
 
 /// Maximum number of listed dead letters of a group.
 const MAX_LISTED: u64 = 100;
+/// One list takes at most this many reads.
+const MAX_READS: usize = 5;
+const PREVIEW_CHARS: usize = 160;
 /// Fewer dead letters are listed if they are larger than this together.
 const MAX_READ_BYTES: usize = 1 << 20;
 /// A list is read again after this time, or when the group has a new dead letter.
@@ -40,11 +45,18 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
     if summary.dead_letters == 0 || group.dead_topic.is_empty() {
         return Some(Vec::new());
     }
-    let key = format!("{} {} {}", summary.topic, summary.group, summary.dead_letters);
+    let key = format!(
+        "{} {} {} {:?} {:?}",
+        summary.topic,
+        summary.group,
+        summary.dead_letters,
+        group.open_letters,
+        group.settled.iter().map(OffsetRange::count).sum::<u64>()
+    );
     if let Some((letters, _)) = reports.dead_letters.get(&key) {
         return Some(letters);
     }
-    let has_leader = summary.members.is_some();
+    let has_leader = summary.members.is_some() || group.nats.is_some();
     let consistency = if has_leader {
         Consistency::Strong
     } else {
@@ -57,26 +69,54 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
         .consistency(consistency);
     let reading = async {
         let _turn = reports.reads.acquire().await;
-        client.read_page(&read).await
+        read_open(client, read, group).await
     };
-    let page = (timeout(READ_TIMEOUT, reading).await.ok()?)
+    let mut letters = (timeout(READ_TIMEOUT, reading).await.ok()?)
         .inspect_err(|error| tracing::debug!("cannot read {}: {error}", group.dead_topic))
         .ok()?;
-    let mut letters: Vec<_> = page
-        .records
-        .iter()
-        .filter_map(|record| describe(record, summary))
-        .collect();
+
     // Earlier letters belong to a deleted group of the same name.
-    let own = usize::try_from(summary.dead_letters).unwrap_or(usize::MAX);
+    let own = usize::try_from(group.open_letters.unwrap_or(summary.dead_letters)).unwrap_or(usize::MAX);
     letters.drain(..letters.len().saturating_sub(own));
     reports.dead_letters.put(key, letters.clone(), REUSE);
     Some(letters)
 }
 
-/// Returns `None` for a record that is not a dead letter of `group`. Anybody may publish to a dead-letter topic, so no
-/// free text is passed on.
-fn describe(record: &RecordLine, group: &GroupLine) -> Option<DeadLetter> {
+/// Reads the newest letters that are neither redriven nor dropped, beginning with `read`. Returns them oldest first.
+async fn read_open(
+    client: &Client,
+    mut read: Read,
+    group: &GroupReport,
+) -> Result<Vec<DeadLetter>, ReadError> {
+    let settled = |offset: u64| group.settled.iter().find(|range| range.contains(offset));
+    let (mut letters, mut end) = (Vec::new(), u64::MAX);
+    for _ in 0..MAX_READS {
+        let page = client.read_page_detailed(&read).await?;
+        if end != u64::MAX && page.next_offset < end {
+            // The letters are too large for one read, and the list must have no hole.
+            read = read.from(ReadFrom::Offset(end - (page.records.len() as u64).max(1)));
+            continue;
+        }
+        let open = page
+            .records
+            .iter()
+            .filter(|record| record.offset < end && settled(record.offset).is_none());
+        letters.splice(..0, open.filter_map(|record| describe(record, &group.summary)));
+        let first = page.records.first().map_or(1, |record| record.offset).min(end);
+        end = settled(first - 1).map_or(first, |range| range.first);
+        if end <= page.log_start_offset.max(1) || letters.len() as u64 >= MAX_LISTED {
+            break;
+        }
+        read = read.from(ReadFrom::Offset(
+            end.saturating_sub(MAX_LISTED).max(page.log_start_offset),
+        ));
+    }
+    Ok(letters)
+}
+
+/// Returns `None` for a record that is not a dead letter of `group`. Anybody may publish to a dead-letter topic, so the
+/// `reason`, which every role sees, is no free text.
+fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
     let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {
         return None;
@@ -89,6 +129,13 @@ fn describe(record: &RecordLine, group: &GroupLine) -> Option<DeadLetter> {
         dead_offset: record.offset,
         at_ms: record.corrected_us / 1_000,
         deliveries: deliveries?.parse().ok()?,
+        error: record.headers.get("dead-error").cloned().unwrap_or_default(),
+        key: record.key.clone().unwrap_or_default(),
+        preview: if record.data.is_some() {
+            "(binary)".to_owned()
+        } else {
+            record.text.chars().take(PREVIEW_CHARS).collect()
+        },
         reason: reason.unwrap_or("not_acknowledged").to_owned(),
     })
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
-use wiber_api::words::encoded;
+use wiber_api::{role::UserRole, service::ServiceError, words::encoded};
 use wiber_protocol::{
-    group_report::{GroupReport, TopicGroups, keep_most_lagging, nats_group},
+    group_report::{GroupList, GroupReport, TopicGroups, keep_most_lagging, nats_group},
+    life::Life,
     line::{check_group, check_topic},
 };
 
@@ -38,11 +39,13 @@ from_params!(ReportQuery {
 
 pub(super) async fn report(
     State(reports): State<Reports>,
+    Extension(role): Extension<UserRole>,
     PathOf(topic): PathOf<String>,
     QueryOf(ReportQuery { group, consumer }): QueryOf<ReportQuery>,
 ) -> Result<Json<TopicGroups>, ApiError> {
     check_topic(&topic)?;
     let group = group.or(consumer.as_deref().map(nats_group));
+    let is_single = group.is_some();
     let only = group.as_ref().map(|group| format!("&group={}", encoded(group)));
     let path = format!("/groups?topic={}{}", encoded(&topic), only.unwrap_or_default());
     let mut report = match ask(&reports.gateway, &path, REPORT_TIMEOUT).await? {
@@ -57,13 +60,16 @@ pub(super) async fn report(
     )
     .await;
     for (group, mut dead) in report.groups.iter_mut().zip(dead) {
-        if let Some(letters) = &mut dead {
-            letters.retain(|letter| {
-                !group
-                    .settled
-                    .iter()
-                    .any(|range| range.contains(letter.dead_offset))
-            });
+        if role == UserRole::Look {
+            group.locked.clear();
+            group.parked.iter_mut().for_each(|parked| parked.key.clear());
+        }
+        for letter in dead
+            .iter_mut()
+            .flatten()
+            .filter(|_| role == UserRole::Look || !is_single)
+        {
+            (letter.error, letter.key, letter.preview) = Default::default();
         }
         group.dead = dead;
     }
@@ -97,4 +103,64 @@ async fn from_listings(
         groups: groups.collect(),
         ..TopicGroups::default()
     })
+}
+
+#[derive(Default, JsonSchema)]
+pub(super) struct GroupFilter {
+    /// A part of the name of a group or its topic.
+    filter: String,
+}
+
+from_params!(GroupFilter {
+    filter: text_that(super::SHORT).unwrap_or_default(),
+});
+
+fn unsupported() -> ApiError {
+    ServiceError::Unavailable("No node gives this report: none runs, they are an older version, or the gateway’s user lacks the right.".to_owned()).into()
+}
+
+pub(super) async fn list(
+    State(reports): State<Reports>,
+    QueryOf(query): QueryOf<GroupFilter>,
+) -> Result<Json<GroupList>, ApiError> {
+    let path = format!("/group-list?filter={}", encoded(&query.filter));
+    let _turn = reports.scans.acquire().await;
+    if let Some((list, _)) = reports.group_lists.get(&path) {
+        return Ok(Json(list));
+    }
+    let list: GroupList = ask(&reports.gateway, &path, super::SCAN_TIMEOUT)
+        .await?
+        .ok_or_else(unsupported)?;
+    reports.group_lists.put(
+        path,
+        list.clone(),
+        Duration::from_micros(list.count * 4 * super::REUSE_US_PER_TOPIC),
+    );
+    Ok(Json(list))
+}
+
+#[derive(JsonSchema)]
+pub(super) struct LifeQuery {
+    /// The offset of the message.
+    offset: u64,
+}
+
+from_params!(LifeQuery {
+    offset: required_number(),
+});
+
+pub(super) async fn life(
+    State(gateway): State<GatewayState>,
+    PathOf(topic): PathOf<String>,
+    QueryOf(LifeQuery { offset }): QueryOf<LifeQuery>,
+) -> Result<Json<Life>, ApiError> {
+    check_topic(&topic)?;
+    ask(
+        &gateway,
+        &format!("/life?topic={}&offset={offset}", encoded(&topic)),
+        REPORT_TIMEOUT,
+    )
+    .await?
+    .map(Json)
+    .ok_or_else(unsupported)
 }

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 use wiber_api::preview::{Needle, Preview};
 use wiber_client::{ReadError, RecordDetails};
 
+use super::fields::Fields;
+
 /// Maximum size of one read from a node.
 pub(super) const READ_BYTES: usize = 1 << 20;
 /// A scan stops after this time. It always covers at least one offset.
@@ -45,6 +47,7 @@ pub(super) trait Source {
 }
 
 pub(super) struct Scan<S> {
+    fields: Fields,
     source: S,
     needle: Needle,
     /// The number of further matches that the answer may have.
@@ -63,6 +66,19 @@ impl<S: Source> Scan<S> {
             wanted: limit,
             deadline: Instant::now() + MAX_TIME,
             matches: Vec::new(),
+            fields: Fields::default(),
+        }
+    }
+
+    pub(super) fn with(self, fields: Fields) -> Self {
+        Self {
+            left: if fields.has_conditions() {
+                SEARCHING
+            } else {
+                self.left
+            },
+            fields,
+            ..self
         }
     }
 
@@ -116,7 +132,7 @@ impl<S: Source> Scan<S> {
 
     /// Keeps the matches. If the answer becomes full, stops and returns the offset of its last record.
     fn visit<'a>(&mut self, records: impl Iterator<Item = &'a RecordDetails>) -> Option<u64> {
-        for preview in records.filter_map(|record| Preview::of_match(record, &self.needle)) {
+        for preview in records.filter_map(|record| self.fields.preview(record, &self.needle)) {
             let offset = preview.offset;
             self.matches.push(preview);
             self.wanted -= 1;

@@ -4,6 +4,8 @@ use wiber_api::election::{ElectionArrow, ElectionNode, ElectionRole, ElectionSte
 
 pub(super) enum Change {
     Role(ElectionRole),
+    /// A node that was not heard is a follower from now on.
+    Heard,
     Term(u64),
     LastIndex(Option<u64>),
     Vote(String),
@@ -58,6 +60,10 @@ impl Draft {
                 continue;
             };
             match change {
+                Change::Heard if matches!(node.role, ElectionRole::Silent | ElectionRole::Gone) => {
+                    node.role = ElectionRole::Follower;
+                }
+                Change::Heard => {}
                 Change::Role(role) => node.role = role,
                 Change::Term(term) => node.term = node.term.max(Some(term)),
                 Change::LastIndex(index) => node.last_index = index,

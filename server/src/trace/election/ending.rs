@@ -117,7 +117,9 @@ pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
     let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
         return None;
     };
-    let winner = facts.winner.filter(|winner| *winner != old)?;
+    let winner = facts
+        .winner
+        .filter(|winner| *winner != old && facts.vote_of(old).is_none())?;
     let append = facts.own(old, EventKind::Append).next()?;
     let discarded = facts
         .own(old, EventKind::Fault)

@@ -88,6 +88,31 @@ fn last_round<'a>(
 }
 
 impl<'a> Facts<'a> {
+    /// Returns when the process began that takes part in this election as `node`.
+    pub(super) fn started_us(&self, node: &str) -> Option<i64> {
+        let event = self.events.iter().find(|event| event.node == node)?;
+        Some(self.shifts.time(event) - (event.ts_us - event.epoch))
+    }
+
+    /// Returns whether the nodes lacked a majority for a while after they had lost their leader.
+    pub(super) fn had_outage(&self) -> bool {
+        let (Cause::Gone(_) | Cause::Silent(_), Some(heard_us)) = (&self.cause, self.last_heard_us()) else {
+            return false;
+        };
+        let stayed = self.voters.iter().filter(|node| {
+            self.started_us(node).is_none_or(|us| us <= heard_us)
+                && !matches!(self.cause, Cause::Gone(old) | Cause::Silent(old) if old == **node)
+        });
+        let came = self.voters.iter().any(|node| {
+            self.started_us(node)
+                .is_some_and(|us| (heard_us..self.end_us()).contains(&us))
+        });
+        (came && stayed.count() <= self.voters.len() / 2)
+            || self
+                .reason()
+                .is_some_and(|(_, reason)| reason.ends_with("found no majority"))
+    }
+
     pub(super) fn find(all: &[&'a TraceEvent], roster: &'a Roster, term: u64) -> Self {
         let events: Vec<_> = all.iter().copied().filter(|event| event.term == term).collect();
         let mut rpcs = Exchange::find(all, |kind, event| {

@@ -44,7 +44,8 @@ pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
                  timeout, but the successor still needs a majority.".to_owned(),
             ).arrow([old, node], "Take over.", false),
         ],
-        Cause::Gone(old) => vec![
+        Cause::Gone(old) | Cause::Silent(old) if facts.had_outage() => outage(facts, [old, node], heard_us, acted_us),
+Cause::Gone(old) => vec![
             led(facts, old, heard_us).arrow([old, node], "I am here.", false),
             acts(
                 ["gone", "failure detection"],
@@ -59,8 +60,8 @@ pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
                 heard_us,
                 ["silence", "failure detection"],
                 format!("{node} hears nothing from {old} for {}.", lasting(acted_us - heard_us)),
-                format!("{old} may be dead, frozen, cut off or only slow: nobody can tell. So {node} waits until the silence \
-                         is too long to be chance.{reason}"),
+                format!("{old} may be dead, frozen, cut off or only slow: nobody can tell. So {node} acts when its timeout \
+                         passes, or when time probes fail, too.{reason}"),
             ).change(old, Change::Role(Role::Silent)),
         ],
     }
@@ -77,4 +78,42 @@ fn led(facts: &Facts<'_>, old: &str, at_us: i64) -> Draft {
     )
     .change(old, Change::Role(Role::Leader))
     .change(old, Change::Term(term))
+}
+
+/// The steps of a cluster that has lost its leader and its majority.
+fn outage(facts: &Facts<'_>, [old, node]: [&str; 2], heard_us: i64, acted_us: i64) -> Vec<Draft> {
+    let waits = Draft::new(
+        heard_us,
+        ["no majority", "no quorum"],
+        format!(
+            "{node} loses {old}, and finds no majority for {}.",
+            lasting(acted_us - heard_us)
+        ),
+        format!(
+            "A new leader needs {} of {} votes. So {node} keeps asking until enough nodes say yes. Meanwhile, it can get no message acknowledged.",
+            facts.voters.len() / 2 + 1,
+            facts.voters.len()
+        ),
+    );
+    let mut steps = vec![
+        led(facts, old, heard_us).arrow([old, node], "I am here.", false),
+        waits.change(old, Change::Role(Role::Silent)),
+    ];
+    let mut starts: Vec<_> = facts
+        .voters
+        .iter()
+        .filter_map(|id| Some((facts.started_us(id)?, *id)))
+        .filter(|(us, _)| (heard_us..=acted_us).contains(us))
+        .collect();
+    starts.sort_unstable();
+    steps.extend(starts.into_iter().map(|(at_us, id)| {
+        Draft::new(
+            at_us,
+            ["started", "crash recovery"],
+            format!("{id} is started again."),
+            "It reads its log and its last vote from its disk, and waits for a leader.".to_owned(),
+        )
+        .change(id, Change::Role(Role::Follower))
+    }));
+    steps
 }

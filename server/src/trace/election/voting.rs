@@ -88,7 +88,7 @@ fn asks(facts: &Facts<'_>, round: &Round<'_>) -> Draft {
             "Vote for me.",
         )
     };
-    let draft = draft.change(
+    let draft = draft.change(asker, Change::Heard).change(
         asker,
         Change::LastIndex(ballot(Some(round.request)).map(|asked| asked.last_index)),
     );
@@ -128,6 +128,11 @@ fn answers(facts: &Facts<'_>, round: &Round<'_>, answer: Answer, rpcs: &[Exchang
             draft = draft
                 .change(rpc.to, Change::Term(own.term))
                 .change(rpc.to, Change::LastIndex(Some(own.last_index)));
+        }
+        // A leader that refuses may still lead.
+        if answer == Answer::Yes || !matches!(facts.cause, super::facts::Cause::Silent(old) if old == rpc.to)
+        {
+            draft = draft.change(rpc.to, Change::Heard);
         }
         if answer == Answer::Yes && !round.is_trial {
             draft = draft

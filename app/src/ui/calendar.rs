@@ -9,11 +9,11 @@ const MONTHS: [&str; 12] = [
 
 /// A time zone, as minutes east of UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Zone(pub(super) i32);
+pub(crate) struct Zone(pub(crate) i32);
 
 impl Zone {
     /// Returns `UTC`, `UTC+1` or `UTC−3:30`.
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         let sign = if self.0 < 0 { '−' } else { '+' };
         match (self.0.abs() / 60, self.0.abs() % 60) {
             (0, 0) => "UTC".to_owned(),
@@ -23,7 +23,7 @@ impl Zone {
     }
 
     /// Returns the day and the year: `25 Dec` and 2026.
-    pub(super) fn date(self, at_ms: i64) -> (String, i64) {
+    pub(crate) fn date(self, at_ms: i64) -> (String, i64) {
         let (year, month, day) = civil(self.day(at_ms));
         (
             format!("{day} {}", MONTHS[usize::try_from(month - 1).unwrap_or(0)]),
@@ -33,7 +33,7 @@ impl Zone {
 
     /// Parses `11:58`, `2026-12-25`, `2026-12-25 11:58:40.188` or `10m ago`. A time alone means its last occurrence.
     /// Returns milliseconds since the Unix epoch.
-    pub(super) fn parse(self, text: &str, now_ms: i64) -> Option<i64> {
+    pub(crate) fn parse(self, text: &str, now_ms: i64) -> Option<i64> {
         if let Some(span) = text.strip_suffix("ago") {
             return now_ms.checked_sub(time_span(span.trim())?.as_millis().try_into().ok()?);
         }

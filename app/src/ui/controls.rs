@@ -1,16 +1,16 @@
-//! The small controls of a topic's page. Each is compiled once, which keeps the wasm file small.
+//! The small controls that the pages of topics, groups and clients share. Each is compiled once, which keeps the wasm file small.
 
 use leptos::prelude::*;
 
 use crate::reactive::{derived, memo};
 
 /// A text that updates the page only when it changes.
-pub(super) fn text(read: impl Fn() -> String + Send + Sync + 'static) -> Signal<String> {
+pub(crate) fn text(read: impl Fn() -> String + Send + Sync + 'static) -> Signal<String> {
     memo(read).into()
 }
 
 /// A button that needs wasm. It is hidden while its label is empty.
-pub(super) fn button(class: &str, label: impl Into<Signal<String>>, press: impl Fn() + 'static) -> AnyView {
+pub(crate) fn button(class: &str, label: impl Into<Signal<String>>, press: impl Fn() + 'static) -> AnyView {
     fn boxed(class: &str, label: Signal<String>, press: Box<dyn Fn()>) -> AnyView {
         view! {
             <button type="button" class=format!("{class} needs-wasm") hidden=is_empty(label) on:click=move |_| press()>
@@ -23,21 +23,21 @@ pub(super) fn button(class: &str, label: impl Into<Signal<String>>, press: impl 
 }
 
 /// A link within the page. It is hidden while `href` is empty.
-pub(super) fn link(label: &'static str, href: Signal<String>) -> AnyView {
+pub(crate) fn link(label: &'static str, href: Signal<String>) -> AnyView {
     view! { <a class="word" href=href hidden=is_empty(href) data-noscroll>{label}</a> }.into_any()
 }
 
 /// A sentence that is hidden while it is empty.
-pub(super) fn note(class: &'static str, text: Signal<String>) -> AnyView {
+pub(crate) fn note(class: &'static str, text: Signal<String>) -> AnyView {
     view! { <p class=class hidden=is_empty(text)>{text}</p> }.into_any()
 }
 
-pub(super) fn field(label: &'static str, placeholder: &'static str, value: RwSignal<String>) -> AnyView {
+pub(crate) fn field(label: &'static str, placeholder: &'static str, value: RwSignal<String>) -> AnyView {
     named_field(None, label, placeholder, value)
 }
 
 /// A field that its form also sends without wasm, as the parameter `name`.
-pub(super) fn named_field(
+pub(crate) fn named_field(
     name: Option<&'static str>,
     label: &'static str,
     placeholder: &'static str,
@@ -60,7 +60,7 @@ pub(super) fn named_field(
     .into_any()
 }
 
-pub(super) fn checkbox(label: &'static str, value: RwSignal<bool>) -> AnyView {
+pub(crate) fn checkbox(label: &'static str, value: RwSignal<bool>) -> AnyView {
     view! {
         <label class="word">
             <input type="checkbox" prop:checked=value on:change=move |event| value.set(event_target_checked(&event)) />
@@ -71,15 +71,24 @@ pub(super) fn checkbox(label: &'static str, value: RwSignal<bool>) -> AnyView {
 }
 
 /// One entry of a `<dl>`.
-pub(super) fn fact(name: &'static str, value: AnyView) -> AnyView {
+pub(crate) fn fact(name: &'static str, value: AnyView) -> AnyView {
     view! { <div><dt>{name}</dt><dd>{value}</dd></div> }.into_any()
 }
 
-pub(super) fn is_empty(text: Signal<String>) -> Signal<bool> {
+pub(crate) fn is_empty(text: Signal<String>) -> Signal<bool> {
     derived(move || text.read().is_empty())
 }
 
 /// Returns `text` if `condition` holds, or else the empty text that hides a control.
-pub(super) fn only_if(condition: bool, text: &str) -> String {
+pub(crate) fn only_if(condition: bool, text: &str) -> String {
     if condition { text.to_owned() } else { String::new() }
+}
+
+/// Focuses the first element that matches `selector`, if there is one.
+pub(crate) fn focus(selector: &str) {
+    use leptos::{wasm_bindgen::JsCast as _, web_sys::HtmlElement};
+    if let Ok(Some(element)) = document().query_selector(selector) {
+        // Focusing fails only for an element that is not on the page.
+        let _ = element.unchecked_ref::<HtmlElement>().focus();
+    }
 }

@@ -1,0 +1,175 @@
+//! The page `/clients`: who is connected, a live tail, and a request with its reply.
+
+mod request;
+mod tail;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use wiber_api::{
+    console::ClusterClients,
+    role::UserRole,
+    words::{bytes, counted, grouped, list, per_second, real},
+};
+use wiber_protocol::clients::{ConnectedClient, NodeClients};
+
+use crate::{
+    group::parts::{NONE, paragraph, section, span, stale_note, text_if, when},
+    live::{Live, use_live},
+    markup::{Markup, markup},
+    reactive::memo,
+    rest::{self, Refresh},
+    role::may,
+    ui::{
+        controls::field,
+        sheet::{Columns, Row, sheet},
+    },
+};
+
+const COLUMNS: Columns = &[
+    ("m", "client"),
+    ("", "node"),
+    ("", "port"),
+    ("", "user"),
+    ("m", "since"),
+    ("m", "subscriptions"),
+    ("num", "sends"),
+    ("num", "receives"),
+    ("num", "backlog"),
+];
+const MAX_ROWS: usize = 100;
+
+fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<&NodeClients>) -> Row {
+    let rate = |count: fn(&ConnectedClient) -> u64| {
+        let rate = before
+            .filter(|before| before.at_ms < node.at_ms)
+            .and_then(|before| {
+                let same = before
+                    .clients
+                    .iter()
+                    .find(|old| (&old.address, old.since_ms) == (&client.address, client.since_ms))?;
+                Some(
+                    real(count(client).saturating_sub(count(same))) * 1_000.0
+                        / real(node.at_ms - before.at_ms),
+                )
+            });
+        markup!(
+            "{} <span class=qq>{} in all</span>",
+            rate.map(per_second).unwrap_or_default(),
+            grouped(count(client))
+        )
+    };
+    let more = client.subscription_count - client.subscriptions.len() as u64;
+    let texts = [
+        client
+            .name
+            .iter()
+            .chain([&client.address])
+            .cloned()
+            .collect::<Vec<_>>()
+            .join(" "),
+        node.node.clone(),
+        match client.port.as_str() {
+            "line" => "Wiber",
+            "nats" => "NATS",
+            _ => "NATS WebSocket",
+        }
+        .to_owned(),
+        client.user.clone().unwrap_or(NONE.to_owned()),
+        when(live, client.since_ms, node.at_ms),
+        client.subscriptions.join(", ") + &text_if(more > 0, format!(" and {} more", grouped(more))),
+    ];
+    let figures = [
+        rate(|client| client.sent),
+        rate(|client| client.received),
+        Markup::of(&bytes(client.backlog_bytes)),
+    ];
+    (
+        format!(
+            "{} {} {} {}",
+            node.node, client.since_ms, client.port, client.address
+        ),
+        texts.iter().map(|text| Markup::of(text)).chain(figures).collect(),
+    )
+}
+
+#[component]
+pub fn ClientsPage() -> impl IntoView {
+    let (live, wanted) = (use_live(), RwSignal::new(String::new()));
+    let loaded = rest::load::<ClusterClients>(Refresh::Seconds(2), || "/api/clients".to_owned());
+    // The previous report, and the newest.
+    let reports = Memo::new(move |old: Option<&[ClusterClients; 2]>| {
+        [
+            old.map(|old| old[1].clone()).unwrap_or_default(),
+            loaded.value.get().unwrap_or_default(),
+        ]
+    });
+    let rows: Memo<Vec<Row>> = memo(move || {
+        let ([before, now], wanted) = (&*reports.read(), Markup::of(&wanted.get()));
+        let mut all: Vec<_> = now
+            .nodes
+            .iter()
+            .flat_map(|node| node.clients.iter().map(move |client| (node, client)))
+            .collect();
+        wiber_api::sort::sort_by_key(&mut all, |(_, client)| {
+            (
+                client.backlog_bytes < 64 << 10,
+                client.subscription_count + client.sent == 0,
+                client.since_ms,
+            )
+        });
+        let rows = all.into_iter().map(|(node, client)| {
+            row(
+                live,
+                node,
+                client,
+                before.nodes.iter().find(|old| old.node == node.node),
+            )
+        });
+        rows.filter(|row| {
+            row.1[..6]
+                .iter()
+                .any(|cell| cell.as_str().contains(wanted.as_str()))
+        })
+        .take(MAX_ROWS)
+        .collect()
+    });
+    let count = move || reports.read()[1].nodes.iter().map(|node| node.count).sum::<u64>();
+    let unknown = memo(move || {
+        let names = &reports.read()[1].unknown;
+        text_if(!names.is_empty(), format!(" · no list from {}", list(names)))
+    });
+    let extent = memo(move || {
+        text_if(
+            count() > rows.read().len() as u64,
+            format!(
+                "{} of {}. A node names only its busiest connections.",
+                rows.read().len(),
+                grouped(count())
+            ),
+        )
+    });
+    let connections = vec![
+        view! { <div class="sheet-form needs-wasm">{field("find", "address, user, subject", wanted)}</div> }
+            .into_any(),
+        sheet(
+            COLUMNS,
+            rows,
+            memo(|| "No such client is connected.".to_owned()),
+            None,
+        ),
+        paragraph("small q", extent),
+    ];
+    let tools = may(UserRole::Publish).then(|| {
+        view! { <div class="two needs-wasm">{vec![tail::tail(), request::request()]}</div> }.into_any()
+    });
+    view! {
+        <Title text="Clients · Wiber" />
+        <div class="lede">
+            <h1>{span("", memo(move || counted(count(), "connection", "connections")))}{span("alarm", unknown)}</h1>
+            {crate::cluster_page::addresses()}
+        </div>
+        {stale_note(loaded.error, memo(move || loaded.value.read().is_some()))}
+        {tools}
+        {section("", "Connections", "Users of HTTP and of this page appear as connections of the gateway.".into_any(), connections)}
+    }
+}

@@ -1,0 +1,73 @@
+//! Sends one request, and shows its reply.
+
+use leptos::prelude::*;
+use wiber_api::words::encoded;
+use wiber_protocol::{
+    clients::{NatsMessage, NatsRequest},
+    line::RecordDetails,
+};
+
+use crate::{
+    group::parts::{Operation, paragraph, section},
+    reactive::memo,
+    rest::{self, Body},
+    ui::{
+        controls::{checkbox, field},
+        sheet::form,
+    },
+};
+
+pub(super) fn request() -> AnyView {
+    let [to, text, reply] = [(); 3].map(|()| RwSignal::new(String::new()));
+    let (is_nats, asking) = (RwSignal::new(false), Operation::default());
+    let send = move || {
+        let (subject, text, is_nats) = (to.get().trim().to_owned(), text.get(), is_nats.get());
+        reply.set(String::new());
+        asking.start(async move {
+            let answer = if subject.is_empty() {
+                return Err(crate::api::ApiError {
+                    detail: "Name a topic or a subject.".to_owned(),
+                    status: None,
+                });
+            } else if is_nats {
+                let answer: NatsMessage = rest::send(
+                    "POST",
+                    "/api/nats/request",
+                    Some(Body::json(&NatsRequest { subject, text })),
+                )
+                .await?;
+                answer.headers + &answer.text
+            } else {
+                let body = Body {
+                    content_type: "application/octet-stream",
+                    bytes: text.into(),
+                };
+                rest::send::<RecordDetails>(
+                    "POST",
+                    &format!("/api/topics/{}/request?timeout_ms=5000", encoded(&subject)),
+                    Some(body),
+                )
+                .await?
+                .line
+                .text
+            };
+            reply.try_set(answer);
+            Ok("The reply:".to_owned())
+        });
+    };
+    let fields = vec![
+        field("to", "prices", to),
+        field("text", "apples", text),
+        checkbox("NATS subject", is_nats),
+    ];
+    section(
+        "",
+        "Request",
+        "Waits five seconds for a reply.".into_any(),
+        vec![
+            form("Send", fields, Box::new(send)),
+            asking.note(),
+            paragraph("m reply", memo(move || reply.get())),
+        ],
+    )
+}

@@ -1,0 +1,122 @@
+//! Gets the messages of a tail. Runs only in the browser, and only while the page is visible.
+
+use futures_util::{StreamExt as _, future::abortable};
+use gloo_net::websocket::{Message, futures::WebSocket};
+use gloo_timers::future::TimeoutFuture;
+use leptos::{prelude::*, task::spawn_local};
+use serde::Deserialize;
+use wiber_api::{preview::excerpt, words::encoded};
+use wiber_protocol::{
+    clients::{NatsMessages, NatsTail},
+    line::RecordDetails,
+};
+
+use super::Tail;
+use crate::{
+    live::use_live,
+    markup::Markup,
+    pages,
+    reconnect::socket_url,
+    rest::{self, Body},
+    ui::sheet::anchor,
+};
+
+const KEPT_ROWS: usize = 20;
+/// A tail of topics ends after this many frames, because the browser would buffer a flood without limit.
+const MAX_FRAMES: usize = 5_000;
+
+#[derive(Deserialize)]
+struct Frame {
+    payload: Option<RecordDetails>,
+    detail: Option<String>,
+}
+
+pub(super) fn keep_following(tail: Tail) {
+    let live = use_live();
+    Effect::new(move |_| {
+        let (pattern, is_nats) = tail.followed.get().filter(|_| !live.hidden() && !live.paused())?;
+        let (task, handle) = abortable(async move {
+            tail.state.set("Connecting…".to_owned());
+            let end = if is_nats {
+                tail.of_subjects(pattern).await
+            } else {
+                tail.of_topics(&pattern).await
+            };
+            tail.state.set(end);
+            tail.followed.set(None);
+        });
+        // An error only means that the task was aborted.
+        spawn_local(async { _ = task.await });
+        on_cleanup(move || handle.abort());
+        Some(())
+    });
+}
+
+impl Tail {
+    fn add(self, name: Markup, text: &str) {
+        let mut rows = self.rows.write();
+        let number = rows
+            .first()
+            .and_then(|newest| newest.0.parse::<u64>().ok())
+            .unwrap_or(0)
+            + 1;
+        rows.insert(
+            0,
+            (number.to_string(), vec![name, Markup::of(&excerpt(text, None))]),
+        );
+        rows.truncate(KEPT_ROWS);
+    }
+
+    /// Returns why the tail has ended.
+    async fn of_subjects(self, pattern: String) -> String {
+        let request = NatsTail {
+            session: js_sys::Math::random().to_bits() >> 16,
+            pattern,
+        };
+        loop {
+            let answer: NatsMessages =
+                match rest::send("POST", "/api/nats/tail", Some(Body::json(&request))).await {
+                    Ok(answer) => answer,
+                    Err(error) => return error.detail,
+                };
+            let skips = if answer.has_gap && !answer.messages.is_empty() {
+                " It is too busy to show every message."
+            } else {
+                ""
+            };
+            self.state.set(format!("Following {}.{skips}", request.pattern));
+            for message in answer.messages {
+                self.add(Markup::of(&message.subject), &message.text);
+            }
+            TimeoutFuture::new(500).await;
+        }
+    }
+
+    async fn of_topics(self, pattern: &str) -> String {
+        let socket = socket_url(&format!("/live/records/{}", encoded(pattern)))
+            .and_then(|url| WebSocket::open(&url).ok());
+        let (mut frames, mut end) = (
+            futures_util::stream::iter(socket).flatten(),
+            "The connection has ended.".to_owned(),
+        );
+        for _ in 0..MAX_FRAMES {
+            let Some(Ok(Message::Text(text))) = frames.next().await else {
+                return end;
+            };
+            match serde_json::from_str(&text) {
+                Ok(Frame {
+                    payload: Some(record),
+                    ..
+                }) => self.add(
+                    anchor(&pages::record(&record.topic, record.offset), &record.topic),
+                    &record.text,
+                ),
+                Ok(Frame {
+                    detail: Some(detail), ..
+                }) => end = detail,
+                _ => self.state.set(format!("Following {pattern}.")),
+            }
+        }
+        "Stopped after 5,000 messages.".to_owned()
+    }
+}

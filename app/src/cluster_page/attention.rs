@@ -1,0 +1,107 @@
+//! The line below the headline: what needs a person, or what to do with an empty cluster.
+
+use leptos::prelude::*;
+use serde::de::IgnoredAny;
+use wiber_api::{console::Attention, role::UserRole, words::address};
+
+use crate::{
+    group::parts::{Operation, text_if},
+    live::use_live,
+    markup::{Markup, markup, shown},
+    prefix::prefixed,
+    reactive::memo,
+    rest::{self, Refresh},
+    role::may,
+    ui::{
+        controls::{button, text},
+        sheet::anchor,
+    },
+};
+
+const SHOWN_ITEMS: usize = 3;
+
+fn items(attention: &Attention) -> Markup {
+    let mut links = attention
+        .items
+        .iter()
+        .map(|item| markup!("{}. ", anchor(&prefixed(&item.path), &item.text)));
+    let first: Markup = links.by_ref().take(SHOWN_ITEMS).collect();
+    match (attention.items.len(), links.len()) {
+        (0, _) => Markup::default(),
+        (_, 0) => markup!("<b>Needs attention:</b> {first}"; first),
+        (_, more) => {
+            markup!("<b>Needs attention:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more)
+        }
+    }
+}
+
+/// Shows how to connect to this cluster.
+pub fn addresses() -> AnyView {
+    let live = use_live();
+    let commands = memo(move || {
+        let nodes = live.nodes();
+        let mut running = nodes.iter().filter(|node| node.live);
+        let own = running.clone().next().map(|node| {
+            markup!(
+                "Connect with <code>wiber pub --addr {} lobby hello</code>",
+                address(&node.host, node.port)
+            )
+        });
+        let nats = running
+            .find_map(|node| node.status.as_ref()?.nats.as_ref())
+            .map(|at| markup!(" or a NATS client at <code>{at}</code>"; at));
+        own.into_iter().chain(nats).collect::<Markup>()
+    });
+    view! { <p class="addresses q" inner_html=shown(move || commands.get())></p> }.into_any()
+}
+
+pub(super) fn attention() -> AnyView {
+    let (report, changing) = (
+        rest::load::<Attention>(Refresh::Seconds(3), || "/api/attention".to_owned()),
+        Operation::default(),
+    );
+    let (known, may_operate) = (
+        memo(move || report.value.get().unwrap_or_default()),
+        may(UserRole::Operate),
+    );
+    let control = move |class, method: &'static str, label: fn(&Attention) -> String| {
+        button(
+            class,
+            text(move || text_if(may_operate, label(&known.read()))),
+            move || {
+                changing.start(async move {
+                    rest::send::<IgnoredAny>(method, "/api/sample", None).await?;
+                    report.reload();
+                    Ok(String::new())
+                });
+            },
+        )
+    };
+    let controls = vec![
+        changing.note(),
+        control("btn primary", "POST", |known| {
+            text_if(known.is_empty, "Start sample traffic")
+        }),
+        control("word", "POST", |known| {
+            text_if(
+                !known.is_empty && known.can_start_sample,
+                if known.has_sample {
+                    "empty the sample topics and start again"
+                } else {
+                    "start sample traffic"
+                },
+            )
+        }),
+        control("word", "DELETE", |known| {
+            text_if(known.has_sample, "remove the sample traffic")
+        }),
+    ];
+    view! {
+        <div class="attention">
+            <div class="alarm" inner_html=shown(move || items(&known.read()))></div>
+            <div hidden=move || !known.read().items.is_empty()>{addresses()}</div>
+            {controls}
+        </div>
+    }
+    .into_any()
+}

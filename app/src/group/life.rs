@@ -1,0 +1,148 @@
+//! The life of a message: what each group has done with it, where it came from, and what it has led to.
+
+use leptos::prelude::*;
+use wiber_api::words::{counted, encoded, grouped};
+use wiber_protocol::{
+    group_report::GroupReport,
+    life::{GroupLife, Life, LifeStep, LifeStepKind as Kind},
+};
+
+use super::{Group, Groups, parts::when};
+use crate::{
+    live::{Live, use_live},
+    markup::{Markup, markup, shown},
+    pages,
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+    ui::sheet::anchor,
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Story {
+    life: Loaded<Life>,
+    live: Live,
+    published_ms: i64,
+}
+
+/// The times of steps come from another clock than the time of a message.
+const CLOCK_SLACK_MS: i64 = 1_000;
+
+fn record(topic: &str, offset: u64) -> Markup {
+    anchor(
+        &pages::record(topic, offset),
+        &format!("offset {} of {topic}", grouped(offset)),
+    )
+}
+
+fn told(step: &LifeStep, group: &GroupReport) -> Markup {
+    let (attempt, text) = (step.attempt, step.text.as_deref().unwrap_or_default());
+    let failed = |words: &str| markup!("<span class=alarm>{words}</span>{}<bdi>{text}</bdi>", if text.is_empty() { "" } else { ": " }; words, text);
+    match step.kind {
+        Kind::Delivered if group.nats.is_some() => {
+            markup!("delivery {attempt}, to a client of {text}"; attempt, text)
+        }
+        Kind::Delivered if step.number == 0 => markup!("delivery {attempt}, to a pull"; attempt),
+        Kind::Delivered => {
+            markup!("delivery {attempt}, to member {} <span class=qq>{text}</span>", step.number; attempt, text)
+        }
+        Kind::Acknowledged => markup!("<span class=committed>acknowledged</span>"),
+        Kind::Produced => markup!("produced {}", record(text, step.number)),
+        Kind::Nacked => failed("returned"),
+        Kind::Rejected => failed("rejected"),
+        Kind::TimedOut => failed("not acknowledged in time"),
+        Kind::MemberLeft => failed("its member left"),
+        Kind::Unsent => markup!("reached no worker, so this delivery does not count"),
+        Kind::DeadLettered if step.number == 0 => failed("given up"),
+        Kind::DeadLettered => markup!(
+            "became a {}",
+            anchor(&pages::record(&group.dead_topic, step.number), "dead letter")
+        ),
+        Kind::Redriven => markup!("redriven"),
+        Kind::Dropped => markup!("its dead letter was dropped"),
+    }
+}
+
+fn steps(life: &GroupLife, group: &GroupReport, published_ms: i64, time: &dyn Fn(i64) -> String) -> Markup {
+    let end = life
+        .forgotten_until_ms
+        .filter(|ms| *ms + CLOCK_SLACK_MS >= published_ms && life.waits_for.is_none())
+        .map(|ms| {
+            markup!(
+                "<p class=q>The group’s history ends at {}: earlier steps may be missing.</p>",
+                time(ms)
+            )
+        });
+    let lines = life.steps.iter().map(|step| {
+        markup!(
+            r#"<p><span class="num qq">{}</span> {}</p>"#,
+            time(step.at_ms),
+            told(step, group)
+        )
+    });
+    let waits = life
+        .waits_for
+        .map(|offset| markup!("<p>It waits for {}.</p>", record(&group.summary.topic, offset)));
+    let holds = (life.holds_up > 0).then(|| {
+        markup!(
+            "<p>It holds up {} of its key.</p>",
+            counted(life.holds_up, "later message", "later messages")
+        )
+    });
+    end.into_iter().chain(lines).chain(waits).chain(holds).collect()
+}
+
+fn block(content: Memo<Markup>) -> AnyView {
+    view! { <div class="life" inner_html=shown(move || content.get())></div> }.into_any()
+}
+
+impl Story {
+    pub(super) fn load(groups: Groups, offset: u64, published_ms: i64) -> Self {
+        let path = move || {
+            super::parts::text_if(
+                groups.read(|topic| topic.is_detailed),
+                format!(
+                    "/api/topics/{}/life?offset={offset}",
+                    encoded(&groups.topic.get())
+                ),
+            )
+        };
+        Self {
+            life: rest::load(Refresh::Seconds(2), path),
+            live: use_live(),
+            published_ms,
+        }
+    }
+
+    pub(super) fn origin(self) -> AnyView {
+        block(memo(move || {
+            match (
+                self.life.error.get(),
+                self.life.value.get().and_then(|life| life.origin),
+            ) {
+                (Some(error), _) => markup!("<p class=alarm>The history is not known. {}</p>", error.detail),
+                (None, Some(job)) => markup!(
+                    "<p>{} produced it from {}.</p>",
+                    job.group,
+                    record(&job.topic, job.offset)
+                ),
+                (None, None) => Markup::default(),
+            }
+        }))
+    }
+
+    pub(super) fn of(self, group: Group) -> AnyView {
+        block(group.drawn(move |topic, group| {
+            let life = self.life.value.read();
+            let own = life
+                .iter()
+                .flat_map(|life| &life.groups)
+                .filter(|life| life.group == group.summary.group);
+            own.map(|life| {
+                steps(life, group, self.published_ms, &|ms| {
+                    when(self.live, ms, topic.at_ms)
+                })
+            })
+            .collect()
+        }))
+    }
+}

@@ -1,0 +1,102 @@
+//! The messages of a topic that wait for their time.
+
+use leptos::prelude::*;
+use serde::{Deserialize, de::IgnoredAny};
+use wiber_api::words::{bytes, encoded};
+use wiber_protocol::work::DelayedRecord;
+
+use super::{
+    place::{Place, query},
+    state::Topic,
+};
+use crate::{
+    group::parts::{Operation, section, stale_note},
+    markup::Markup,
+    reactive::memo,
+    rest::{self, Refresh},
+    ui::{
+        controls::{link, text},
+        sheet::{Columns, action, sheet},
+    },
+};
+
+const COLUMNS: Columns = &[("m", "id"), ("m", "due"), ("num", "size"), ("acts", "actions")];
+
+#[derive(Deserialize)]
+struct Page {
+    records: Vec<DelayedRecord>,
+    next_after: Option<String>,
+}
+
+/// The place's `key` is the id after which the list begins.
+pub(super) fn table(topic: Topic) -> AnyView {
+    let page = rest::load::<Page>(Refresh::Seconds(2), move || {
+        topic.api("/delayed") + &query(&[("limit", "100".to_owned()), ("after", topic.listed.get().key)])
+    });
+    let row = move |record: &DelayedRecord| {
+        let ((day, year), time) = (
+            topic.zone.get().date(record.due_ms),
+            topic.live.time_of_day(record.due_ms),
+        );
+        let texts = [
+            record.id.clone(),
+            format!("{day} {year} {time:.8}"),
+            bytes(record.bytes),
+        ];
+        (
+            record.id.clone(),
+            texts
+                .iter()
+                .map(|text| Markup::of(text))
+                .chain([action("cancel", &record.id)])
+                .collect(),
+        )
+    };
+    let cancelling = Operation::default();
+    let cancel = Callback::new(move |(_, id): (String, String)| {
+        let path = topic.api(&format!("/delayed/{}", encoded(&id)));
+        cancelling.start(async move {
+            rest::send::<IgnoredAny>("DELETE", &path, None).await?;
+            page.reload();
+            Ok(format!("Cancelled {id}."))
+        });
+    });
+    let next = text(move || {
+        page.value
+            .read()
+            .as_ref()
+            .and_then(|page| page.next_after.clone())
+            .map(|key| {
+                topic.href(&Place {
+                    key,
+                    ..topic.listed.get()
+                })
+            })
+            .unwrap_or_default()
+    });
+    let rows = memo(move || {
+        page.value
+            .read()
+            .iter()
+            .flat_map(|page| &page.records)
+            .map(row)
+            .collect()
+    });
+    let content = vec![
+        stale_note(page.error, memo(move || page.value.read().is_some())),
+        sheet(
+            COLUMNS,
+            rows,
+            memo(|| "No message waits.".to_owned()),
+            Some(cancel),
+        ),
+        link("next page", next),
+        cancelling.note(),
+    ];
+    section(
+        "",
+        "Delayed",
+        "To add one, publish it with a delay under “options”.".into_any(),
+        content,
+    )
+}

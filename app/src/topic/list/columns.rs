@@ -1,0 +1,187 @@
+//! JSON fields as columns and conditions, the export, and what all rows of the list have in common.
+
+use leptos::prelude::*;
+use wiber_api::preview::Preview;
+
+use crate::{
+    markup::{Markup, markup},
+    prefix::prefixed,
+    topic::{
+        body::{fields, visible},
+        place::{Place, Start, query},
+        state::Topic,
+    },
+    ui::{
+        controls::{field, text},
+        sheet::form,
+    },
+};
+
+/// With fewer rows, or a shorter common start, leaving it out would gain little.
+const FEWEST_ROWS: usize = 3;
+const SHORTEST_KEY_START: usize = 6;
+const SHORTEST_TEXT_START: usize = 24;
+const WIDEST_COLUMN: usize = 28;
+
+/// What is said once above the list instead of in each row.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Shared {
+    key_start: String,
+    text_start: String,
+    fields: Vec<Markup>,
+    /// The name and the width of each chosen column.
+    columns: Vec<(String, usize)>,
+}
+
+/// Returns the start that all `texts` share, up to its last `separator`.
+fn common_start(texts: &[&str], separators: &[char], shortest: usize) -> String {
+    let first = texts[0];
+    let same = texts
+        .iter()
+        .map(|text| {
+            text.bytes()
+                .zip(first.bytes())
+                .take_while(|(a, b)| a == b)
+                .count()
+        })
+        .min()
+        .unwrap_or(0);
+    let end = first[..first.floor_char_boundary(same)]
+        .rfind(separators)
+        .map(|at| at + 1);
+    first[..end
+        .filter(|end| *end >= shortest && texts.iter().any(|text| *text != first))
+        .unwrap_or(0)]
+        .to_owned()
+}
+
+impl Shared {
+    pub(super) fn of(rows: &[&Preview], columns: &str) -> Self {
+        let names = columns.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let width = |at: usize| {
+            rows.iter()
+                .filter_map(|row| Some(row.fields.get(at)?.as_ref()?.chars().count()))
+                .fold(1, usize::max)
+                .min(WIDEST_COLUMN)
+        };
+        let mut shared = Self {
+            columns: names
+                .enumerate()
+                .map(|(at, name)| (name.to_owned(), width(at)))
+                .collect(),
+            ..Self::default()
+        };
+        if rows.len() < FEWEST_ROWS {
+            return shared;
+        }
+        let keys: Vec<_> = rows
+            .iter()
+            .map(|row| row.key.as_deref().unwrap_or_default())
+            .collect();
+        shared.key_start = common_start(&keys, &['.', '/', ':'], SHORTEST_KEY_START);
+        let texts: Vec<_> = rows.iter().map(|row| row.text.as_str()).collect();
+        if let Some(first) = fields(texts[0]) {
+            shared.fields.clone_from(&first);
+            for text in &texts {
+                if shared.fields.is_empty() {
+                    break;
+                }
+                let own = fields(text).unwrap_or_default();
+                // A field that the preview cuts off may differ later.
+                shared
+                    .fields
+                    .retain(|field| own.contains(field) && !field.as_str().ends_with('…'));
+            }
+            if shared.fields == first {
+                shared.fields.clear();
+            }
+        } else {
+            shared.text_start = common_start(&texts, &[' '], SHORTEST_TEXT_START);
+        }
+        shared
+    }
+
+    pub(super) fn note(&self) -> Markup {
+        let starts = [
+            ("keys begin with", &self.key_start),
+            ("texts begin with", &self.text_start),
+        ];
+        let starts = starts
+            .into_iter()
+            .filter(|(_, start)| !start.is_empty())
+            .map(|(words, start)| markup!("<i>{words}</i> {} ", visible(start); words));
+        let all: Markup = starts.chain(self.fields.iter().cloned()).collect();
+        if all.as_str().is_empty() {
+            all
+        } else {
+            markup!("In all rows: <code>{all}</code>"; all)
+        }
+    }
+
+    pub(super) fn own_key<'a>(&self, key: &'a str) -> &'a str {
+        key.strip_prefix(&self.key_start).unwrap_or(key)
+    }
+
+    pub(super) fn own_text(&self, text: &str) -> Markup {
+        fields(text).map_or_else(
+            || visible(text.strip_prefix(&self.text_start).unwrap_or(text)),
+            |own| {
+                own.into_iter()
+                    .filter(|field| !self.fields.contains(field))
+                    .collect()
+            },
+        )
+    }
+
+    /// Returns `None` unless columns are chosen.
+    pub(super) fn columns(&self, row: &Preview) -> Option<Markup> {
+        let cell = |((name, width), value): (&(String, usize), &Option<String>)| markup!(r#"<i>{name}</i> <span class="column" style="width:{width}ch">{}</span> "#, visible(value.as_deref().unwrap_or("–")); name, width);
+        (!row.fields.is_empty()).then(|| self.columns.iter().zip(&row.fields).map(cell).collect())
+    }
+}
+
+pub(super) fn tools(topic: Topic) -> AnyView {
+    let [columns, having, offsets] = [(); 3].map(|()| RwSignal::new(String::new()));
+    Effect::new(move |_| {
+        let place = topic.listed.get();
+        columns.set(place.fields);
+        having.set(place.having);
+    });
+    let apply = move || {
+        topic.go(&Place {
+            fields: columns.get(),
+            having: having.get(),
+            ..topic.place.get().starting(Start::End)
+        });
+    };
+    let export = text(move || {
+        let place = topic.listed.get();
+        prefixed(&topic.api("/export"))
+            + &query(&[
+                ("q", place.search),
+                ("key", place.key),
+                ("having", place.having),
+                ("offsets", offsets.get().replace(", ", " ").replace(',', "")),
+            ])
+    });
+    let label = text(move || {
+        if !offsets.read().is_empty() {
+            "export these"
+        } else if topic.listed.read().is_filtered() {
+            "export all matches"
+        } else {
+            "export all"
+        }
+        .to_owned()
+    });
+    let is_used = topic
+        .place
+        .with_untracked(|place| !place.fields.is_empty() || !place.having.is_empty());
+    view! {
+        <details class="topic-fields small needs-wasm" open=is_used>
+            <summary>"JSON fields and export"</summary>
+            {form("Apply", vec![field("columns", "order, customer.name", columns), field("where", "order=4711, total>100", having)], Box::new(apply))}
+            <div class="sheet-form">{field("offsets", "all, or 3 7-20", offsets)}<a href=export download="">{label}</a></div>
+        </details>
+    }.into_any()
+}

@@ -1,0 +1,99 @@
+//! The last hour of a rate or a lag, as the gateway has kept it.
+
+use leptos::prelude::*;
+use wiber_api::{
+    console::Trend,
+    words::{duration, encoded, per_second, real},
+};
+
+use crate::{
+    group::parts::{drawing, paragraph, section},
+    markup::{Markup, markup, shown},
+    reactive::memo,
+    rest::{self, Refresh},
+};
+
+fn highest(trend: &Trend) -> f64 {
+    trend.values.iter().flatten().copied().fold(0.0, f64::max)
+}
+
+fn chart(trend: &Trend) -> Markup {
+    let (top, width) = (highest(trend).max(f64::MIN_POSITIVE), trend.values.len().max(1));
+    let steps = trend.values.iter().enumerate().filter_map(|(at, value)| {
+        let pen = if trend.values[..at].last().is_some_and(Option::is_some) {
+            "L"
+        } else {
+            "M"
+        };
+        Some(markup!("{pen}{} {:.0}h1", real(at), 99.0 - 98.0 * ((*value)? / top); pen))
+    });
+    markup!(r#"<svg viewBox="0 0 {width} 100" preserveAspectRatio="none"><path d="{}"/></svg>"#, steps.collect::<Markup>(); width)
+}
+
+fn caption(trend: &Trend, unit: &str) -> String {
+    let known = || trend.values.iter().flatten().copied();
+    let Some((first, last)) = known().next().zip(known().next_back()) else {
+        return "The gateway has no figures for this yet.".to_owned();
+    };
+    let [first, last, most] =
+        [first, last, highest(trend)].map(|value| per_second(value).replace(".0/", "/").replace("/s", unit));
+    let span = |steps: usize| duration(trend.step_ms * steps as u64);
+    match trend
+        .values
+        .iter()
+        .rev()
+        .take_while(|value| value.is_none())
+        .count()
+    {
+        0 => format!(
+            "From {first} to {last} in the last {}; at most {most}.",
+            span(trend.values.len())
+        ),
+        unknown => format!(
+            "At most {most}. There are no figures for the last {}.",
+            span(unknown)
+        ),
+    }
+}
+
+/// Shows the lag of a group, or without one the rate of the topic. The empty topic stands for the cluster.
+pub(crate) fn trend(topic: Memo<String>, group: Option<Memo<String>>) -> AnyView {
+    let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
+        format!(
+            "/api/trend?topic={}&group={}",
+            encoded(&topic.get()),
+            encoded(&group.map(|name| name.get()).unwrap_or_default())
+        )
+    });
+    let (title, unit) = if group.is_some() {
+        ("Lag over time", "")
+    } else {
+        ("Rate over time", "/s")
+    };
+    let trend = move || loaded.value.get().unwrap_or_default();
+    section(
+        "trend",
+        title,
+        "Up to an hour.".into_any(),
+        vec![
+            drawing("set", memo(move || chart(&trend()))),
+            paragraph("small q", memo(move || caption(&trend(), unit))),
+        ],
+    )
+}
+
+/// The rate of a topic, or without a name that of the cluster, as a sparkline for a headline.
+pub(crate) fn spark(topic: String) -> AnyView {
+    let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
+        format!("/api/trend?topic={}", encoded(&topic))
+    });
+    let trend = memo(move || {
+        loaded
+            .value
+            .get()
+            .filter(|trend| highest(trend) > 0.0)
+            .unwrap_or_default()
+    });
+    let title = memo(move || caption(&trend.read(), "/s"));
+    view! { <span class="spark" aria-hidden="true" title=title inner_html=shown(move || chart(&trend.read()))></span> }.into_any()
+}

@@ -1,0 +1,186 @@
+//! The routes that list clients, and act like a NATS client. They go through the nodes' admin ports.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State, http::StatusCode};
+use futures_util::future::join_all;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use wiber_api::{console::ClusterClients, service::ServiceError};
+use wiber_net::admin::{self, AdminRequest};
+use wiber_protocol::{
+    clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail},
+    config::NodeSpec,
+};
+
+use super::body::JsonBody;
+use crate::{
+    node_login::unanswered,
+    openapi::{Route, Routes, Section},
+    own_cluster::OwnCluster,
+    request::{ApiError, GatewayState, NoParams, QueryOf, from_params},
+};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than a node waits for a reply.
+const NATS_TIMEOUT: Duration = Duration::from_secs(7);
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new()
+        .add(
+            list,
+            Route::get("/api/clients", "list_clients")
+                .summary(Section::Cluster, "List the connected clients"),
+        )
+        .add(
+            tail,
+            Route::post("/api/nats/tail", "tail_subjects")
+                .summary(Section::Messages, "Follow NATS subjects")
+                .details(
+                    "Returns up to 50 messages since the session's last request. Repeat it within 10 s.",
+                ),
+        )
+        .add(
+            request,
+            Route::post("/api/nats/request", "request_subject")
+                .summary(Section::Messages, "Send a NATS request")
+                .errors(&[404, 504]),
+        )
+}
+
+async fn ask<T: DeserializeOwned>(
+    node: &NodeSpec,
+    request: AdminRequest,
+    timeout: Duration,
+) -> Result<T, ApiError> {
+    let id = &node.id;
+    let reason = match admin::fetch(node, request, timeout)
+        .await
+        .map_err(|error| unanswered(id, &error))?
+    {
+        (StatusCode::OK, body) => match serde_json::from_slice(&body) {
+            Ok(answer) => return Ok(answer),
+            Err(error) => format!("The answer of {id} cannot be read: {error}."),
+        },
+        (_, body) if body.is_empty() => format!("{id} runs an older version, which cannot do this."),
+        (status, body) => {
+            return Err(ApiError::new(
+                status,
+                format!("{id} answers: {}.", String::from_utf8_lossy(&body).trim()),
+            ));
+        }
+    };
+    Err(ServiceError::Unavailable(reason).into())
+}
+
+fn own_nodes(gateway: &GatewayState) -> Vec<NodeSpec> {
+    let own = OwnCluster::of(&gateway.cluster.view());
+    gateway
+        .cluster
+        .members_from_leader()
+        .into_iter()
+        .filter(|node| own.check(node).is_ok())
+        .collect()
+}
+
+async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ClusterClients> {
+    let (mut nodes, mut all) = (own_nodes(&gateway), ClusterClients::default());
+    nodes.sort_by(|a, b| a.id.cmp(&b.id));
+    let answers = join_all(
+        nodes
+            .iter()
+            .map(|node| ask(node, admin::get("/clients"), LIST_TIMEOUT)),
+    )
+    .await;
+    for (node, answer) in nodes.into_iter().zip(answers) {
+        match answer {
+            Ok(clients) => all.nodes.push(clients),
+            Err(_) => all.unknown.push(node.id),
+        }
+    }
+    Json(all)
+}
+
+/// Asks a node with a NATS port, or else the leader.
+async fn as_nats_client<T: DeserializeOwned>(
+    gateway: &GatewayState,
+    path: &'static str,
+    body: impl Serialize,
+) -> Result<T, ApiError> {
+    let view = gateway.cluster.view();
+    let lacks_port = |spec: &NodeSpec| {
+        view.node(&spec.id)
+            .filter(|node| node.live)
+            .and_then(|node| node.status.as_ref()?.nats.as_ref())
+            .is_none()
+    };
+    let node = own_nodes(gateway)
+        .into_iter()
+        .min_by_key(lacks_port)
+        .ok_or_else(|| ServiceError::Unavailable("No node of the cluster is running.".to_owned()))?;
+    ask(
+        &node,
+        admin::post(path, serde_json::json!(body).to_string()),
+        NATS_TIMEOUT,
+    )
+    .await
+}
+
+from_params!(NatsTail {
+    session: required_number(),
+    pattern: required_text(),
+});
+from_params!(NatsRequest {
+    subject: required_text(),
+    text: required_text(),
+});
+
+async fn tail(
+    State(gateway): State<GatewayState>,
+    _: QueryOf<NoParams>,
+    JsonBody(tail): JsonBody<NatsTail>,
+) -> Result<Json<NatsMessages>, ApiError> {
+    as_nats_client(&gateway, "/nats/tail", tail).await.map(Json)
+}
+
+async fn request(
+    State(gateway): State<GatewayState>,
+    _: QueryOf<NoParams>,
+    JsonBody(request): JsonBody<NatsRequest>,
+) -> Result<Json<NatsMessage>, ApiError> {
+    as_nats_client(&gateway, "/nats/request", request).await.map(Json)
+}
+
+/// Calls `$JS.API.CONSUMER.<verb>`, so that the same rules hold as for NATS clients.
+pub(super) async fn change_consumer(
+    gateway: &GatewayState,
+    verb: &str,
+    [stream, name]: [&str; 2],
+    text: String,
+) -> Result<(), ApiError> {
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, "There is no such consumer.");
+    if [stream, name].iter().any(|part| part.contains('.')) {
+        return Err(missing());
+    }
+    let reply: NatsMessage = as_nats_client(
+        gateway,
+        "/nats/request",
+        NatsRequest {
+            subject: format!("$JS.API.CONSUMER.{verb}.{stream}.{name}"),
+            text,
+        },
+    )
+    .await?;
+    // The reset of an unknown consumer gets "no responders", which has no body.
+    let answer: Value = serde_json::from_str(&reply.text).map_err(|_| missing())?;
+    let Some(reason) = answer["error"]["description"].as_str() else {
+        return Ok(());
+    };
+    let status = match answer["error"]["code"].as_u64() {
+        Some(404) => return Err(missing()),
+        Some(403) => StatusCode::FORBIDDEN,
+        Some(400) => StatusCode::UNPROCESSABLE_ENTITY,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    Err(ApiError::new(status, format!("The cluster answers: {reason}.")))
+}

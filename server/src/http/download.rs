@@ -1,0 +1,52 @@
+//! An answer that the browser saves as a file.
+
+use axum::{
+    body::Body,
+    http::header,
+    response::{IntoResponse, Response},
+};
+use futures_util::Stream;
+use wiber_api::words::encoded;
+
+use crate::openapi::{Describe, Operation};
+
+pub(super) struct Download {
+    name: String,
+    body: Body,
+}
+
+impl Download {
+    /// An error among the `parts` breaks the connection, so that nobody takes a part for the whole.
+    pub(super) fn new(
+        name: String,
+        parts: impl Stream<Item = anyhow::Result<Vec<u8>>> + Send + 'static,
+    ) -> Self {
+        Self {
+            name,
+            body: Body::from_stream(parts),
+        }
+    }
+}
+
+impl IntoResponse for Download {
+    fn into_response(self) -> Response {
+        let disposition = format!("attachment; filename*=UTF-8''{}", encoded(&self.name));
+        (
+            [
+                (header::CONTENT_TYPE, "application/octet-stream"),
+                (header::CONTENT_DISPOSITION, &disposition),
+            ],
+            self.body,
+        )
+            .into_response()
+    }
+}
+
+impl Describe for Download {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.answer(
+            "application/octet-stream",
+            &serde_json::json!({"type": "string", "format": "binary"}),
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Picks fields out of JSON bodies, for columns and conditions. Numbers stay as they were published.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+use wiber_api::preview::{Needle, Preview, excerpt};
+use wiber_client::RecordDetails;
+
+use crate::request::ApiError;
+
+const MAX_FIELDS: usize = 8;
+const MAX_DEPTH: usize = 8;
+
+/// What a search looks for, and shows.
+#[derive(Default)]
+pub(super) struct Fields {
+    columns: Vec<String>,
+    /// A path, a sign of comparison, and a value.
+    conditions: Vec<[String; 3]>,
+}
+
+/// Returns the field at a path such as `items.0.name`. A string comes without its quotes.
+fn field(json: &str, path: &str) -> Option<String> {
+    let raw = path.splitn(MAX_DEPTH, '.').try_fold(json, |json, name| {
+        let value = if json.trim_start().starts_with('[') {
+            *serde_json::from_str::<Vec<&RawValue>>(json)
+                .ok()?
+                .get(name.parse::<usize>().ok()?)?
+        } else {
+            *serde_json::from_str::<BTreeMap<String, &RawValue>>(json)
+                .ok()?
+                .get(name)?
+        };
+        Some(value.get())
+    })?;
+    Some(serde_json::from_str(raw).unwrap_or_else(|_| raw.to_owned()))
+}
+
+impl Fields {
+    /// Both texts are lists with commas.
+    pub(super) fn parse(columns: Option<&str>, conditions: Option<&str>) -> Result<Self, ApiError> {
+        let [columns, conditions] = [columns, conditions].map(|list| {
+            list.unwrap_or_default()
+                .split(',')
+                .map(str::trim)
+                .filter(|part| !part.is_empty())
+        });
+        let condition = |text: &str| {
+            let (path, rest) = text.split_at(text.find(['=', '!', '<', '>'])?);
+            let sign = ["!=", "<=", ">=", "==", "=", "<", ">"]
+                .into_iter()
+                .find(|sign| rest.starts_with(sign))?;
+            Some([path.trim(), sign, rest[sign.len()..].trim().trim_matches('"')].map(str::to_owned))
+        };
+        let conditions: Option<_> = conditions.map(condition).collect();
+        let fields = conditions.map(|conditions| Self {
+            columns: columns.map(str::to_owned).collect(),
+            conditions,
+        });
+        fields
+            .filter(|fields| fields.columns.len().max(fields.conditions.len()) <= MAX_FIELDS)
+            .ok_or_else(|| {
+                ApiError::invalid(
+                    "Give up to 8 fields, and up to 8 conditions such as `order=4711, total>100`.",
+                )
+            })
+    }
+
+    pub(super) fn has_conditions(&self) -> bool {
+        !self.conditions.is_empty()
+    }
+
+    fn hold_for(&self, json: &str) -> bool {
+        self.conditions.iter().all(|[path, sign, wanted]| {
+            field(json, path).is_some_and(|found| {
+                // Whole numbers may be too long for a float.
+                let whole = || Some(found.parse::<i128>().ok()?.cmp(&wanted.parse().ok()?));
+                let order = whole()
+                    .or_else(|| found.parse::<f64>().ok()?.partial_cmp(&wanted.parse().ok()?))
+                    .unwrap_or_else(|| found.cmp(wanted));
+                match sign.as_str() {
+                    "!=" => order.is_ne(),
+                    "<" => order.is_lt(),
+                    "<=" => order.is_le(),
+                    ">" => order.is_gt(),
+                    ">=" => order.is_ge(),
+                    _ => order.is_eq(),
+                }
+            })
+        })
+    }
+
+    /// Returns `None` if the record does not match.
+    pub(super) fn preview(&self, record: &RecordDetails, needle: &Needle) -> Option<Preview> {
+        let preview = self
+            .hold_for(&record.text)
+            .then(|| Preview::of_match(record, needle))??;
+        let fields = self
+            .columns
+            .iter()
+            .map(|path| field(&record.text, path).map(|value| excerpt(&value, None)))
+            .collect();
+        Some(Preview { fields, ..preview })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_compare_numbers_as_numbers_and_need_their_field() {
+        let json = r#"{"id":9007199254740993,"total":9.50,"items":[{"name":"a=b"}]}"#;
+        assert_eq!(field(json, "total").as_deref(), Some("9.50"));
+        for (conditions, holds) in [
+            ("total<10, items.0.name = a=b", true),
+            ("total>=9.5", true),
+            ("id=9007199254740992", false),
+            ("other!=1", false),
+        ] {
+            assert_eq!(
+                Fields::parse(None, Some(conditions)).unwrap().hold_for(json),
+                holds,
+                "{conditions}"
+            );
+        }
+        assert!(Fields::parse(None, Some("total")).is_err());
+    }
+}

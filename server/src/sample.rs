@@ -1,0 +1,196 @@
+//! Sample traffic for an empty cluster: a shop with one order a second and two workers. Order 4711 fails until somebody
+//! restocks its item, and holds up the later orders of its customer.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use wiber_client::{Client, GroupSetup, JobError, Publish, Read, RecordDetails, SubscribeStart};
+use wiber_protocol::{
+    topic_op::TopicSettings,
+    work::{GroupChanges, OnExhausted, Order},
+};
+
+const ORDERS: &str = "sample.orders";
+const SHIPMENTS: &str = "sample.shipments";
+const STOCK: &str = "sample.stock";
+/// [`ORDERS`] is created first and deleted last, so it shows whether anything is left.
+const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
+const GROUP: &str = "shipping";
+/// Only topics with this description are deleted.
+const MARK: &str = "sample traffic";
+const FIRST_ORDER: usize = 4_700;
+const FAILING_ORDER: usize = 4_711;
+/// This many orders are there at once.
+const EARLY_ORDERS: usize = 30;
+const CUSTOMERS: usize = 8;
+const ITEMS: [&str; 3] = ["chair", "desk", "shelf"];
+const SOLD_OUT: &str = "lamp";
+
+pub(crate) struct Sample {
+    closing: CancellationToken,
+    /// Stops the traffic, and is cancelled if that fails.
+    stop: Mutex<Option<CancellationToken>>,
+    /// Taken by a removal, and by the traffic from its start to its end.
+    turn: std::sync::Arc<tokio::sync::Semaphore>,
+}
+
+impl Sample {
+    pub(crate) fn new(closing: CancellationToken) -> Self {
+        Self {
+            closing,
+            stop: Mutex::default(),
+            turn: tokio::sync::Semaphore::new(1).into(),
+        }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.stop.lock().as_ref().is_some_and(|stop| !stop.is_cancelled())
+    }
+
+    /// Asks no majority.
+    pub(crate) async fn exists(client: &Client) -> anyhow::Result<bool> {
+        let listed = client.topics_page_detailed(Some(ORDERS), None, 1).await?;
+        Ok(listed.first().is_some_and(is_marked))
+    }
+
+    /// Starts from the beginning, unless the traffic runs.
+    pub(crate) async fn start(&self, client: &Client) -> anyhow::Result<()> {
+        let Ok(turn) = self.turn.clone().try_acquire_owned() else {
+            return Ok(());
+        };
+        let stop = self.stop.lock().insert(self.closing.child_token()).clone();
+        let ends = stop.clone().drop_guard();
+        prepare(client).await?;
+        let client = client.clone();
+        tokio::spawn(async move {
+            let (_turn, _ends) = (turn, ends);
+            let group = client.group(ORDERS, GROUP);
+            let work = || {
+                group
+                    .worker()
+                    .run_until(stop.cancelled(), |job| ship(client.clone(), job))
+            };
+            let workers = async {
+                if let Err(error) = tokio::try_join!(Box::pin(work()), Box::pin(work())) {
+                    tracing::warn!("the sample traffic has ended: {error}");
+                }
+                stop.cancel();
+            };
+            tokio::join!(workers, order(&client, &stop));
+        });
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&self, client: &Client) -> anyhow::Result<()> {
+        self.stop.lock().iter().for_each(CancellationToken::cancel);
+        let _turn = self.turn.acquire().await;
+        delete(client).await
+    }
+}
+
+fn is_marked(topic: &wiber_client::TopicDetails) -> bool {
+    topic
+        .settings
+        .as_ref()
+        .is_some_and(|settings| settings.description == MARK)
+}
+
+async fn delete(client: &Client) -> anyhow::Result<()> {
+    for name in TOPICS.iter().rev() {
+        if client.topic(name).await?.as_ref().is_some_and(is_marked) {
+            client.delete_topic(name).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn prepare(client: &Client) -> anyhow::Result<()> {
+    for name in TOPICS {
+        ensure!(
+            client.topic(name).await?.as_ref().is_none_or(is_marked),
+            "the topic {name} exists and is no sample; delete it first"
+        );
+    }
+    delete(client).await?;
+    for name in TOPICS {
+        let settings = TopicSettings {
+            description: MARK.to_owned(),
+            max_records: Some(100_000),
+            keep_per_key: (name == STOCK).then_some(5),
+            ..TopicSettings::default()
+        };
+        client.create_topic(name, settings).await?;
+    }
+    for item in ITEMS.into_iter().chain([SOLD_OUT]) {
+        client
+            .send(&Publish::new(STOCK, if item == SOLD_OUT { "0" } else { "250" }).key(item))
+            .await?;
+    }
+    client
+        .send(
+            &Publish::new(STOCK, "40")
+                .key(SOLD_OUT)
+                .id("next-delivery-of-lamps")
+                .delay(Duration::from_hours(24)),
+        )
+        .await?;
+    let mut rules = GroupChanges::default();
+    (rules.order, rules.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
+    (rules.max_deliveries, rules.backoff_ms) = (Some(3), Some(vec![500]));
+    client
+        .group(ORDERS, GROUP)
+        .set(&GroupSetup::from(rules).start(SubscribeStart::Beginning))
+        .await?;
+    Ok(())
+}
+
+async fn order(client: &Client, stop: &CancellationToken) {
+    for number in (FIRST_ORDER..).take_while(|_| !stop.is_cancelled()) {
+        let item = if number == FAILING_ORDER {
+            SOLD_OUT
+        } else {
+            ITEMS[number % ITEMS.len()]
+        };
+        let text = format!(
+            r#"{{"order":{number},"item":"{item}","count":{},"currency":"EUR"}}"#,
+            1 + number % 5
+        );
+        // A publish that is cut short could create the topic again after its removal.
+        if let Err(error) = client
+            .send(&Publish::new(ORDERS, text).key(format!("customer-{}", 1 + number % CUSTOMERS)))
+            .await
+        {
+            tracing::debug!("cannot publish a sample order: {error}");
+        }
+        if number >= FIRST_ORDER + EARLY_ORDERS {
+            stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1)))
+                .await;
+        }
+    }
+}
+
+async fn ship(client: Client, job: RecordDetails) -> Result<Publish, JobError> {
+    let order: Value =
+        serde_json::from_str(&job.text).map_err(|_| JobError::reject("an order must be JSON"))?;
+    let item = order["item"]
+        .as_str()
+        .ok_or_else(|| JobError::reject("the order names no item"))?;
+    let stock = client.read_page(&Read::value(STOCK, item)).await?.records.pop();
+    if stock
+        .and_then(|stock| stock.text.trim().parse::<u64>().ok())
+        .unwrap_or(0)
+        == 0
+    {
+        return Err(JobError::retry(format!(
+            "out of stock: the key {item} in the topic {STOCK} is not above 0"
+        )));
+    }
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    Ok(Publish::new(
+        SHIPMENTS,
+        json!({ "order": order["order"], "shipped": item }).to_string(),
+    ))
+}
