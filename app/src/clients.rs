@@ -13,7 +13,6 @@ use wiber_api::{
 use wiber_protocol::clients::{ConnectedClient, NodeClients};
 
 use crate::{
-    group::parts::{NONE, paragraph, section, span, stale_note, text_if, when},
     live::{Live, use_live},
     markup::{Markup, markup},
     reactive::memo,
@@ -21,6 +20,7 @@ use crate::{
     role::may,
     ui::{
         controls::field,
+        parts::{NONE, paragraph, section, span, stale_note, text_if, when},
         sheet::{Columns, Row, sheet},
     },
 };

@@ -60,7 +60,7 @@ fn stage(studio: Studio) -> AnyView {
 }
 
 fn how_to_allow(studio: Studio) -> AnyView {
-    let allowing = crate::group::parts::Operation::default();
+    let allowing = crate::ui::parts::Operation::default();
     let can_allow = move || {
         studio
             .report

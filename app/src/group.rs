@@ -9,7 +9,6 @@ mod members;
 mod moving;
 mod nats;
 pub mod page;
-pub(crate) mod parts;
 mod readers;
 pub(crate) mod scale;
 mod settings;
@@ -31,6 +30,7 @@ use crate::{
 pub use self::{
     dead_letters::redrive_button,
     headline::trouble,
+    life::past,
     nats::stream_note,
     page::GroupPage,
     readers::readers,

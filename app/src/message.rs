@@ -15,7 +15,6 @@ use wiber_api::{
 
 use self::links::{link, use_replace_query};
 use crate::{
-    group::parts::parameter,
     live::use_live,
     markup::shown,
     pages,
@@ -25,6 +24,7 @@ use crate::{
     ui::{
         ErrorNote,
         glossary::{Word, explained_text},
+        parts::parameter,
         title_text,
     },
 };

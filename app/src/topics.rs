@@ -12,10 +12,10 @@ use wiber_api::words::encoded;
 use wiber_protocol::overview::{Overview, OverviewQuery, TopicOrder};
 
 use crate::{
-    group::parts::{link, parameter, span, stale_note, text_if},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Loaded, Refresh},
+    ui::parts::{link, parameter, span, stale_note, text_if},
 };
 
 /// The query of the page's URL, and the answer to it.

@@ -4,6 +4,7 @@ pub(crate) mod calendar;
 pub(crate) mod controls;
 pub mod glossary;
 pub mod headline;
+pub(crate) mod parts;
 pub(crate) mod sheet;
 pub mod stale;
 pub(crate) mod trend;

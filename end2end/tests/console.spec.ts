@@ -80,6 +80,7 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/customer-8offset 12out of stock.*\d\smessages/);
   await expect(page.getByRole('region', { name: 'Lag over time' })).toContainText('in the last');
   expect(await (await request.get(page.url())).text()).toMatch(/From \d+ to \d+ in the last/);
+  await expect(page.getByRole('button', { name: 'publish again' })).toHaveCount(0);
   await expectGoodLooks(page, 'parked');
 
   await expect(await request.post(`/api/nodes/${leader}/kill`)).toBeOK();

@@ -192,6 +192,6 @@ test('without --allow-faults the page says how to allow them, and a node can onl
   await page.getByRole('link', { name: 'Faults', exact: true }).click();
   await expect(page.getByText('wiber up --allow-faults')).toBeVisible();
   await expect(button(page, 'Switch faults on')).toBeHidden();
-  expect((await post(`${cluster.url}/api/faults/allow`)).status).toBe(403);
+  expect((await post(`${cluster.url}/api/faults/allow`)).status).toBe(400);
   await expectGoodLooks(page, 'faults-off');
 });

@@ -57,13 +57,19 @@ test('a consumer is moved and deleted like a group, and says what it gave up on'
   await page.locator('li[data-offset="2"] a').click();
   await expect(detail).toContainText(/Tag: red\s+Tag: blue/);
   await page.locator('li[data-offset="1"] a').click();
-  await expect(detail).toContainText(/delivery 1, to a client of n1.*returned.*given up/);
+  await expect(detail).toContainText(/dead letter.*delivery 1, to a client of n1.*returned.*given up/);
 
   await detail.getByRole('link', { name: 'c (NATS)' }).click();
+  await expect(page.getByRole('region', { name: 'Dead letters' }).getByRole('link')).toHaveText('offset 1');
   await page.getByLabel('move to').fill('10m ago');
   await page.keyboard.press('Enter');
   await expect(page.locator('#move')).toContainText('Moved to offset 1.');
-  expect(await pull()).toMatch(/^\$JS\.ACK\.JOBS\.c\.1\.1\./);
+  const again = await pull();
+  expect(again).toMatch(/^\$JS\.ACK\.JOBS\.c\.1\.1\./);
+  await ask([[again, '+ACK']]);
+  await page.goBack();
+  await expect(detail).toContainText(/was deleted.*given up.*acknowledged/);
+  await page.goForward();
   await page.getByText('Delete this group…').click();
   await page.getByRole('button', { name: 'Delete for good' }).click();
   await expect(dashboard.headline).toContainText('deleted');

@@ -8,11 +8,11 @@ use wiber_protocol::{
 };
 
 use crate::{
-    group::parts::{Operation, paragraph, section},
     reactive::memo,
     rest::{self, Body},
     ui::{
         controls::{checkbox, field},
+        parts::{Operation, paragraph, section},
         sheet::form,
     },
 };

@@ -6,10 +6,10 @@ mod source;
 use leptos::prelude::*;
 
 use crate::{
-    group::parts::{section, span, text_if},
     reactive::memo,
     ui::{
         controls::{button, checkbox, field, text},
+        parts::{section, span, text_if},
         sheet::{Columns, Row, form, sheet},
     },
 };

@@ -5,7 +5,6 @@ use serde::de::IgnoredAny;
 use wiber_api::{console::Attention, role::UserRole, words::address};
 
 use crate::{
-    group::parts::{Operation, text_if},
     live::use_live,
     markup::{Markup, markup, shown},
     prefix::prefixed,
@@ -14,6 +13,7 @@ use crate::{
     role::may,
     ui::{
         controls::{button, text},
+        parts::{Operation, text_if},
         sheet::anchor,
     },
 };
@@ -99,7 +99,7 @@ pub(super) fn attention() -> AnyView {
     view! {
         <div class="attention">
             <div class="alarm" inner_html=shown(move || items(&known.read()))></div>
-            <div hidden=move || !known.read().items.is_empty()>{addresses()}</div>
+            <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
             {controls}
         </div>
     }

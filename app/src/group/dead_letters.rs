@@ -13,21 +13,18 @@ use wiber_protocol::{
     line::RecordDetails,
 };
 
-use super::{
-    Group,
-    headline::messages,
-    parts::{Operation, link, section, text_if, when},
-};
+use super::{Group, headline::messages};
 use crate::{
     api::ApiError,
     live::use_live,
-    markup::{Markup, markup},
+    markup::{Markup, markup, shown},
     pages,
     reactive::memo,
     rest::{self, Body},
     role::may,
     ui::{
         controls::{button, is_empty, text},
+        parts::{Operation, link, section, text_if, when},
         sheet::{Columns, Row, action, anchor, sheet},
     },
 };
@@ -95,7 +92,7 @@ fn nothing(group: &GroupReport) -> String {
     match &group.dead {
         None => "The dead letters cannot be read now.".to_owned(),
         Some(_) if group.dead_topic.is_empty() => format!(
-            "This consumer stores no dead letters. It gave up on {}; move it back to deliver them again.",
+            "This consumer gave up on {}. To retry one, open it and publish it again, or move the consumer back.",
             messages(group.open_letters.unwrap_or(group.summary.dead_letters))
         ),
         Some(_) if group.open_letters > Some(0) => {
@@ -181,6 +178,22 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     )
 }
 
+fn redrive_one(group: Group, settling: Operation, dead_offset: u64) {
+    let request = settle(group.api_path(), "redrive", Chosen::Offsets(vec![dead_offset]));
+    settling.start(async move { request.await.inspect(|_| group.all.report.reload()) });
+}
+
+fn given_up(group: Group) -> AnyView {
+    let links = group.drawn(|_, group| {
+        group
+            .given_up
+            .iter()
+            .map(|offset| markup!("{} ", original(group, *offset)))
+            .collect()
+    });
+    view! { <p class="sheet-form" inner_html=shown(move || links.get())></p> }.into_any()
+}
+
 fn original(group: &GroupReport, offset: u64) -> Markup {
     anchor(
         &pages::record(&group.summary.topic, offset),
@@ -234,12 +247,9 @@ pub(super) fn parked(group: Group, settling: Operation) -> AnyView {
         })
     });
     let act = Callback::new(move |(_, key): (String, String)| {
-        let request = settle(
-            group.api_path(),
-            "redrive",
-            Chosen::Offsets(key.split(' ').take(1).flat_map(str::parse).collect()),
-        );
-        settling.start(async move { request.await.inspect(|_| group.all.report.reload()) });
+        if let Some(offset) = key.split(' ').find_map(|offset| offset.parse().ok()) {
+            redrive_one(group, settling, offset);
+        }
     });
     let hint = "The later messages of these keys wait until the dead letter is redriven or dropped.";
     unless(
@@ -309,17 +319,22 @@ fn of_cause(group: Group, wanted: String, selection: Selection, settling: Operat
                         &letter.preview
                     },
                 );
-                let again = if may_publish {
-                    action("publish again", &name)
-                } else {
-                    Markup::default()
-                };
+                // A copy would wait behind the parked key, and be done a second time after the redrive.
+                let is_parked = group.parked.iter().any(|parked| parked.dead_offset == offset);
+                let verbs = [
+                    may_operate.then_some("redrive"),
+                    (may_publish && !is_parked).then_some("publish again"),
+                ];
                 let cells = vec![
                     mark.into_iter().chain([original(group, letter.offset)]).collect(),
                     Markup::of(&when(live, letter.at_ms, topic.at_ms)),
                     Markup::of(&letter.key),
                     content,
-                    again,
+                    verbs
+                        .into_iter()
+                        .flatten()
+                        .map(|verb| action(verb, &name))
+                        .collect(),
                 ];
                 (offset.to_string(), cells)
             };
@@ -345,6 +360,8 @@ fn of_cause(group: Group, wanted: String, selection: Selection, settling: Operat
             });
             // The box is drawn anew.
             request_animation_frame(move || crate::ui::controls::focus(&format!("#letter-{key}")));
+        } else if verb == "redrive" {
+            redrive_one(group, settling, offset);
         } else {
             settling.start(republish(group.read(|_, group| group.dead_topic.clone()), offset));
         }
@@ -460,15 +477,16 @@ pub(super) fn dead_letters(group: Group, settling: Operation) -> AnyView {
         0 => nothing(group),
         listed => text_if(
             group.open_letters > Some(listed as u64),
-            format!("These are the newest {listed}."),
+            format!("Only the newest {listed} are listed and counted below."),
         ),
     });
     let content = vec![
         view! { <div class="sheet-form">{controls}</div> }.into_any(),
+        crate::ui::parts::paragraph("no-rows", note),
+        given_up(group),
         crate::reactive::each_name(causes(group), move |cause| {
             of_cause(group, cause, selection, settling)
         }),
-        super::parts::paragraph("no-rows", note),
     ];
     let hint = "By error. Redriven, they reach only this group. Published again, they reach every group.";
     unless(

@@ -4,15 +4,11 @@ use leptos::prelude::*;
 use wiber_api::words::{grouped, list};
 use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange};
 
-use super::{
-    Group,
-    headline::messages,
-    members::unknown_reason,
-    parts::{paragraph, section, span, text_if, when},
-};
+use super::{Group, headline::messages, members::unknown_reason};
 use crate::{
     live::use_live,
     reactive::{each_name, memo},
+    ui::parts::{paragraph, section, span, text_if, when},
 };
 
 /// A sentence names this many ranges of offsets, and counts the rest.

@@ -3,7 +3,8 @@
 use wiber_api::words::{counted, grouped};
 use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
 
-use super::{Groups, events, nats, parts::text_if, track::pending_count};
+use super::{Groups, events, nats, track::pending_count};
+use crate::ui::parts::text_if;
 
 pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
     Health::of(&group.summary, topic.records_per_s)

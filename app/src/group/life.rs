@@ -7,14 +7,14 @@ use wiber_protocol::{
     life::{GroupLife, Life, LifeStep, LifeStepKind as Kind},
 };
 
-use super::{Group, Groups, parts::when};
+use super::{Group, Groups};
 use crate::{
     live::{Live, use_live},
     markup::{Markup, markup, shown},
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    ui::sheet::anchor,
+    ui::{parts::when, sheet::anchor},
 };
 
 #[derive(Clone, Copy)]
@@ -98,7 +98,7 @@ fn block(content: Memo<Markup>) -> AnyView {
 impl Story {
     pub(super) fn load(groups: Groups, offset: u64, published_ms: i64) -> Self {
         let path = move || {
-            super::parts::text_if(
+            crate::ui::parts::text_if(
                 groups.read(|topic| topic.is_detailed),
                 format!(
                     "/api/topics/{}/life?offset={offset}",
@@ -145,4 +145,29 @@ impl Story {
             .collect()
         }))
     }
+}
+
+/// What the groups remember of a message that is deleted, such as a finished job of a work queue.
+pub fn past(groups: Groups, offset: u64) -> AnyView {
+    let story = Story::load(groups, offset, 0);
+    let told = memo(move || {
+        groups.read(|topic| {
+            let life = story.life.value.read();
+            let known = life
+                .iter()
+                .flat_map(|life| &life.groups)
+                .filter(|life| !life.steps.is_empty());
+            known
+                .filter_map(|life| {
+                    let group = topic
+                        .groups
+                        .iter()
+                        .find(|group| group.summary.group == life.group)?;
+                    let steps = steps(life, group, 0, &|ms| when(story.live, ms, topic.at_ms));
+                    Some(markup!("<p><b>{}</b></p>{steps}", life.group; steps))
+                })
+                .collect()
+        })
+    });
+    view! { <div class="small">{story.origin()}{block(told)}</div> }.into_any()
 }

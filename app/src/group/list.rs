@@ -9,7 +9,6 @@ use wiber_api::{
 };
 use wiber_protocol::group_report::{GroupList, ListedGroup};
 
-use super::parts::{NONE, count_or_none, paragraph, parameter, span, stale_note, text_if};
 use crate::{
     markup::Markup,
     pages,
@@ -17,6 +16,7 @@ use crate::{
     rest::{self, Refresh},
     ui::{
         controls::named_field,
+        parts::{NONE, count_or_none, paragraph, parameter, span, stale_note, text_if},
         sheet::{Columns, Row, anchor, sheet},
     },
 };

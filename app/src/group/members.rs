@@ -4,16 +4,12 @@ use leptos::prelude::*;
 use wiber_api::words::{counted, grouped};
 use wiber_protocol::group_report::{GroupReport, PendingRecords, TopicGroups};
 
-use super::{
-    Group,
-    events::offsets,
-    parts::{cell, drawing, paragraph, section, setting_ms, span, text_if, when},
-    scale::share,
-};
+use super::{Group, events::offsets, scale::share};
 use crate::{
     live::use_live,
     markup::{Markup, markup},
     reactive::{each_name, memo},
+    ui::parts::{cell, drawing, paragraph, section, setting_ms, span, text_if, when},
 };
 
 /// Maximum number of rows. Members that joined later are only counted.

@@ -5,19 +5,17 @@ use serde::Serialize;
 use wiber_api::{role::UserRole, words::grouped};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
-use super::{
-    Group,
-    parts::{Operation, drawing, section, span, text_if},
-    readers,
-    scale::Scale,
-};
+use super::{Group, readers, scale::Scale};
 use crate::{
     live::{Live, use_live},
     markup::Markup,
     reactive::memo,
     rest::{self, Body},
     role::may,
-    ui::calendar::Zone,
+    ui::{
+        calendar::Zone,
+        parts::{Operation, drawing, section, span, text_if},
+    },
 };
 
 #[derive(Serialize)]

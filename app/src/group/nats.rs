@@ -12,8 +12,8 @@ use super::{
     Group, Groups,
     headline::messages,
     members::{columns, count, named},
-    parts::{drawing, paragraph, section, setting_ms, span, text_if},
 };
+use crate::ui::parts::{drawing, paragraph, section, setting_ms, span, text_if};
 
 /// A sentence names this many subjects, and counts the rest.
 const MAX_NAMED_SUBJECTS: usize = 4;

@@ -12,13 +12,17 @@ use super::{
     members::members,
     moving::position,
     nats,
-    parts::{Operation, link, paragraph, parameter, span, stale_note},
     settings::{deletion, settings},
 };
 use crate::{
     pages,
     reactive::memo,
-    ui::{headline::separator, title_text, trend::trend},
+    ui::{
+        headline::separator,
+        parts::{Operation, link, paragraph, parameter, span, stale_note},
+        title_text,
+        trend::trend,
+    },
 };
 
 #[component]

@@ -11,14 +11,16 @@ use wiber_protocol::group_report::{GroupReport, Health, TopicGroups};
 use super::{
     Group, Groups,
     headline::{has_dead_letters, health},
-    parts::{NONE, cell, count_or_none, drawing, link, paragraph, section, span, text_if},
     scale::Scale,
     track,
 };
 use crate::{
     pages,
     reactive::{each_name, memo},
-    ui::glossary::{Word, explained},
+    ui::{
+        glossary::{Word, explained},
+        parts::{NONE, cell, count_or_none, drawing, link, paragraph, section, span, text_if},
+    },
 };
 
 /// The figure shows this many groups, those in trouble first, until the user asks for all.

@@ -5,12 +5,12 @@ use serde::de::IgnoredAny;
 use wiber_api::{role::UserRole, words::counted};
 use wiber_protocol::work::{GroupConfig, OnExhausted, Order};
 
-use super::{
-    Group,
-    headline::messages,
-    parts::{Operation, paragraph, section, setting_ms, text_if},
+use super::{Group, headline::messages};
+use crate::{
+    rest,
+    role::may,
+    ui::parts::{Operation, paragraph, section, setting_ms, text_if},
 };
-use crate::{rest, role::may};
 
 fn rules(config: &GroupConfig) -> String {
     [

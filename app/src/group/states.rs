@@ -4,13 +4,11 @@ use leptos::prelude::*;
 use wiber_api::words::counted;
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
-use super::{
-    Groups, nats,
-    parts::{link, span, text_if},
-};
+use super::{Groups, nats};
 use crate::{
     markup::{Markup, markup, shown},
     reactive::{each_name, memo},
+    ui::parts::{link, span, text_if},
 };
 
 /// With more groups than this, a message has one square for each state that occurs.
@@ -31,6 +29,17 @@ pub(super) enum State {
     Filtered,
     /// The nodes tell no details.
     Unknown,
+}
+
+/// Only the newest dead letters are listed.
+fn may_be_unlisted_letter(group: &GroupReport, offset: u64) -> bool {
+    let mut listed = group
+        .dead
+        .iter()
+        .flatten()
+        .map(|letter| letter.offset)
+        .chain(group.given_up.iter().copied());
+    group.open_letters > Some(listed.clone().count() as u64) && listed.all(|listed| offset < listed)
 }
 
 impl State {
@@ -68,6 +77,8 @@ impl State {
             }
             None if nats::may_be_unlisted(group, offset) => Self::Unknown,
             None if group.dead.iter().flatten().any(|letter| letter.offset == offset) => Self::Dead,
+            None if group.given_up.contains(&offset) => Self::Dead,
+            None if may_be_unlisted_letter(group, offset) => Self::Unknown,
             None if topic.is_detailed || offset < group.summary.next_offset => Self::Done,
             None => Self::Unknown,
         }

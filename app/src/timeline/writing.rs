@@ -188,7 +188,14 @@ pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)
                 let higher = [(spot.x + 5.0, above - 15.0), (spot.x + 5.0, below + 15.0)];
                 near.into_iter().chain(far).chain(higher).collect()
             };
-            let (x, y, wording) = write(layout, &wordings, places)?;
+            let (x, y, wording) = write(layout, &wordings, places).or_else(|| {
+                // A fault or a new leader matters more than the arrows behind its note.
+                layout.covers_lines = event.kind == EventKind::Fault
+                    || (event.kind == EventKind::Role && role_in(&wordings[1].0) == Some(Role::Leader));
+                let found = write(layout, &wordings, places);
+                layout.covers_lines = false;
+                found
+            })?;
             let (word, number) = wordings[wording].clone();
             let style = match event.kind {
                 EventKind::Fault => LabelStyle::Alarm,

@@ -10,12 +10,12 @@ use super::{
     state::Topic,
 };
 use crate::{
-    group::parts::{Operation, section, stale_note},
     markup::Markup,
     reactive::memo,
     rest::{self, Refresh},
     ui::{
         controls::{link, text},
+        parts::{Operation, section, stale_note},
         sheet::{Columns, action, sheet},
     },
 };

@@ -31,7 +31,7 @@ use crate::{
 
 /// Of a larger body, only this many bytes are shown until the user asks for all.
 const FIRST_BYTES: usize = 16_000;
-const DELETED: &str = "This message was deleted: purged, expired or replaced.";
+const DELETED: &str = "This message was deleted: purged, expired, replaced, or finished in a work queue.";
 
 #[derive(Deserialize)]
 struct Page {
@@ -45,6 +45,16 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
     let found = load_record(feed, offset);
     let content = move || match found.get() {
         Ok(record) => untrack(|| message(topic, composer, record)),
+        Err(reason) if reason == DELETED => {
+            let offset = offset.get();
+            untrack(|| {
+                vec![
+                    note("topic-nothing", reason.into()),
+                    crate::group::past(topic.groups, offset),
+                ]
+                .into_any()
+            })
+        }
         Err(reason) => note("topic-nothing", reason.into()),
     };
     // At an end, the link stays and leads nowhere else, so that it keeps the focus.

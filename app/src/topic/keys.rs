@@ -17,13 +17,13 @@ use super::{
 };
 use crate::{
     api::ApiError,
-    group::parts::{Operation, section, stale_note, text_if, when},
     markup::{Markup, markup},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Body, Loaded, Refresh},
     ui::{
         controls::{button, field, focus, link, note, text},
+        parts::{Operation, section, stale_note, text_if, when},
         sheet::{Columns, Row, action, anchor, form, sheet},
     },
 };

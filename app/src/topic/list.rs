@@ -27,7 +27,10 @@ use super::{
     controls::{is_empty, note, only_if, text},
     place::Start,
 };
-use crate::reactive::{derived, memo};
+use crate::{
+    markup::shown,
+    reactive::{derived, memo},
+};
 
 pub(super) use self::feed::Feed;
 
@@ -86,7 +89,7 @@ pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
                 <p class="end needs-wasm" data-tail=state>{state}</p>
             </div>
             {tools::tools(feed, finder)}
-            <p class="topic-shared topic-text small q" inner_html=crate::markup::shown(move || finder.shared.read().note())></p>
+            <p class="topic-shared topic-text small q" inner_html=shown(move || finder.shared.read().note())></p>
             {scroller(feed, finder)}
             <div role="alert">{note("alarm small", error)}</div>
             {publish}

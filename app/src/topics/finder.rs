@@ -10,12 +10,12 @@ use wiber_protocol::overview::TopicOrder;
 
 use super::{List, href, texts};
 use crate::{
-    group::parts::{Operation, link},
     pages,
     prefix::prefixed,
     reactive::memo,
     rest::{self, Body},
     role::may,
+    ui::parts::{Operation, link},
 };
 
 /// The filter is applied after this pause in typing, because each search takes a node's time.

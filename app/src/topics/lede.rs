@@ -5,10 +5,12 @@ use wiber_api::words::{counted, grouped};
 
 use super::{List, texts};
 use crate::{
-    group::parts::{link, span, text_if},
     pages,
     reactive::{each_name, memo},
-    ui::headline::separator,
+    ui::{
+        headline::separator,
+        parts::{link, span, text_if},
+    },
 };
 
 pub(super) fn lede(list: List) -> AnyView {

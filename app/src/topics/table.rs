@@ -6,10 +6,12 @@ use wiber_protocol::overview::{TopicFamily, TopicOrder, TopicRow};
 
 use super::{List, href, texts};
 use crate::{
-    group::parts::{cell, count_or_none, drawing, link, paragraph, relation, span, text_if},
     pages,
     reactive::{each_name, memo},
-    ui::glossary::{Word, explained},
+    ui::{
+        glossary::{Word, explained},
+        parts::{cell, count_or_none, drawing, link, paragraph, relation, span, text_if},
+    },
 };
 
 /// No family has this prefix, because a name has no space.

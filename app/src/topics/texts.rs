@@ -10,11 +10,9 @@ use wiber_protocol::{
 };
 
 use crate::{
-    group::{
-        parts::{setting_ms, text_if},
-        scale::position,
-    },
+    group::scale::position,
     markup::{Markup, markup},
+    ui::parts::{setting_ms, text_if},
 };
 
 /// The lag at the left end of the scale. Larger lags are drawn there too.

@@ -3,9 +3,9 @@
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 
 use crate::{
-    group::parts::{paragraph, relation, text_if},
     markup::{Markup, markup, shown},
     reactive::{each_name, memo},
+    ui::parts::{paragraph, relation, text_if},
 };
 
 /// A unique key, and the cells.

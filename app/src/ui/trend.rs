@@ -7,10 +7,10 @@ use wiber_api::{
 };
 
 use crate::{
-    group::parts::{drawing, paragraph, section},
     markup::{Markup, markup, shown},
     reactive::memo,
     rest::{self, Refresh},
+    ui::parts::{drawing, paragraph, section},
 };
 
 fn highest(trend: &Trend) -> f64 {

@@ -73,6 +73,9 @@ pub struct GroupReport {
     /// messages that it gave up.
     #[serde(default)]
     pub open_letters: Option<u64>,
+    /// The offsets of the newest messages that a NATS consumer has given up without a dead letter, newest first.
+    #[serde(default)]
+    pub given_up: Vec<u64>,
     /// The offsets of the dead-letter topic that were redriven or dropped. Only the newest 1,024 ranges are listed.
     #[serde(default)]
     pub settled: Vec<OffsetRange>,

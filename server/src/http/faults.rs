@@ -32,7 +32,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
             allow,
             Route::post("/api/faults/allow", "allow_faults")
                 .summary(Section::Cluster, "Switch faults on")
-                .details("Only under `wiber up`, and from its machine. They stay on until it ends."),
+                .details("Only under `wiber up`, and from its machine. They stay on until it ends.")
+                .errors(&[400]),
         )
         .add(
             list,
@@ -101,7 +102,11 @@ async fn allow(
 ) -> Result<Json<FaultsReport>, ApiError> {
     let refusal = || {
         ApiError::new(
-            StatusCode::FORBIDDEN,
+            if std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some() {
+                StatusCode::FORBIDDEN
+            } else {
+                StatusCode::BAD_REQUEST
+            },
             "Faults can be switched on only under `wiber up`, from its machine. Start with --allow-faults.",
         )
     };

@@ -95,6 +95,7 @@ pub(super) fn pages() -> impl Iterator<Item = Route> {
     generate_route_list(App).into_iter().map(|page| {
         let name = match page.path() {
             "/topics/{topic}" => Some("topic"),
+            "/groups" => Some("group_list"),
             path => path
                 .rsplit('/')
                 .find(|part| !part.is_empty() && !part.starts_with('{')),

@@ -54,6 +54,17 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("read_trace", "GET /api/trace"),
     ("follow_message", "GET /api/trace/message"),
     ("replay_election", "GET /api/trace/election"),
+    ("get_attention", "GET /api/attention"),
+    ("rank_groups", "GET /api/overview/groups"),
+    ("list_clients", "GET /api/clients"),
+    ("get_trend", "GET /api/trend"),
+    ("get_life", "GET /api/topics/{topic}/life"),
+    ("list_values", "GET /api/topics/{topic}/values"),
+    ("tail_subjects", "POST /api/nats/tail"),
+    ("request_subject", "POST /api/nats/request"),
+    ("start_sample", "POST /api/sample"),
+    ("remove_sample", "DELETE /api/sample"),
+    ("allow_faults", "POST /api/faults/allow"),
 ];
 
 /// Returns the method and the route behind the path of a function.

@@ -14,7 +14,7 @@ impl Script {
     pub(super) fn add(&mut self, node: &str, at_us: i64, kind: EventKind) -> &mut TraceEvent {
         self.events.push(TraceEvent {
             seq: self.events.len() as u64 + 1,
-            epoch: 1,
+            epoch: -60_000_000,
             lamport: at_us.unsigned_abs(),
             ts_us: at_us,
             corrected_us: at_us,

@@ -46,7 +46,7 @@ fn trouble_comes_first_and_the_families_count_every_topic() {
         families.iter().map(|family| family.totals.topics).sum::<u64>(),
         1_000
     );
-    assert_eq!(families.iter().flat_map(|family| &family.rows).count(), 48);
+    assert_eq!(families.iter().flat_map(|family| &family.rows).count(), 1 + 48);
 }
 
 #[test]

@@ -281,6 +281,13 @@ impl State {
                 })
                 .collect(),
             locked_count: locked.len() as u64,
+            given_up: consumer
+                .kept
+                .iter()
+                .rev()
+                .take(if consumer.exhausted > 0 { MAX_PARKED } else { 0 })
+                .copied()
+                .collect(),
             open_letters: Some(self.open_letters(key, consumer)),
             settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
             ..GroupReport::default()

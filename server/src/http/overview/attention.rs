@@ -1,12 +1,12 @@
 //! The route `/api/attention`: what needs a person, in sentences.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, extract::State};
 use wiber_api::{
     console::{Attention, AttentionItem, troubles},
     view::NodeView,
-    words::{counted, duration, encoded},
+    words::{bytes, counted, duration, encoded},
 };
 use wiber_protocol::overview::OverviewQuery;
 
@@ -18,6 +18,10 @@ use crate::{
 
 /// A disk is named if it will be full within this time.
 const FORECAST_S: u64 = 86_400;
+/// Before a node has run this long, one burst of writes makes a forecast.
+const OBSERVED_MS: u64 = 600_000;
+/// A disk is also named if less than this, and less than a tenth of it, is free.
+const LOW_BYTES: u64 = 10_000_000_000;
 /// A cluster with more topics is in real use, and is offered no sample traffic.
 const FEW_TOPICS: u64 = 2;
 /// The Cluster page must not wait for a leader that hangs.
@@ -31,13 +35,7 @@ fn of_node(node: &NodeView) -> Vec<String> {
     };
     let storage = &status.storage;
     texts.extend(storage.damage.as_ref().map(|_| format!("{id}’s log is damaged")));
-    match storage.disk.and_then(|disk| disk.full_in_s) {
-        seconds if storage.is_full || seconds == Some(0) => texts.push(format!("{id}’s disk is full")),
-        Some(seconds @ ..FORECAST_S) => {
-            texts.push(format!("{id}’s disk is full in {}", duration(seconds * 1_000)));
-        }
-        _ => {}
-    }
+    texts.extend(storage.is_full.then(|| format!("{id}’s disk is full")));
     let expiries = status.warnings.iter().filter_map(|warning| {
         warning
             .strip_prefix("this node's certificate ")?
@@ -52,6 +50,30 @@ fn of_node(node: &NodeView) -> Vec<String> {
         )
     }));
     texts
+}
+
+/// Returns the size of the node's disk and a sentence, if that disk is filling.
+fn filling_disk(node: &NodeView) -> Option<(u64, String)> {
+    let status = node
+        .status
+        .as_ref()
+        .filter(|status| node.live && !status.storage.is_full)?;
+    let disk = status.storage.disk?;
+    let forecast = disk
+        .full_in_s
+        .filter(|seconds| *seconds < FORECAST_S && status.uptime_ms >= OBSERVED_MS)
+        .map(|seconds| format!(" and will be full in {}", duration(seconds * 1_000)));
+    (forecast.is_some() || disk.free_bytes < LOW_BYTES.min(disk.size_bytes / 10)).then(|| {
+        (
+            disk.size_bytes,
+            format!(
+                "{}’s disk has {} free{}",
+                node.id,
+                bytes(disk.free_bytes),
+                forecast.unwrap_or_default()
+            ),
+        )
+    })
 }
 
 async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
@@ -111,19 +133,45 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
             }),
         }
     }
-    let of_nodes = nodes.iter().flat_map(|node| {
-        of_node(node).into_iter().map(|text| AttentionItem {
-            text,
-            path: format!("/nodes/{}", encoded(&node.id)),
-        })
-    });
+    let item = |node: &NodeView, text| AttentionItem {
+        text,
+        path: format!("/nodes/{}", encoded(&node.id)),
+    };
+    let of_nodes = nodes
+        .iter()
+        .flat_map(|node| of_node(node).into_iter().map(move |text| item(node, text)));
     attention.items.splice(..0, of_nodes);
+    // Nodes on one machine usually share a disk.
+    let mut disks = BTreeSet::new();
+    attention.items.extend(nodes.iter().filter_map(|node| {
+        let (size, text) = filling_disk(node)?;
+        disks.insert((&node.host, size)).then(|| item(node, text))
+    }));
     Json(attention)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_is_named_for_low_space_or_a_lasting_loss() {
+        let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
+        for (free_bytes, full_in_s, uptime_ms, is_named) in [
+            (500, Some(60), 0, false),
+            (500, Some(60), OBSERVED_MS, true),
+            (40, None, 0, true),
+        ] {
+            let status = node.status.as_mut().unwrap();
+            status.storage.disk = Some(wiber_protocol::status::DiskStatus {
+                size_bytes: 1_000,
+                free_bytes,
+                full_in_s,
+            });
+            status.uptime_ms = uptime_ms;
+            assert_eq!(filling_disk(&node).is_some(), is_named);
+        }
+    }
 
     #[test]
     fn a_full_disk_an_expiring_certificate_and_a_repair_are_named() {

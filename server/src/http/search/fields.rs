@@ -47,6 +47,13 @@ impl Fields {
         });
         let condition = |text: &str| {
             let (path, rest) = text.split_at(text.find(['=', '!', '<', '>'])?);
+            if [" and ", " or ", "&&", "||"].iter().any(|word| {
+                rest.to_lowercase()
+                    .split_once(word)
+                    .is_some_and(|(_, next)| next.contains(['=', '<', '>']))
+            }) {
+                return None;
+            }
             let sign = ["!=", "<=", ">=", "==", "=", "<", ">"]
                 .into_iter()
                 .find(|sign| rest.starts_with(sign))?;
@@ -125,5 +132,6 @@ mod tests {
             );
         }
         assert!(Fields::parse(None, Some("total")).is_err());
+        assert!(Fields::parse(None, Some("total>1 and total<9")).is_err());
     }
 }

@@ -120,6 +120,17 @@ pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
     let winner = facts
         .winner
         .filter(|winner| *winner != old && facts.vote_of(old).is_none())?;
+    // After an outage, an earlier step has told of its start.
+    if facts.had_outage()
+        && facts
+            .started_us(old)
+            .zip(facts.last_heard_us())
+            .is_some_and(|(us, heard_us)| {
+                (heard_us..facts.shifts.time(facts.rounds[0].request)).contains(&us)
+            })
+    {
+        return None;
+    }
     let append = facts.own(old, EventKind::Append).next()?;
     let discarded = facts
         .own(old, EventKind::Fault)

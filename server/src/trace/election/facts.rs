@@ -155,7 +155,13 @@ impl<'a> Facts<'a> {
         facts
             .candidacies
             .retain(|event| facts.shifts.time(event) <= end_us);
-        facts.transfer = facts.transfer.filter(|event| facts.shifts.time(event) >= from_us);
+        // A leader that is cut off tries to hand over, too, but nobody hears it.
+        let is_heard = facts
+            .reason()
+            .is_none_or(|(_, reason)| !reason.contains(" was silent"));
+        facts.transfer = facts
+            .transfer
+            .filter(|event| is_heard && facts.shifts.time(event) >= from_us);
         facts.rounds = facts.rounds_of(&rpcs);
         let index = facts
             .rounds

@@ -40,12 +40,12 @@ pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
             acts(
                 ["hands over", "leadership transfer"],
                 format!("{old} asks {node} to take over."),
-                "A leader does so before it stops, leaves the cluster or runs out of disk space. Nobody has to wait for a \
-                 timeout, but the successor still needs a majority.".to_owned(),
+                "A leader does so when it stops, leaves the cluster, has trouble with its disk or hears no majority. Nobody \
+                 has to wait for a timeout, but the successor still needs a majority.".to_owned(),
             ).arrow([old, node], "Take over.", false),
         ],
         Cause::Gone(old) | Cause::Silent(old) if facts.had_outage() => outage(facts, [old, node], heard_us, acted_us),
-Cause::Gone(old) => vec![
+        Cause::Gone(old) => vec![
             led(facts, old, heard_us).arrow([old, node], "I am here.", false),
             acts(
                 ["gone", "failure detection"],

@@ -95,6 +95,9 @@ fn a_kill_and_a_handover_are_told_apart() {
     handed.rpc(Transfer, ["n1", "n2"], &[271_000])[0].term = 1;
     let story = told(&handed, 3, N2_WINS);
     assert!(story.headline.contains("n1 handed over") && story.silence_us == 0);
+    handed.add("n2", 273_100, Role).detail =
+        Some("asks for votes in term 2: n1 was silent for 272 ms".into());
+    assert!(told(&handed, 3, N2_WINS).headline.contains("n1 fell silent"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Small views that the pages of topics and groups share. Their elements stay while their texts change.
+//! Small views that several pages share. Their elements stay while their texts change.
 
 use leptos::prelude::*;
 use wiber_api::words::{duration, grouped};
