@@ -26,6 +26,7 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
   await expect(dashboard.message('hello')).toBeVisible();
 
   await dashboard.open('/timeline');
+  await dashboard.pause();
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   const [drawing] = await Promise.all([page.waitForEvent('download'), dashboard.press('SVG')]);
   expect(readFileSync(await drawing.path(), 'utf8')).toMatch(/>lobby\s*</);

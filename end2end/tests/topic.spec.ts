@@ -63,7 +63,7 @@ test('the list follows, pauses and scrolls without a gap', async ({ cluster, das
   await publish(cluster, orders(1, 30));
   await dashboard.open('/topics/orders.eu');
   await expect(dashboard.headline).toContainText(/orders\.eu.*messages\/s/);
-  await expect(row(30)).toContainText(/\d+ \w{3} \d\d:\d\d:\d\d\.\d{3} A-30 state paid/);
+  await expect(row(30)).toContainText(/\d+ \w{3} \d\d:\d\d:\d\d\.\d{3} A-30 total 30.10/);
   await press('pause');
   await publish(cluster, orders(31, 40));
   await expect(tail).toHaveText('paused, 10 newer');

@@ -97,7 +97,7 @@ pub(super) fn attention() -> AnyView {
         }),
     ];
     view! {
-        <div class="attention">
+        <div class="to-do">
             <div class="alarm" inner_html=shown(move || items(&known.read()))></div>
             <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
             {controls}

@@ -146,7 +146,7 @@ fn headline(facts: &Facts<'_>, nodes: &[ElectionNode]) -> String {
         Cause::Handover(old) => format!("{old} handed over"),
         Cause::Gone(_) | Cause::Silent(_) if facts.had_outage() => "a majority was back".to_owned(),
         Cause::Gone(old) => format!("{old}’s process ended"),
-        Cause::Silent(old) if facts.vote_of(old).is_some() => format!("{old} was not heard for a while"),
+        Cause::Silent(old) if facts.took_part(old) => format!("{old} was not heard for a while"),
         Cause::Silent(old) => format!("{old} fell silent"),
         Cause::Undecided => format!("term {} had no winner", term - 1),
         Cause::NoLeader => "it knew no leader".to_owned(),

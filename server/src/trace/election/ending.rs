@@ -119,7 +119,7 @@ pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
     };
     let winner = facts
         .winner
-        .filter(|winner| *winner != old && facts.vote_of(old).is_none())?;
+        .filter(|winner| *winner != old && !facts.took_part(old))?;
     // After an outage, an earlier step has told of its start.
     if facts.had_outage()
         && facts

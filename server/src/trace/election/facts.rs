@@ -268,6 +268,12 @@ impl<'a> Facts<'a> {
         self.own(node, EventKind::Vote).next()?.peer.as_deref()
     }
 
+    /// Returns whether `node` voted before the winner began to lead. A frozen node votes when it is resumed.
+    pub(super) fn took_part(&self, node: &str) -> bool {
+        self.own(node, EventKind::Vote)
+            .any(|vote| self.shifts.time(vote) <= self.end_us())
+    }
+
     /// Returns when the winner began to lead, or `i64::MAX`.
     pub(super) fn end_us(&self) -> i64 {
         self.of_winner(EventKind::Append)

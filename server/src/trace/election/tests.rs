@@ -68,6 +68,7 @@ fn labels(story: &ElectionStory) -> String {
 fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
     let mut script = won();
     ask(&mut script, PreVote, ["n1", "n2"], 1_900_000, (false, 2, 8));
+    script.add("n1", 1_950_000, EventKind::Vote).peer = Some("n2".into());
     let discard = script.add("n1", 2_000_000, Fault);
     (discard.first_index, discard.log_index) = (Some(8), Some(10));
     script.add("n1", 2_001_000, Append);
