@@ -52,7 +52,7 @@ test('screenshots of a stuck order', async ({ cluster, dashboard, page }) => {
   await page.screenshot({ path: `${FOLDER}/group-light.png` });
   await page.getByRole('link', { name: 'offset 12' }).first().click();
   await expect(page.getByText('It holds up')).toBeVisible();
-  await page.screenshot({ path: `${FOLDER}/life-light.png` });
+  await page.screenshot({ path: `${FOLDER}/life-light.png`, fullPage: true });
 });
 
 test.describe('with false clocks', () => {
