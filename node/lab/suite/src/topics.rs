@@ -17,8 +17,8 @@ use super::{Bench, Figure, Row, conn::Conn, figures::count, speed::load, wait_fo
 const WINDOW: u64 = 1_024;
 const BODY_BYTES: usize = 64;
 const TABLE: &str = "table";
-/// Cleaning counts as done when the leader has appended nothing for this long.
-const QUIET: Duration = Duration::from_secs(12);
+/// Cleaning counts as done when the leader has appended nothing for this long. Between two rounds, it writes a snapshot.
+const QUIET: Duration = Duration::from_secs(50);
 const CLEANING_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The fields that are needed from the JSON of a topic or a record.
