@@ -146,3 +146,17 @@ fn a_single_node_elects_itself() {
         "n1 won term 1 because the cluster was new and it is the only voter"
     );
 }
+
+#[test]
+fn a_wait_for_a_majority_is_no_silence_and_a_dead_node_no_follower() {
+    let mut script = won();
+    for event in script.events.iter_mut().filter(|event| event.node == "n3") {
+        event.epoch = 200_000;
+    }
+    let story = told(&script, 3, N2_WINS);
+    assert!(labels(&story).starts_with("before, no majority, started, would I win?"));
+    assert_eq!(
+        [1, 2].map(|step| story.steps[step].nodes[2].role),
+        [ElectionRole::Silent, ElectionRole::Follower]
+    );
+}
