@@ -166,7 +166,7 @@ pub fn ClientsPage() -> impl IntoView {
         <Title text="Clients · Wiber" />
         <div class="lede">
             <h1>{span("", memo(move || counted(count(), "connection", "connections")))}{span("alarm", unknown)}</h1>
-            {crate::cluster_page::addresses()}
+            {crate::ui::addresses::addresses()}
         </div>
         {stale_note(loaded.error, memo(move || loaded.value.read().is_some()))}
         {tools}

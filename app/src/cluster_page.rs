@@ -4,8 +4,6 @@
 mod attention;
 mod dock;
 
-pub use self::attention::addresses;
-
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;

@@ -1,5 +1,6 @@
 //! Components and types that several pages share: the headline, the state of a node, and error messages.
 
+pub(crate) mod addresses;
 pub(crate) mod calendar;
 pub(crate) mod controls;
 pub mod glossary;

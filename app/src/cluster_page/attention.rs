@@ -2,16 +2,16 @@
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
-use wiber_api::{console::Attention, role::UserRole, words::address};
+use wiber_api::{console::Attention, role::UserRole};
 
 use crate::{
-    live::use_live,
     markup::{Markup, markup, shown},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Refresh},
     role::may,
     ui::{
+        addresses::addresses,
         controls::{button, text},
         parts::{Operation, text_if},
         sheet::anchor,
@@ -33,26 +33,6 @@ fn items(attention: &Attention) -> Markup {
             markup!("<b>Needs attention:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more)
         }
     }
-}
-
-/// Shows how to connect to this cluster.
-pub fn addresses() -> AnyView {
-    let live = use_live();
-    let commands = memo(move || {
-        let nodes = live.nodes();
-        let mut running = nodes.iter().filter(|node| node.live);
-        let own = running.clone().next().map(|node| {
-            markup!(
-                "Connect with <code>wiber pub --addr {} lobby hello</code>",
-                address(&node.host, node.port)
-            )
-        });
-        let nats = running
-            .find_map(|node| node.status.as_ref()?.nats.as_ref())
-            .map(|at| markup!(" or a NATS client at <code>{at}</code>"; at));
-        own.into_iter().chain(nats).collect::<Markup>()
-    });
-    view! { <p class="addresses q" inner_html=shown(move || commands.get())></p> }.into_any()
 }
 
 pub(super) fn attention() -> AnyView {

@@ -71,6 +71,17 @@ fn ack(conn: &mut Conn, offset: u64) {
     conn.check(&format!("ACK t g {offset}"), &format!("OK acked t g {offset}"));
 }
 
+/// Acknowledges, and returns what [`next`] does. One commit causes the answer and the record, so either can come first.
+#[track_caller]
+fn next_after_ack(conn: &mut Conn, offset: u64) -> (u64, u64) {
+    conn.send(format!("ACK t g {offset}"));
+    let mut lines = [conn.line(), conn.line()];
+    lines.sort();
+    assert_eq!(lines[0], format!("OK acked t g {offset}"));
+    let record = delivery(&lines[1]);
+    (record.offset, record.attempt)
+}
+
 /// Returns the entry of the group `g` in the answer to `GROUPS`, or `None` if the group does not exist.
 #[track_caller]
 fn listed(conn: &mut Conn) -> Option<Value> {

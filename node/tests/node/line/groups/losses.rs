@@ -52,8 +52,7 @@ fn a_nacked_record_is_delivered_again_at_once() {
     a.check("NACK t other 1", "ERR not_delivered 1");
     a.check("NACK t g 1", "OK nacked t g 1");
     assert_eq!(next(&mut a), (1, 2));
-    ack(&mut a, 1);
-    assert_eq!(next(&mut a), (2, 1));
+    assert_eq!(next_after_ack(&mut a, 1), (2, 1));
     a.check("NACK t g 1", "ERR not_delivered 1");
 }
 

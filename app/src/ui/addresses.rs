@@ -1,0 +1,30 @@
+//! Says how to connect to this cluster.
+
+use leptos::prelude::*;
+use wiber_api::words::address;
+
+use crate::{
+    live::use_live,
+    markup::{Markup, markup, shown},
+    reactive::memo,
+};
+
+/// Shows how to connect to this cluster.
+pub(crate) fn addresses() -> AnyView {
+    let live = use_live();
+    let commands = memo(move || {
+        let nodes = live.nodes();
+        let mut running = nodes.iter().filter(|node| node.live);
+        let own = running.clone().next().map(|node| {
+            markup!(
+                "Connect with <code>wiber pub --addr {} lobby hello</code>",
+                address(&node.host, node.port)
+            )
+        });
+        let nats = running
+            .find_map(|node| node.status.as_ref()?.nats.as_ref())
+            .map(|at| markup!(" or a NATS client at <code>{at}</code>"; at));
+        own.into_iter().chain(nats).collect::<Markup>()
+    });
+    view! { <p class="addresses q" inner_html=shown(move || commands.get())></p> }.into_any()
+}
