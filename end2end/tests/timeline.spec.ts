@@ -161,6 +161,13 @@ test('an election stays reachable under load, and a restart explains its jump', 
   await expect(page.locator('.shown')).toContainText('Sampled: at least');
 });
 
+test('the slider leads back to the live view from a pause at its right end', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await dashboard.open(`/timeline?at=${Date.now() + 60_000}.000`);
+  await page.getByRole('slider').press('End');
+  await expect(page).toHaveURL(/\/timeline$/);
+});
+
 test('a false clock leaves every node in the raw view', async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await dashboard.open('/timeline?axis=raw');
@@ -168,15 +175,16 @@ test('a false clock leaves every node in the raw view', async ({ cluster, dashbo
     [-3 * 86_400_000, /n3’s clock is 3\sd.* behind/],
     [5_000, /n3’s clock is 5.0\ss ahead/],
   ] as const) {
-    await page.getByRole('slider').press('End');
     await page.request.post('/api/fn/clock_fault', { data: { node: 'n3', skew_ms }, failOnStatusCode: true });
+    // Each node sends its events on its own, and a pause keeps only those that have arrived.
     await expect(async () => {
+      await page.getByRole('slider').press('End');
       for (let n = 1; n <= 3; n++) await cluster.publish('lobby', `message ${n}`);
       await expect(page.locator('.oddities')).toContainText(said, { timeout: 1_000 });
-    }).toPass({ timeout: 10_000 });
-    await page.locator('.timeline').getByRole('button', { name: 'pause' }).click();
-    await expect(page.locator('.image')).toContainText('clocks differ');
-    for (const id of cluster.ids) await expect(page.locator(`[data-from=${id}]`).first()).toBeInViewport();
+      await page.locator('.timeline').getByRole('button', { name: 'pause' }).click();
+      await expect(page.locator('.image')).toContainText('clocks differ', { timeout: 1_000 });
+      for (const id of cluster.ids) await expect(page.locator(`[data-from=${id}]`).first()).toBeInViewport({ timeout: 1_000 });
+    }).toPass({ timeout: 20_000 });
   }
   await expectGoodLooks(page, 'timeline-false-clock');
 });

@@ -23,6 +23,7 @@ use crate::{
 
 /// The right end of the slider advances in steps of this many milliseconds, so that an idle page seldom repaints.
 const ADVANCE_MS: i64 = 5_000;
+const STEP_MS: i64 = 500;
 /// Maximum number of elections with a link. Older ones have only a mark.
 const LINKED_ELECTIONS: usize = 6;
 
@@ -63,7 +64,9 @@ pub fn scrubber(state: State) -> AnyView {
 /// The slider's value is the number of milliseconds since `start_ms`. Its right end is the live timeline.
 fn slider(state: State, start_ms: Memo<i64>) -> AnyView {
     let at_ms = move || state.address.read().at.map(|at| at.us() / 1_000);
-    let value = derived(move || at_ms().map_or(HISTORY_MS, |ms| ms - start_ms.get()).to_string());
+    // A slider that stands at its end cannot be moved there, so a pause stays one step before it.
+    let paused = move |ms: i64| (ms - start_ms.get()).min(HISTORY_MS - STEP_MS);
+    let value = derived(move || at_ms().map_or(HISTORY_MS, paused).to_string());
     let spoken =
         derived(move || at_ms().map_or_else(|| "live".to_owned(), |ms| state.live().time_of_day(ms)));
     let slide = move |event| match event_target_value(&event).parse::<i64>() {
@@ -77,7 +80,7 @@ fn slider(state: State, start_ms: Memo<i64>) -> AnyView {
             aria-label="Moment in the last ten minutes"
             aria-valuetext=spoken
             max=HISTORY_MS
-            step="500"
+            step=STEP_MS
             prop:value=value
             on:input=slide
         />
