@@ -1,6 +1,6 @@
 // Daily work on the page: the first minute, a stuck order, dead letters in bulk, clients, and fields of messages.
-import { execFileSync, spawn } from 'node:child_process';
-import { appendFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { appendFileSync, readdirSync, readFileSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { leaderOf } from '../fixtures/admin.ts';
 import { BINARIES } from '../fixtures/cluster.ts';
@@ -25,11 +25,14 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
   execFileSync(WIBER, (await page.locator('.addresses code').innerText()).split(' ').slice(1));
   await expect(dashboard.message('hello')).toBeVisible();
 
-  await dashboard.open('/timeline');
-  await dashboard.pause();
-  await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
-  const [drawing] = await Promise.all([page.waitForEvent('download'), dashboard.press('SVG')]);
-  expect(readFileSync(await drawing.path(), 'utf8')).toMatch(/>lobby\s*</);
+  // The nodes' events can arrive later than the message.
+  await expect(async () => {
+    await dashboard.open('/timeline');
+    await dashboard.pause();
+    await expect(dashboard.arrowElements('append')).not.toHaveCount(0, { timeout: 2_000 });
+    const [drawing] = await Promise.all([page.waitForEvent('download'), dashboard.press('SVG')]);
+    expect(readFileSync(await drawing.path(), 'utf8')).toMatch(/>lobby\s*</);
+  }).toPass({ timeout: 20_000 });
   await expect(page.locator('.legend li')).toHaveCount(8);
 
   const inject = async () => (await request.post('/api/faults', { data: { kind: 'disk', node: 'n1', amount: 1 } })).status();
@@ -59,6 +62,34 @@ test('an expiring certificate and a repair need attention', async ({ cluster, da
   await expect(await request.post('/api/nodes/n3/start')).toBeOK();
   await expect(dashboard.attention).toContainText(/n1’s certificate expires.*n3 has repaired/);
   await expectGoodLooks(dashboard.page, 'attention');
+});
+
+test('a disk that three nodes share is named once, as it fills and when it is full', async ({ cluster, dashboard, request }) => {
+  await cluster.stopGateway('SIGTERM');
+  const mounting = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=1g', 'tmpfs', cluster.dataRoot], { encoding: 'utf8' });
+  test.skip(mounting.status !== 0 && !process.env.CI, 'needs Linux and root');
+  expect(mounting.status, mounting.stderr).toBe(0);
+  const leaveFree = (bytes: number) => {
+    const { bavail, bsize } = statfsSync(cluster.dataRoot);
+    execFileSync('fallocate', ['--length', String(bavail * bsize - bytes), join(cluster.dataRoot, `filler-${bytes}`)]);
+  };
+  try {
+    await cluster.startGateway();
+    await cluster.startNodes();
+    await cluster.publish('lobby', 'hello');
+    await dashboard.open();
+    leaveFree(90e6);
+    const items = dashboard.attention.getByRole('link', { name: 'disk' });
+    await expect(items).toHaveText([/disk has [\d.]+\sMi?B free/]);
+    leaveFree(1e6);
+    const publish = () => request.post('/api/batch', { data: { messages: [{ topic: 'large', text: 'x'.repeat(500_000) }] } });
+    await expect.poll(async () => (await publish()).ok(), { intervals: [0], timeout: 30_000 }).toBe(false);
+    await expect(items).toHaveText([/the disk is full on n\d/]);
+    await expectGoodLooks(dashboard.page, 'full-disk');
+  } finally {
+    await dashboard.page.close();
+    await cluster.stopGateway('SIGTERM').finally(() => execFileSync('umount', ['--lazy', cluster.dataRoot]));
+  }
 });
 
 test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, page, request, expectedConsole }) => {
@@ -139,6 +170,23 @@ test('dead letters are settled by error, and a history says where it ends', asyn
   execFileSync(WIBER, ['sub', 'jobs', ...options], { stdio: 'pipe', timeout: 40_000 });
   await dashboard.open('/topics/jobs?offset=11');
   await expect(page.getByText('history ends at')).toBeVisible();
+});
+
+test('a dead letter before the newest 100 has its state from the history', async ({ cluster, dashboard, page, request }) => {
+  await cluster.startNodes();
+  const call = (verb: string, data: object) => request.post(`/api/groups/jobs/work/${verb}`, { data, failOnStatusCode: true });
+  await expect(await request.put('/api/groups/jobs/work', { data: { start: true } })).toBeOK();
+  await expect(await request.post('/api/batch', { data: { messages: Array(110).fill({ topic: 'jobs', text: 'job' }) } })).toBeOK();
+  for (let left = 110; left > 0; ) {
+    for (const { receipt, offset } of (await (await call('pull', { max: 10 })).json()).records) {
+      await call(offset === 1 ? 'ack' : 'reject', { receipt });
+      left--;
+    }
+  }
+  for (const [offset, state] of [[110, 'dead letter'], [2, 'dead letter'], [1, 'done']] as const) {
+    await dashboard.open(`/topics/jobs?offset=${offset}`);
+    await expect(page.locator('.group-states')).toContainText(`work ${state}`);
+  }
 });
 
 test('clients are listed, and both ports can be followed and asked', async ({ cluster, dashboard, page }) => {

@@ -113,6 +113,12 @@ impl Story {
         }
     }
 
+    pub(super) fn last_step(self, group: &str) -> Option<Kind> {
+        let life = self.life.value.read();
+        let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;
+        own.steps.last().map(|step| step.kind)
+    }
+
     pub(super) fn origin(self) -> AnyView {
         block(memo(move || {
             match (

@@ -2,7 +2,10 @@
 
 use leptos::prelude::*;
 use wiber_api::words::counted;
-use wiber_protocol::group_report::{GroupReport, TopicGroups};
+use wiber_protocol::{
+    group_report::{GroupReport, TopicGroups},
+    life::LifeStepKind as Step,
+};
 
 use super::{Groups, nats};
 use crate::{
@@ -158,10 +161,15 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
 /// Lists the state of a message in each group.
 pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String>) -> AnyView {
     let key = StoredValue::new(key);
-    let state = move |topic: &TopicGroups, group: &GroupReport| {
-        State::of(topic, group, offset, key.read_value().as_deref())
-    };
     let life = super::life::Story::load(groups, offset, published_ms);
+    let state = move |topic: &TopicGroups, group: &GroupReport| {
+        let reported = State::of(topic, group, offset, key.read_value().as_deref());
+        match (reported, life.last_step(&group.summary.group)) {
+            (State::Unknown, Some(Step::DeadLettered)) => State::Dead,
+            (State::Unknown, Some(Step::Acknowledged | Step::Produced | Step::Dropped)) => State::Done,
+            _ => reported,
+        }
+    };
     let lines = each_name(memo(move || groups.names()), move |name| {
         let group = groups.group(name);
         let square = group.drawn(move |topic, group| state(topic, group).square());

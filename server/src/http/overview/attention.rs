@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 use wiber_api::{
     console::{Attention, AttentionItem, troubles},
     view::NodeView,
-    words::{bytes, counted, duration, encoded},
+    words::{bytes, counted, duration, encoded, list},
 };
 use wiber_protocol::overview::OverviewQuery;
 
@@ -35,7 +35,6 @@ fn of_node(node: &NodeView) -> Vec<String> {
     };
     let storage = &status.storage;
     texts.extend(storage.damage.as_ref().map(|_| format!("{id}’s log is damaged")));
-    texts.extend(storage.is_full.then(|| format!("{id}’s disk is full")));
     let expiries = status.warnings.iter().filter_map(|warning| {
         warning
             .strip_prefix("this node's certificate ")?
@@ -50,6 +49,14 @@ fn of_node(node: &NodeView) -> Vec<String> {
         )
     }));
     texts
+}
+
+fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
+    let is_full =
+        |node: &&NodeView| node.live && node.status.as_ref().is_some_and(|status| status.storage.is_full);
+    let full: Vec<_> = nodes.iter().filter(is_full).collect();
+    let names: Vec<_> = full.iter().map(|node| node.id.clone()).collect();
+    Some((full.first()?, format!("the disk is full on {}", list(&names))))
 }
 
 /// Returns the size of the node's disk and a sentence, if that disk is filling.
@@ -140,7 +147,8 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
     let of_nodes = nodes
         .iter()
         .flat_map(|node| of_node(node).into_iter().map(move |text| item(node, text)));
-    attention.items.splice(..0, of_nodes);
+    let full = full_disks(&nodes).map(|(node, text)| item(node, text));
+    attention.items.splice(..0, full.into_iter().chain(of_nodes));
     // Nodes on one machine usually share a disk.
     let mut disks = BTreeSet::new();
     attention.items.extend(nodes.iter().filter_map(|node| {
@@ -174,17 +182,17 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_an_expiring_certificate_and_a_repair_are_named() {
+    fn an_expiring_certificate_and_a_repair_are_named() {
         let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
         assert_eq!(of_node(&node), [""; 0]);
         let status = node.status.as_mut().unwrap();
-        (status.storage.is_full, status.storage.repairs) = (true, 2);
+        status.storage.repairs = 2;
         status
             .warnings
             .push("this node's certificate expires within 3 days; renew it".to_owned());
         assert_eq!(
             of_node(&node).join(", ").replace('\u{a0}', " "),
-            "n1’s disk is full, n1’s certificate expires within 3 days, n1 has repaired 2 damaged places: check its disk"
+            "n1’s certificate expires within 3 days, n1 has repaired 2 damaged places: check its disk"
         );
     }
 }
