@@ -52,10 +52,20 @@ def cold_reads(node: Node, records: int) -> str:
     return f"{(node.figure('io', 'rchar') - before) / 1e6:.1f} MB read"
 
 
-def keys(node: Node, count: int) -> str:
-    node.line.ask_all(f"PUBLISH bulk 50 --key k{at}\n{at:050}" for at in range(count))
+def key_cost(node: Node, count: int) -> str:
     node.restart()
     return cost(node, lambda: node.line.ask(f"READ bulk --key k{random.randrange(count)}"))
+
+
+def keys(node: Node, count: int) -> str:
+    node.line.ask_all(f"PUBLISH bulk 50 --key k{at}\n{at:050}" for at in range(count))
+    return key_cost(node, count)
+
+
+def single_keys(node: Node, count: int) -> str:
+    for at in range(count):
+        node.line.ask(f"PUBLISH bulk 50 --key k{at}\n{at:050}")
+    return key_cost(node, count)
 
 
 def topics(node: Node, count: int) -> str:
@@ -99,6 +109,7 @@ def idle_groups(node: Node, count: int) -> str:
 ROWS: dict[Callable[[Node, int], str], int] = {
     cold_reads: 2_000,
     keys: 30_000,
+    single_keys: 30_000,
     topics: 10_000,
     idle_patterns: 10_000,
     idle_consumers: 900,

@@ -16,7 +16,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
     codec::{DecodeError, Reader, put_varint},
-    record::{Batch, Origin, Record},
+    entry::{Entry, EntryKind},
+    record::{Batch, Origin, Record, Skimmed},
 };
 
 const LIMITS: u8 = 0;
@@ -200,34 +201,100 @@ impl Chunk {
     }
 
     fn read(mut reader: Reader) -> Result<Self, DecodeError> {
-        let first_index = reader.varint("chunk start")?;
-        let last_index = reader.varint("chunk end")?;
-        let places = reader.list("chunk records", |reader| {
-            let mut origin = Origin::read(reader)?;
-            origin.log_index = origin.log_index.wrapping_add(first_index);
-            Ok((
-                origin,
-                reader.varint("origin term")?,
-                reader.varint("copied offset")?,
-            ))
-        })?;
+        let (first_index, last_index, places) = read_places(&mut reader)?;
         let records = Batch::decode(reader.rest())?.records;
-        if records.len() != places.len() {
-            return Err(DecodeError::unknown(
-                "number of chunk records",
-                records.len() as u64,
-            ));
-        }
-        let copied = |((origin, term, offset), record)| Copied {
-            origin,
-            term,
-            offset,
-            record,
-        };
+        check_count(&places, records.len())?;
         Ok(Self {
             first_index,
             last_index,
-            records: places.into_iter().zip(records).map(copied).collect(),
+            records: places
+                .iter()
+                .zip(records)
+                .map(|(place, record)| place.with(record))
+                .collect(),
         })
+    }
+}
+
+/// A [`Copied`] whose record is not decoded.
+pub struct CopyPlace {
+    pub origin: Origin,
+    term: u64,
+    pub offset: u64,
+    position: usize,
+}
+
+impl CopyPlace {
+    fn with(&self, record: Record) -> Copied {
+        Copied {
+            origin: self.origin,
+            term: self.term,
+            offset: self.offset,
+            record,
+        }
+    }
+}
+
+/// Also returns the first and the last log index of the chunk.
+fn read_places(reader: &mut Reader) -> Result<(u64, u64, Vec<CopyPlace>), DecodeError> {
+    let first_index = reader.varint("chunk start")?;
+    let last_index = reader.varint("chunk end")?;
+    let places = reader.list("chunk records", |reader| {
+        let mut origin = Origin::read(reader)?;
+        origin.log_index = origin.log_index.wrapping_add(first_index);
+        Ok(CopyPlace {
+            origin,
+            term: reader.varint("origin term")?,
+            offset: reader.varint("copied offset")?,
+            position: 0,
+        })
+    })?;
+    Ok((first_index, last_index, places))
+}
+
+fn check_count(places: &[CopyPlace], records: usize) -> Result<(), DecodeError> {
+    if places.len() == records {
+        Ok(())
+    } else {
+        Err(DecodeError::unknown("number of chunk records", records as u64))
+    }
+}
+
+/// The records of one topic in a [`Chunk`]. Each is decoded only when it is needed.
+pub struct SkimmedChunk {
+    batch: Skimmed,
+    places: Vec<CopyPlace>,
+}
+
+impl SkimmedChunk {
+    pub fn new(entry: &Entry, topic: &str) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(entry.payload());
+        if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != CHUNK {
+            return Err(DecodeError::unknown("log index of a chunk", entry.log_id.index));
+        }
+        let (.., places) = read_places(&mut reader)?;
+        let mut positions = Vec::with_capacity(places.len());
+        let batch = Skimmed::new(reader.rest(), topic, |_, bytes| {
+            positions.push(bytes.map(|bytes| bytes.start));
+        })?;
+        check_count(&places, positions.len())?;
+        let of_topic = |(place, position): (_, Option<usize>)| {
+            Some(CopyPlace {
+                position: position?,
+                ..place
+            })
+        };
+        Ok(Self {
+            batch,
+            places: places.into_iter().zip(positions).filter_map(of_topic).collect(),
+        })
+    }
+
+    pub fn places(&self) -> &[CopyPlace] {
+        &self.places
+    }
+
+    pub fn record(&self, place: &CopyPlace) -> Result<Copied, DecodeError> {
+        self.batch.record(place.position).map(|record| place.with(record))
     }
 }

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use crate::{EntryNote, Position, next_lamport};
+use crate::{EntryNote, Outline, Position, next_lamport};
 use wiber_protocol::{
     codec::DecodeError,
     entry::{Entry, EntryKind},
     ids::LogId,
     line::RecordView,
-    record::{Batch, Record, Skimmed},
+    record::{Batch, Record},
     upkeep::Copied,
 };
 
@@ -55,60 +55,6 @@ impl Committed {
             binary_safe: self.record.binary_safe,
             extras: self.record.extras(),
         }
-    }
-}
-
-/// The accepted records of one topic in a log entry. Each is decoded only when it is needed.
-pub struct Outline {
-    batch: Skimmed,
-    log_id: LogId,
-    base_offset: u64,
-    /// The position in the batch and the Lamport time of each record.
-    records: Vec<(usize, u64)>,
-}
-
-impl Outline {
-    pub fn of(
-        entry: &Entry,
-        Position { base_offset, note }: &Position,
-        topic: &str,
-    ) -> Result<Self, DecodeError> {
-        let (mut records, mut lamport, mut ordinal) = (Vec::new(), note.lamport_before, 0);
-        let batch = Skimmed::new(entry.payload(), topic, |received, position| {
-            if note.rejected.binary_search(&ordinal).is_err() {
-                lamport = next_lamport(lamport, received);
-                records.extend(position.map(|position| (position, lamport)));
-            }
-            ordinal += 1;
-        })?;
-        Ok(Self {
-            batch,
-            log_id: entry.log_id,
-            base_offset: *base_offset,
-            records,
-        })
-    }
-
-    pub fn count(&self) -> usize {
-        self.records.len()
-    }
-
-    /// Returns `None` if the entry has no record with this offset.
-    pub fn record(&self, offset: u64) -> Option<Result<Committed, DecodeError>> {
-        let &(position, lamport) = self
-            .records
-            .get(usize::try_from(offset.checked_sub(self.base_offset)?).ok()?)?;
-        Some(self.batch.record(position).map(|record| Committed {
-            record,
-            offset,
-            lamport,
-            log_id: self.log_id,
-        }))
-    }
-
-    /// See [`Skimmed::detach`].
-    pub fn detach(&mut self) -> usize {
-        self.batch.detach() + self.records.capacity() * size_of::<(usize, u64)>()
     }
 }
 
@@ -158,11 +104,29 @@ mod tests {
     use super::*;
     use crate::{Change, Found, State};
 
+    fn assert_pieces_have(records: &[Committed], entry: &Entry, position: &Position, topic: &str) {
+        let Some(pieces) = Outline::of(entry, position, topic).unwrap().pieces() else {
+            return;
+        };
+        for record in records {
+            let piece = pieces.find(record.offset).unwrap();
+            let mut bytes = entry.payload()[piece.bytes.clone()].to_vec();
+            let outline = pieces
+                .outline(piece, bytes.clone().into(), &position.note)
+                .unwrap();
+            assert_eq!(outline.record(record.offset), Some(Ok(record.clone())));
+            *bytes.last_mut().unwrap() ^= 1;
+            assert!(pieces.outline(piece, bytes.into(), &position.note).is_none());
+        }
+        assert!(pieces.find(position.base_offset - 1).is_none());
+        assert!(pieces.find(position.base_offset + records.len() as u64).is_none());
+    }
+
     proptest! {
         #[test]
         fn readers_work_out_the_same_offsets_and_lamport_times_as_apply(
             batches in proptest::collection::vec(
-                proptest::collection::vec(("[ab]", "[a-e]", "[xy]", 0_u64..40), 1..6), 1..12)
+                proptest::collection::vec(("[ab]", "[a-z]", "x|y|z{2500}", 0_u64..40), 1..16), 1..12)
         ) {
             let mut state = State::default();
             let mut entries = Vec::new();
@@ -186,7 +150,9 @@ mod tests {
                 let Found::Positions(positions) = state.find(topic, 1, 1000) else { unreachable!("no segment is saved") };
                 let read: Vec<Committed> = positions.iter().flat_map(|position| {
                     let at = usize::try_from(position.note.log_index).expect("a small index") - 1;
-                    expand(&entries[at], position, topic).expect("the entry is whole")
+                    let records = expand(&entries[at], position, topic).expect("the entry is whole");
+                    assert_pieces_have(&records, &entries[at], position, topic);
+                    records
                 }).collect();
                 let expected: Vec<Committed> =
                     decided.iter().filter(|committed| *committed.record.topic == *topic).cloned().collect();

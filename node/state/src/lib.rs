@@ -25,6 +25,7 @@ mod listing;
 mod matching;
 pub mod mutant;
 mod old_groups;
+mod outline;
 mod places;
 mod recent;
 mod records;
@@ -59,7 +60,7 @@ pub use ages::{Age, Ages};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
-pub use committed::{Committed, Outline, expand, expand_each};
+pub use committed::{Committed, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
     AdvisoryKind, Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
@@ -77,6 +78,7 @@ pub use jobs::Job;
 pub use listing::Rate;
 pub use matching::{MAX_CANDIDATES, Matched, Matching};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
+pub use outline::{Outline, Piece, Pieces};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;

@@ -99,6 +99,15 @@ impl Selection {
         usize::try_from(offsets).unwrap_or(usize::MAX)
     }
 
+    /// Returns whether at most `count` records are unread.
+    pub fn has_at_most(&self, count: usize) -> bool {
+        self.unread
+            .iter()
+            .flat_map(|stored| stored.offsets.clone())
+            .nth(count)
+            .is_none()
+    }
+
     /// Marks the records of [`Self::front`] below `offset` as read.
     pub fn advance(&mut self, offset: u64) {
         match self.unread.front_mut() {

@@ -3,7 +3,7 @@
 //! The reader starts at a known frame and skips the frames before the first requested entry. The returned entries are
 //! parts of the read buffer, not copies.
 
-use std::{io, path::Path};
+use std::{io, ops::Range, path::Path};
 
 use bytes::Bytes;
 
@@ -151,6 +151,25 @@ pub(crate) fn read_entries(
         }
     }
     Ok(entries)
+}
+
+/// Reads a range of the bytes of the entry `index`, and does not check them.
+pub(crate) fn read_within(
+    file: &dyn DiskFile,
+    range: FrameRange<'_>,
+    index: u64,
+    bytes: Range<usize>,
+) -> io::Result<Bytes> {
+    let frame = if index > range.index {
+        find_end_of(file, range, index - 1)?.0
+    } else {
+        range.position
+    };
+    range.read(
+        file,
+        frame + (FRAME_HEADER_BYTES + bytes.start) as u64,
+        bytes.len(),
+    )
 }
 
 /// Returns the position at which the frame of the entry `index` ends, and the header of this frame.

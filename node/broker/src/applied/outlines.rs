@@ -1,4 +1,5 @@
 //! Keeps the applied entries of which a reader has taken only a part. The next key or the next job is often in the same entry.
+//! The places of their records take less memory, so these stay known for longer.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -6,42 +7,66 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use wiber_state::Outline;
+use wiber_state::{Outline, Pieces};
 
-/// Beyond this size, the entry that was added first is dropped.
+/// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
-/// The memory that the tables need for one entry, with the longest name of a topic.
+/// The memory that the tables need for one value, with the longest name of a topic.
 const OVERHEAD_BYTES: usize = 512;
 
-/// A log index and a topic.
-type Key = (u64, Arc<str>);
+/// A log index, a topic, and the first offset of a piece, or `None` for the whole entry.
+pub(crate) type Key = (u64, Arc<str>, Option<u64>);
 
 #[derive(Default)]
-pub(crate) struct Outlines(Mutex<Kept>);
+pub(crate) struct Outlines {
+    pub records: Cache<Outline>,
+    pub places: Cache<Pieces>,
+}
 
-#[derive(Default)]
-struct Kept {
-    outlines: BTreeMap<Key, Arc<Outline>>,
+impl Outlines {
+    pub(crate) fn put(&self, key: Key, mut outline: Outline) {
+        if key.2.is_none()
+            && let Some(pieces) = outline.pieces()
+        {
+            self.places.put(key.clone(), pieces.size_bytes(), pieces);
+        }
+        self.records.put(key, outline.detach(), outline);
+    }
+}
+
+pub(crate) struct Cache<V>(Mutex<Kept<V>>);
+
+struct Kept<V> {
+    values: BTreeMap<Key, Arc<V>>,
     sizes: VecDeque<(Key, usize)>,
     bytes: usize,
 }
 
-impl Outlines {
-    pub(crate) fn get(&self, key: &Key) -> Option<Arc<Outline>> {
-        self.0.lock().outlines.get(key).cloned()
+impl<V> Default for Cache<V> {
+    fn default() -> Self {
+        Self(Mutex::new(Kept {
+            values: BTreeMap::new(),
+            sizes: VecDeque::new(),
+            bytes: 0,
+        }))
+    }
+}
+
+impl<V> Cache<V> {
+    pub(crate) fn get(&self, key: &Key) -> Option<Arc<V>> {
+        self.0.lock().values.get(key).cloned()
     }
 
-    pub(crate) fn put(&self, key: Key, mut outline: Outline) {
-        let bytes = outline.detach() + OVERHEAD_BYTES;
-        let mut kept = self.0.lock();
-        if kept.outlines.insert(key.clone(), outline.into()).is_none() {
+    fn put(&self, key: Key, bytes: usize, value: V) {
+        let (mut kept, bytes) = (self.0.lock(), bytes + OVERHEAD_BYTES);
+        if kept.values.insert(key.clone(), value.into()).is_none() {
             kept.sizes.push_back((key, bytes));
             kept.bytes += bytes;
         }
         while kept.bytes > MAX_BYTES
             && let Some((oldest, bytes)) = kept.sizes.pop_front()
         {
-            kept.outlines.remove(&oldest);
+            kept.values.remove(&oldest);
             kept.bytes -= bytes;
         }
     }

@@ -344,3 +344,44 @@ fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
         (!summary.exists()).then_some(())
     });
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_key_that_was_loaded_in_bulk_is_read_and_checked_without_its_whole_entry() {
+    let mut cluster = Cluster::start_steady();
+    let node = cluster.wait_for_leader();
+    let mut conn = cluster.conn(node);
+    let value = |key: usize| format!("{key:x>1999}.");
+    // These entries take more than twice the memory that a node has for partly read ones.
+    for batch in 0..40 {
+        conn.check("BATCH 500", "OK batch 500");
+        for key in batch * 500..(batch + 1) * 500 {
+            conn.send(format!("PUBLISH bulk 2000 --key k{key}\n{}\n", value(key)));
+        }
+        (0..500).for_each(|_| assert!(conn.line().starts_with("OK ")));
+    }
+    cluster.kill(node);
+    cluster.start_node(node);
+    cluster.await_answer(node, "READ bulk --key k19999", "RECORD");
+    let mut conn = cluster.conn(node);
+    let mut read = |key: usize| {
+        let before = cluster.read_bytes(node);
+        let answer = conn.ask(&format!("READ bulk --key k{key}"));
+        assert!(answer.contains(&value(key)), "{answer}");
+        assert!(conn.line().starts_with("OK"));
+        cluster.read_bytes(node) - before
+    };
+    for batch in 0..40 {
+        read(batch * 500);
+    }
+    // The scrubber reads, too, so only the median counts.
+    let mut sizes: Vec<_> = (0..15).map(|batch| read(batch * 500 + 250)).collect();
+    sizes.sort_unstable();
+    assert!((2_000..100_000).contains(&sizes[7]), "{sizes:?}");
+
+    damage_message(&cluster, node, "x777.");
+    let answer = wait_for("the key is repaired", TIMEOUT, || {
+        Some(conn.ask("READ bulk --key k777")).filter(|answer| answer.starts_with("RECORD"))
+    });
+    assert!(answer.contains(&value(777)), "{answer}");
+}

@@ -145,6 +145,16 @@ impl Cluster {
             .count()
     }
 
+    /// Returns how many bytes a node has read from files.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn read_bytes(&self, at: usize) -> u64 {
+        let io = fs::read_to_string(format!("/proc/{}/io", self.process(at).child.id()))
+            .expect("a running process");
+        io.lines()
+            .find_map(|line| line.strip_prefix("rchar: ")?.parse().ok())
+            .expect("a count")
+    }
+
     /// Returns the resident memory of a node.
     #[cfg(target_os = "linux")]
     pub(crate) fn resident_bytes(&self, at: usize) -> u64 {

@@ -1,13 +1,23 @@
 //! Fills a page with selected records, from their original log entries or from a chunk.
 
-use std::{io, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
-use wiber_protocol::entry::Entry;
+use bytes::Bytes;
+use wiber_protocol::{
+    entry::{Entry, HEADER_BYTES},
+    upkeep::SkimmedChunk,
+};
 use wiber_state::{ChunkPlace, Found, Outline, Position, Selection, State};
 use wiber_storage::Log;
 
 use super::{Committed, POSITIONS, READ_BYTES, damaged, hot};
-use crate::{applied::outlines::Outlines, read::live::LiveReader};
+use crate::{
+    applied::outlines::{Key, Outlines},
+    read::live::LiveReader,
+};
+
+/// A reader of more records reads whole entries instead of pieces.
+const FEW_RECORDS: usize = 16;
 
 /// Where the next records of a page are.
 pub(super) enum Source {
@@ -65,10 +75,11 @@ impl Page {
             if self.is_full() {
                 break;
             }
-            if self.add_kept(position)? {
+            let index = position.note.log_index;
+            if self.add_known(position, &|range| Some(hot(log, index)?.slice(range)))? {
                 continue;
             }
-            let Some(bytes) = hot(log, position.note.log_index) else {
+            let Some(bytes) = hot(log, index) else {
                 return Ok(Some(Source::Entries(Found::Positions(
                     positions.split_off(taken),
                 ))));
@@ -82,12 +93,14 @@ impl Page {
     pub(super) fn add_cold(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
         match source {
             Source::Chunk(place) => {
-                let mut records = reader.messages_in_chunk(place)?;
-                records.retain(|committed| {
-                    *committed.record.topic == *self.topic
-                        && Some(committed.log_id.index) >= self.unread.created_index
-                });
-                self.add(records);
+                let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic).map_err(damaged)?;
+                for copy in chunk.places() {
+                    if copy.offset == self.unread.next_offset()
+                        && Some(copy.origin.log_index) >= self.unread.created_index
+                    {
+                        self.add(Committed::of_copy(chunk.record(copy).map_err(damaged)?));
+                    }
+                }
                 Ok(())
             }
             Source::Entries(Found::Positions(positions)) => self.add_entries(reader, &positions),
@@ -105,7 +118,9 @@ impl Page {
         while let [first, rest @ ..] = positions
             && !self.is_full()
         {
-            if self.add_kept(first)? {
+            if self.add_known(first, &|range| {
+                reader.log.read_unchecked(first.note.log_index, range)
+            })? {
                 positions = rest;
                 continue;
             }
@@ -123,17 +138,51 @@ impl Page {
         if !self.is_full() {
             let outline = Outline::of(entry, position, &self.topic).map_err(damaged)?;
             if self.add_outline(&outline)? < outline.count() {
-                self.outlines
-                    .put((position.note.log_index, self.topic.clone()), outline);
+                self.outlines.put(self.key(position, None), outline);
             }
         }
         Ok(())
     }
 
-    /// Returns whether the entry was kept from an earlier read.
-    fn add_kept(&mut self, position: &Position) -> io::Result<bool> {
-        let kept = self.outlines.get(&(position.note.log_index, self.topic.clone()));
-        kept.map_or(Ok(false), |outline| self.add_outline(&outline).map(|_| true))
+    fn key(&self, position: &Position, piece: Option<u64>) -> Key {
+        (position.note.log_index, self.topic.clone(), piece)
+    }
+
+    /// Adds the records of an entry that was read before. `read` returns a range of its bytes. Returns false if the whole entry is
+    /// needed. That includes a piece that cannot be read or is damaged: reading the entry reports the cause and starts the repair.
+    fn add_known(
+        &mut self,
+        position: &Position,
+        read: &dyn Fn(Range<usize>) -> Option<Bytes>,
+    ) -> io::Result<bool> {
+        let whole = self.key(position, None);
+        if let Some(outline) = self.outlines.records.get(&whole) {
+            return self.add_outline(&outline).map(|_| true);
+        }
+        let Some(pieces) = self
+            .outlines
+            .places
+            .get(&whole)
+            .filter(|_| self.unread.has_at_most(FEW_RECORDS))
+        else {
+            return Ok(false);
+        };
+        while !self.is_full()
+            && let Some(piece) = pieces.find(self.unread.next_offset())
+        {
+            let key = self.key(position, Some(piece.base_offset));
+            if let Some(outline) = self.outlines.records.get(&key) {
+                self.add_outline(&outline)?;
+                continue;
+            }
+            let bytes = read(HEADER_BYTES + piece.bytes.start..HEADER_BYTES + piece.bytes.end);
+            let Some(outline) = bytes.and_then(|bytes| pieces.outline(piece, bytes, &position.note)) else {
+                return Ok(false);
+            };
+            self.add_outline(&outline)?;
+            self.outlines.put(key, outline);
+        }
+        Ok(true)
     }
 
     /// Returns the number of added records.

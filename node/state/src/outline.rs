@@ -1,0 +1,167 @@
+//! Finds single records in a large log entry.
+//!
+//! An entry has one checksum, so the first reader needs all of it. That reader can note [`Pieces`] with checksums of their own, which
+//! take a hundredth of the entry's size. Later readers then need only one piece.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use wiber_protocol::{
+    codec::DecodeError,
+    entry::Entry,
+    ids::LogId,
+    record::{Head, Skimmed},
+};
+
+use crate::{Committed, EntryNote, Position, next_lamport};
+
+/// A piece is larger than this only if it is a single record.
+const PIECE_BYTES: usize = 4 << 10;
+
+/// The accepted records of one topic in a log entry, or in a piece of it. Each is decoded only when it is needed.
+pub struct Outline {
+    batch: Skimmed,
+    log_id: LogId,
+    base_offset: u64,
+    found: Found,
+}
+
+#[derive(Default)]
+struct Found {
+    /// The position in the batch and the Lamport time of each record.
+    records: Vec<(usize, u64)>,
+    /// These have no checksums yet.
+    pieces: Vec<Piece>,
+}
+
+/// Consecutive records of an entry. The first and the last one are accepted records of the topic.
+#[derive(Clone, Default)]
+pub struct Piece {
+    /// The place in the entry's payload.
+    pub bytes: Range<usize>,
+    pub base_offset: u64,
+    lamport_before: u64,
+    ordinal: u32,
+    checksum: u32,
+}
+
+/// The places of a topic's records in one entry.
+pub struct Pieces {
+    head: Head,
+    log_id: LogId,
+    end_offset: u64,
+    all: Vec<Piece>,
+}
+
+impl Found {
+    /// Returns a visitor of the records from the start of `first` on.
+    fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
+        let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
+        move |received, place| {
+            if note.rejected.binary_search(&ordinal).is_err() {
+                let lamport_before = lamport;
+                lamport = next_lamport(lamport, received);
+                if let Some(bytes) = place {
+                    let base_offset = first.base_offset + self.records.len() as u64;
+                    self.records.push((bytes.start, lamport));
+                    match self.pieces.last_mut() {
+                        Some(last) if bytes.end - last.bytes.start <= PIECE_BYTES => {
+                            last.bytes.end = bytes.end;
+                        }
+                        _ => self.pieces.push(Piece {
+                            bytes,
+                            base_offset,
+                            lamport_before,
+                            ordinal,
+                            checksum: 0,
+                        }),
+                    }
+                }
+            }
+            ordinal += 1;
+        }
+    }
+}
+
+impl Outline {
+    pub fn of(entry: &Entry, position: &Position, topic: &str) -> Result<Self, DecodeError> {
+        let mut found = Found::default();
+        let first = Piece {
+            base_offset: position.base_offset,
+            lamport_before: position.note.lamport_before,
+            ..Piece::default()
+        };
+        let batch = Skimmed::new(entry.payload(), topic, found.visitor(&first, &position.note))?;
+        Ok(Self {
+            batch,
+            log_id: entry.log_id,
+            base_offset: first.base_offset,
+            found,
+        })
+    }
+
+    pub fn count(&self) -> usize {
+        self.found.records.len()
+    }
+
+    /// Returns `None` if there is no record with this offset.
+    pub fn record(&self, offset: u64) -> Option<Result<Committed, DecodeError>> {
+        let at = usize::try_from(offset.checked_sub(self.base_offset)?).ok()?;
+        let &(position, lamport) = self.found.records.get(at)?;
+        Some(self.batch.record(position).map(|record| Committed {
+            record,
+            offset,
+            lamport,
+            log_id: self.log_id,
+        }))
+    }
+
+    /// Divides a whole entry. Returns `None` if it is too small for that.
+    pub fn pieces(&self) -> Option<Pieces> {
+        let payload = self.batch.bytes();
+        let checked = |piece: &Piece| Piece {
+            checksum: crc32c::crc32c(&payload[piece.bytes.clone()]),
+            ..piece.clone()
+        };
+        (payload.len() > 2 * PIECE_BYTES).then(|| Pieces {
+            head: self.batch.head().clone(),
+            log_id: self.log_id,
+            end_offset: self.base_offset + self.count() as u64,
+            all: self.found.pieces.iter().map(checked).collect(),
+        })
+    }
+
+    /// See [`Skimmed::detach`].
+    pub fn detach(&mut self) -> usize {
+        self.batch.detach()
+            + self.found.records.capacity() * size_of::<(usize, u64)>()
+            + self.found.pieces.capacity() * size_of::<Piece>()
+    }
+}
+
+impl Pieces {
+    /// Returns `None` if the entry has no record with this offset.
+    pub fn find(&self, offset: u64) -> Option<&Piece> {
+        let behind = self.all.partition_point(|piece| piece.base_offset <= offset);
+        self.all[..behind].last().filter(|_| offset < self.end_offset)
+    }
+
+    /// Returns `None` if `bytes` differ from what the piece had when the whole entry was checked.
+    pub fn outline(&self, piece: &Piece, bytes: Bytes, note: &EntryNote) -> Option<Outline> {
+        if crc32c::crc32c(&bytes) != piece.checksum {
+            return None;
+        }
+        let mut found = Found::default();
+        let batch = self.head.skim(bytes, found.visitor(piece, note)).ok()?;
+        Some(Outline {
+            batch,
+            log_id: self.log_id,
+            base_offset: piece.base_offset,
+            found,
+        })
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.head.size_bytes() + size_of_val(&self.all[..])
+    }
+}
