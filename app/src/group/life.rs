@@ -113,10 +113,14 @@ impl Story {
         }
     }
 
+    /// Returns `None` while the message waits for its key, because its steps are then from before the group was moved back.
     pub(super) fn last_step(self, group: &str) -> Option<Kind> {
         let life = self.life.value.read();
         let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;
-        own.steps.last().map(|step| step.kind)
+        own.steps
+            .last()
+            .filter(|_| own.waits_for.is_none())
+            .map(|step| step.kind)
     }
 
     pub(super) fn origin(self) -> AnyView {

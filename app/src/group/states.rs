@@ -164,7 +164,8 @@ pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String
     let life = super::life::Story::load(groups, offset, published_ms);
     let state = move |topic: &TopicGroups, group: &GroupReport| {
         let reported = State::of(topic, group, offset, key.read_value().as_deref());
-        match (reported, life.last_step(&group.summary.group)) {
+        let step = life.last_step(&group.summary.group);
+        match (reported, step.filter(|_| may_be_unlisted_letter(group, offset))) {
             (State::Unknown, Some(Step::DeadLettered)) => State::Dead,
             (State::Unknown, Some(Step::Acknowledged | Step::Produced | Step::Dropped)) => State::Done,
             _ => reported,

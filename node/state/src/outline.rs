@@ -1,7 +1,7 @@
 //! Finds single records in a large log entry.
 //!
-//! An entry has one checksum, so the first reader needs all of it. That reader can note [`Pieces`] with checksums of their own, which
-//! take a hundredth of the entry's size. Later readers then need only one piece.
+//! An entry has one checksum, so the first reader needs all of it. That reader can note [`Pieces`] with checksums of their own.
+//! Later readers then need only one piece.
 
 use std::ops::Range;
 

@@ -150,7 +150,11 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
     let full = full_disks(&nodes).map(|(node, text)| item(node, text));
     attention.items.splice(..0, full.into_iter().chain(of_nodes));
     // Nodes on one machine usually share a disk.
-    let mut disks = BTreeSet::new();
+    let full = nodes.iter().filter(|node| node.live).filter_map(|node| {
+        let storage = &node.status.as_ref()?.storage;
+        storage.is_full.then_some((&node.host, storage.disk?.size_bytes))
+    });
+    let mut disks: BTreeSet<_> = full.collect();
     attention.items.extend(nodes.iter().filter_map(|node| {
         let (size, text) = filling_disk(node)?;
         disks.insert((&node.host, size)).then(|| item(node, text))

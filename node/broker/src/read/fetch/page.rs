@@ -7,7 +7,7 @@ use wiber_protocol::{
     entry::{Entry, HEADER_BYTES},
     upkeep::SkimmedChunk,
 };
-use wiber_state::{ChunkPlace, Found, Outline, Position, Selection, State};
+use wiber_state::{ChunkPlace, Found, Outline, Piece, Position, Selection, State};
 use wiber_storage::Log;
 
 use super::{Committed, POSITIONS, READ_BYTES, damaged, hot};
@@ -76,7 +76,9 @@ impl Page {
                 break;
             }
             let index = position.note.log_index;
-            if self.add_known(position, &|range| Some(hot(log, index)?.slice(range)))? {
+            if self.add_known(position, &|range| {
+                hot(log, index)?.get(range).map(Bytes::copy_from_slice)
+            })? {
                 continue;
             }
             let Some(bytes) = hot(log, index) else {
@@ -167,6 +169,7 @@ impl Page {
         else {
             return Ok(false);
         };
+        let mut has_read = false;
         while !self.is_full()
             && let Some(piece) = pieces.find(self.unread.next_offset())
         {
@@ -175,6 +178,17 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
+            // A reader that needs a second piece, or continues behind one, is served better by the whole entry.
+            let is_kept = |piece: &Piece| {
+                self.outlines
+                    .records
+                    .get(&self.key(position, Some(piece.base_offset)))
+                    .is_some()
+            };
+            if has_read || pieces.find(self.unread.next_offset() - 1).is_some_and(is_kept) {
+                return Ok(false);
+            }
+            has_read = true;
             let bytes = read(HEADER_BYTES + piece.bytes.start..HEADER_BYTES + piece.bytes.end);
             let Some(outline) = bytes.and_then(|bytes| pieces.outline(piece, bytes, &position.note)) else {
                 return Ok(false);
