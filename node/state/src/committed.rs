@@ -3,9 +3,12 @@
 //! An entry does not contain the offsets and the final Lamport times of its records. The reader computes them from the
 //! entry's [`EntryNote`] in the index, with the same rules as [`crate::State::apply`].
 
+mod outline;
+
 use std::sync::Arc;
 
-use crate::{EntryNote, Outline, Position, next_lamport};
+pub use self::outline::{Outline, Piece, Pieces};
+use crate::{EntryNote, Position, next_lamport};
 use wiber_protocol::{
     codec::DecodeError,
     entry::{Entry, EntryKind},

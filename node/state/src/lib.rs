@@ -25,7 +25,6 @@ mod listing;
 mod matching;
 pub mod mutant;
 mod old_groups;
-mod outline;
 mod places;
 mod recent;
 mod records;
@@ -60,7 +59,7 @@ pub use ages::{Age, Ages};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
-pub use committed::{Committed, expand, expand_each};
+pub use committed::{Committed, Outline, Piece, Pieces, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
     AdvisoryKind, Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
@@ -78,7 +77,6 @@ pub use jobs::Job;
 pub use listing::Rate;
 pub use matching::{MAX_CANDIDATES, Matched, Matching};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
-pub use outline::{Outline, Piece, Pieces};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;

@@ -71,13 +71,13 @@ fn ack(conn: &mut Conn, offset: u64) {
     conn.check(&format!("ACK t g {offset}"), &format!("OK acked t g {offset}"));
 }
 
-/// Acknowledges, and returns what [`next`] does. One commit causes the answer and the record, so either can come first.
+/// Checks the answer to a command, and returns what [`next`] does. One commit causes the answer and the record, so either can come first.
 #[track_caller]
-fn next_after_ack(conn: &mut Conn, offset: u64) -> (u64, u64) {
-    conn.send(format!("ACK t g {offset}"));
+fn next_after(conn: &mut Conn, command: &str, answer: &str) -> (u64, u64) {
+    conn.send(format!("{command}\n"));
     let mut lines = [conn.line(), conn.line()];
     lines.sort();
-    assert_eq!(lines[0], format!("OK acked t g {offset}"));
+    assert_eq!(lines[0], answer);
     let record = delivery(&lines[1]);
     (record.offset, record.attempt)
 }

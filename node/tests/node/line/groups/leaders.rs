@@ -26,8 +26,7 @@ fn a_member_of_a_follower_keeps_its_records_and_gets_those_of_a_frozen_leader() 
     assert_eq!(next(&mut heir), (1, 2));
     cluster.signal(old, Signal::CONT);
     lost.expect("ENDED t not_leader");
-    heir.check("NACK t g 2", "OK nacked t g 2");
-    assert_eq!(next(&mut heir), (2, 2));
+    assert_eq!(next_after(&mut heir, "NACK t g 2", "OK nacked t g 2"), (2, 2));
 }
 
 #[test]

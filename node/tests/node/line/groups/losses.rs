@@ -50,9 +50,8 @@ fn a_nacked_record_is_delivered_again_at_once() {
     publisher.check("NACK t g 1", "ERR not_delivered 1");
     a.check("NACK t g 2", "ERR not_delivered 2");
     a.check("NACK t other 1", "ERR not_delivered 1");
-    a.check("NACK t g 1", "OK nacked t g 1");
-    assert_eq!(next(&mut a), (1, 2));
-    assert_eq!(next_after_ack(&mut a, 1), (2, 1));
+    assert_eq!(next_after(&mut a, "NACK t g 1", "OK nacked t g 1"), (1, 2));
+    assert_eq!(next_after(&mut a, "ACK t g 1", "OK acked t g 1"), (2, 1));
     a.check("NACK t g 1", "ERR not_delivered 1");
 }
 
@@ -64,8 +63,7 @@ fn a_record_without_an_acknowledgement_becomes_a_dead_letter_and_is_done() {
     assert!(id_of(&publisher.line(), "published").is_some());
     let mut a = member(&cluster, 0, "--start --max-deliveries 2");
     assert_eq!(next(&mut a), (1, 1));
-    a.check("NACK t g 1", "OK nacked t g 1");
-    assert_eq!(next(&mut a), (1, 2));
+    assert_eq!(next_after(&mut a, "NACK t g 1", "OK nacked t g 1"), (1, 2));
     a.check("NACK t g 1", "OK nacked t g 1");
     await_next_offset(&mut publisher, 2);
     publisher.send("READ dead.t.g --from 1\n");
