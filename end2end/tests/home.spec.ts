@@ -132,12 +132,14 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
 
-  // A restarted node may ask first. Its story has no wait.
-  const { steps } = await newestElection(page.request);
-  expect(steps.map(({ label }) => label)).not.toContain('silence');
-  for (const { nodes } of steps.filter(({ label }) => label === 'no majority')) {
-    expect(nodes.map(({ role }) => role).sort()).toEqual(['follower', 'silent', 'silent']);
-  }
+  // A restarted node may ask first. Its story has no wait. The story is complete once the restarted nodes' events have arrived.
+  await expect(async () => {
+    const { steps } = await newestElection(page.request);
+    expect(steps.map(({ label }) => label)).not.toContain('silence');
+    for (const { nodes } of steps.filter(({ label }) => label === 'no majority')) {
+      expect(nodes.map(({ role }) => role).sort()).toEqual(['follower', 'silent', 'silent']);
+    }
+  }).toPass({ timeout: 5_000 });
 });
 
 test.describe('with faults', () => {

@@ -99,8 +99,13 @@ impl<'a> Facts<'a> {
         let (Cause::Gone(_) | Cause::Silent(_), Some(heard_us)) = (&self.cause, self.last_heard_us()) else {
             return false;
         };
+        let has_answered = |node: &str| {
+            let mut rpcs = self.rounds.iter().flat_map(|round| &round.rpcs);
+            rpcs.any(|rpc| rpc.to == node && rpc.response().is_some())
+        };
         let stayed = self.voters.iter().filter(|node| {
-            self.started_us(node).is_none_or(|us| us <= heard_us)
+            self.started_us(node)
+                .map_or_else(|| has_answered(node), |us| us <= heard_us)
                 && !matches!(self.cause, Cause::Gone(old) | Cause::Silent(old) if old == **node)
         });
         let came = self.voters.iter().any(|node| {

@@ -160,3 +160,14 @@ fn a_wait_for_a_majority_is_no_silence_and_a_dead_node_no_follower() {
         [ElectionRole::Silent, ElectionRole::Follower]
     );
 }
+
+#[test]
+fn a_voter_without_a_sign_of_life_does_not_hide_the_wait_for_a_majority() {
+    // The old leader is started again and votes, while n1 stays dead.
+    let mut script = won();
+    for event in script.events.iter_mut().filter(|event| event.node == "n3") {
+        event.epoch = 200_000;
+    }
+    let labels = labels(&told(&script, 3, &[(1, "n3"), (2, "n2")]));
+    assert!(labels.starts_with("before, no majority, started"), "{labels}");
+}

@@ -192,5 +192,5 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
     wait_for("only one member is left", TIMEOUT, || {
         (listed(&mut conn)?["members"].as_u64()? < 2).then_some(())
     });
-    heir.check("NACK t g 2", "OK nacked t g 2");
+    assert_eq!(next_after(&mut heir, "NACK t g 2", "OK nacked t g 2"), (2, 2));
 }
