@@ -37,10 +37,10 @@ pub mod upkeep;
 pub mod work;
 pub mod work_op;
 
-/// The version of Wiber. Releases with the same version differ in their commit.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of Wiber's programs, which is that of the workspace. This crate has a version of its own.
+pub const VERSION: &str = "0.2.0";
 
-/// Returns what `--version` prints after the name of a program, such as `0.1.0 (df23b53e)`.
+/// Returns what `--version` prints after the name of a program, such as `0.2.0 (05014e4e)`.
 pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }
