@@ -95,7 +95,7 @@ pub(crate) enum Transport {
     WebSocket,
 }
 
-/// The NATS side of a node. A node without a NATS port has it, too, because a leader has duties for the streams.
+/// The NATS side of a node. A node without a NATS port has it, too, because it runs the leader tasks of streams.
 pub(crate) struct Port {
     pub hub: Arc<Hub>,
     broker: Arc<Broker>,

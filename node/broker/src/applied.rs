@@ -1,9 +1,9 @@
 //! Wakes those who wait for applied entries.
 
 pub(crate) mod deliveries;
+pub(crate) mod local_members;
 pub(crate) mod news;
 pub(crate) mod outlines;
 pub(crate) mod patterns;
-pub(crate) mod seats;
 pub(crate) mod summary;
 pub(crate) mod watermark;

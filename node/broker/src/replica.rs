@@ -17,7 +17,8 @@ use wiber_state::State;
 
 use crate::{
     applied::{
-        deliveries::Deliveries, outlines::Outlines, seats::Seats, summary::Summary, watermark::Watermarks,
+        deliveries::Deliveries, local_members::LocalMembers, outlines::Outlines, summary::Summary,
+        watermark::Watermarks,
     },
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
     history::Histories,
@@ -41,7 +42,7 @@ pub struct Replica {
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) watermarks: Arc<Watermarks>,
     pub(crate) deliveries: Arc<Deliveries>,
-    pub(crate) seats: Arc<Seats>,
+    pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,

@@ -10,7 +10,10 @@ mod timing;
 
 use bytes::Bytes;
 
-pub use self::timing::{DutyKind, Fulfilment, Life, Timing};
+/// The name of [`LeaderTaskKind`] in earlier releases.
+#[doc(hidden)]
+pub use self::timing::LeaderTaskKind as DutyKind;
+pub use self::timing::{Fulfilment, LeaderTaskKind, Life, Timing};
 use crate::{pattern::Pattern, topic_op::TopicSettings};
 
 /// What a stream has in addition to the settings of its topic.

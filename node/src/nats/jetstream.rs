@@ -49,8 +49,8 @@ pub(super) struct JetStream {
     pub standing: Standing,
     domain: Option<String>,
     has_streams: CancellationToken,
-    /// Notified after each entry while the state has duties.
-    has_duties: Notify,
+    /// Notified after each entry while the state has leader tasks.
+    has_leader_tasks: Notify,
     stop: CancellationToken,
 }
 
@@ -72,13 +72,13 @@ impl JetStream {
             requests: Mutex::default(),
             standing,
             has_streams: CancellationToken::new(),
-            has_duties: Notify::new(),
+            has_leader_tasks: Notify::new(),
             domain: domain.map(str::to_owned),
             stop,
         });
         runtime::spawn(jetstream.clone().supervise());
         jetstream.spawn(|own, replica| async move { own.standing.keep(replica).await });
-        jetstream.spawn(Self::fulfil_duties);
+        jetstream.spawn(Self::run_leader_tasks);
         jetstream.spawn(Self::spread_news);
         jetstream.spawn(|own, _| ingress::store_own_messages(own));
         jetstream

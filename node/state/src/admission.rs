@@ -73,7 +73,7 @@ impl State {
                 .then_some(PublishOutcome::NotDelayed);
         }
         if let Command::DeadLetter { topic, group, offset } = Command::of(record)
-            && let Some(outcome) = self.burial_refusal(topic, group, offset)
+            && let Some(outcome) = self.dead_letter_refusal(topic, group, offset)
         {
             return Some(outcome);
         }

@@ -1,7 +1,7 @@
 //! The delivery engine: the replicated state of consumer groups and NATS consumers.
 //!
 //! Both are a [`Consumer`]. Applying the log chooses its records (`plan.rs`), counts their attempts and keeps their
-//! deadlines. A NATS consumer delivers when a node asks for messages. A group also has members (`crew.rs`), and gives them
+//! deadlines. A NATS consumer delivers when a node asks for messages. A group also has members (`holders.rs`), and gives them
 //! records at the end of each entry that concerns it (`dispatch.rs`). So a publish and an acknowledgement share their
 //! commit with the next delivery.
 //!
@@ -10,12 +10,12 @@
 mod answers;
 mod changes;
 mod consumer;
-mod crew;
 mod dispatch;
 mod filters;
 mod finish;
 mod form;
 mod history;
+mod holders;
 mod letters;
 mod locks;
 mod nats;
@@ -45,8 +45,8 @@ pub(crate) use self::{
 };
 pub use self::{
     consumer::{Consumer, Delivery, Grant},
-    crew::{Holder, MAX_MEMBERS},
-    letters::{Burial, Failure, dead_letter_topic},
+    holders::{Holder, MAX_MEMBERS},
+    letters::{DueLetter, Failure, dead_letter_topic},
     nats::AdvisoryKind,
     plan::{Plan, Wanted},
     selector::Selector,
@@ -120,7 +120,7 @@ struct Facts {
     bytes: u64,
     expiry_ms: Option<u64>,
     wake_ms: Option<u64>,
-    burial_ms: Option<u64>,
+    letter_due_ms: Option<u64>,
     /// Whether the consumer belongs to each of [`Summary::sets`].
     sets: [bool; 4],
     needs_letters: bool,
@@ -131,7 +131,7 @@ const PUSHING: usize = 0;
 /// The groups that have members.
 const ATTENDED: usize = 1;
 /// The groups whose members can take more records.
-const HUNGRY: usize = 2;
+const WITH_CAPACITY: usize = 2;
 /// The NATS consumers with unacknowledged messages.
 const BUSY: usize = 3;
 
@@ -144,7 +144,7 @@ struct Summary {
     /// The time of each group's next dispatch.
     wakes: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next dead letter.
-    burials: BTreeSet<(u64, Key)>,
+    due_letters: BTreeSet<(u64, Key)>,
     sets: [BTreeSet<Key>; 4],
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
@@ -174,15 +174,15 @@ impl Facts {
             bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
             expiry_ms: consumer.expiry_ms(),
             wake_ms: consumer.wake_ms.or_else(|| consumer.give_up_ms()),
-            burial_ms: consumer
+            letter_due_ms: consumer
                 .dying
                 .first()
                 .filter(|_| consumer.definition.rules.has_dead_letters)
                 .map(|(due_ms, _)| *due_ms),
             sets: [
                 consumer.definition.is_push,
-                consumer.crew.member_count() > 0,
-                consumer.is_hungry && !consumer.is_resting,
+                consumer.holders.member_count() > 0,
+                consumer.has_capacity && !consumer.is_resting,
                 key.kind == Kind::Nats && consumer.pending_count() + consumer.kept_count() > 0,
             ],
             needs_letters: consumer.copies > 0,
@@ -197,7 +197,7 @@ impl Summary {
         for (set, old, new) in [
             (&mut self.expiries, old.expiry_ms, new.expiry_ms),
             (&mut self.wakes, old.wake_ms, new.wake_ms),
-            (&mut self.burials, old.burial_ms, new.burial_ms),
+            (&mut self.due_letters, old.letter_due_ms, new.letter_due_ms),
         ] {
             if old != new {
                 if let Some(old) = old {
@@ -301,8 +301,8 @@ impl Consumers {
     }
 
     /// Returns when each consumer needs its next dead letter, the earliest first.
-    pub fn burials(&self) -> impl Iterator<Item = &(u64, Key)> {
-        self.summary.burials.iter()
+    pub fn due_letters(&self) -> impl Iterator<Item = &(u64, Key)> {
+        self.summary.due_letters.iter()
     }
 
     /// Returns the time of the replicated clock at which a group next has to act on a deadline.
@@ -358,7 +358,7 @@ impl Consumers {
             .update(key, Facts::of(key, &consumer), Facts::default());
         self.count(key, &consumer, false);
         self.woken
-            .extend(consumer.crew.members().map(|(_, member)| member.token));
+            .extend(consumer.holders.members().map(|(_, member)| member.token));
         true
     }
 

@@ -2,7 +2,7 @@
 //! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
 //!
 //! ```text
-//! delta = [2 · consumers · duties · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
@@ -17,7 +17,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Ages, ChunkPlace, Consumer, Due, Duties, Duty, DutyName, Key, Topic, Waiting, consumers,
+    Age, Ages, ChunkPlace, Consumer, Due, Key, LeaderTask, LeaderTaskName, LeaderTasks, Topic, Waiting,
+    consumers,
     delayed::Name,
     journal::{Changes, Journaled},
     streams::{LongId, LongIds},
@@ -35,7 +36,7 @@ pub struct Delta {
     pub(super) chunks: Changes<u64, ChunkPlace>,
     pub(super) delayed: Changes<Name, Waiting>,
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
-    pub(super) duties: Changes<DutyName, Duty>,
+    pub(super) leader_tasks: Changes<LeaderTaskName, LeaderTask>,
     pub(super) long_ids: Changes<LongId, u64>,
     pub(super) topics: Bytes,
 }
@@ -52,16 +53,16 @@ impl Delta {
         self.topics.len()
             + size_of_val(&*self.chunks)
             + size_of_val(&*self.delayed)
-            + size_of_val(&*self.duties)
+            + size_of_val(&*self.leader_tasks)
             + size_of_val(&*self.long_ids)
             + consumers
     }
 
     pub fn put(&self, out: &mut BytesMut) {
-        if !(self.consumers.is_empty() && self.duties.is_empty() && self.long_ids.is_empty()) {
+        if !(self.consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
             out.put_u8(WITH_CONSUMERS);
             consumers::put_changes(out, &self.consumers);
-            Duties::put_changes(out, &self.duties);
+            LeaderTasks::put_changes(out, &self.leader_tasks);
             LongIds::put_changes(out, &self.long_ids);
         }
         put_option(out, self.expired);
@@ -89,13 +90,13 @@ impl Delta {
     }
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let (mut consumers, mut duties, mut long_ids) = Default::default();
+        let (mut consumers, mut leader_tasks, mut long_ids) = Default::default();
         let expired = match reader.u8("expired index")? {
             0 => None,
             1 => Some(reader.varint("expired index")?),
             WITH_CONSUMERS => {
                 consumers = consumers::read_changes(reader)?;
-                duties = Duties::read_changes(reader)?;
+                leader_tasks = LeaderTasks::read_changes(reader)?;
                 long_ids = LongIds::read_changes(reader)?;
                 reader.option("expired index")?
             }
@@ -103,7 +104,7 @@ impl Delta {
         };
         Ok(Self {
             consumers,
-            duties,
+            leader_tasks,
             long_ids,
             expired,
             ages: reader.list("ages", |reader| {
@@ -173,7 +174,7 @@ pub(super) struct Sum {
     pub ages: Ages,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<Name, Waiting>,
-    pub duties: Journaled<DutyName, Duty>,
+    pub leader_tasks: Journaled<LeaderTaskName, LeaderTask>,
     pub long_ids: Journaled<LongId, u64>,
     pub consumers: Journaled<Key, Arc<Consumer>>,
     cut: Option<u64>,
@@ -197,7 +198,7 @@ impl Sum {
             chunks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.chunks)),
             delayed: Journaled::replay(deltas.iter().flat_map(|delta| &delta.delayed)),
             consumers: Journaled::replay(deltas.iter().flat_map(|delta| &delta.consumers)),
-            duties: Journaled::replay(deltas.iter().flat_map(|delta| &delta.duties)),
+            leader_tasks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.leader_tasks)),
             long_ids: Journaled::replay(deltas.iter().flat_map(|delta| &delta.long_ids)),
             cut,
             readers: deltas
@@ -258,7 +259,7 @@ impl Sum {
             ages: self.ages.all(),
             chunks: self.chunks.whole(),
             delayed: self.delayed.whole(),
-            duties: self.duties.whole(),
+            leader_tasks: self.leader_tasks.whole(),
             long_ids: self.long_ids.whole(),
             consumers: self.consumers.whole(),
             topics: topics.freeze(),

@@ -62,7 +62,7 @@ pub use command::Command;
 pub use committed::{Committed, Outline, Piece, Pieces, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
-    AdvisoryKind, Burial, Consumer, Consumers, Delivery, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
+    AdvisoryKind, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
     MAX_MEMBERS, Plan, Selector, Wanted, dead_letter_topic,
 };
 pub use dedup::{DedupWindow, Remembered, WindowLimits};
@@ -80,7 +80,10 @@ pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use places::{EntryAt, NoteAt, SegmentTables};
 pub use selection::{Query, Selection, Start, selection_steps};
 pub use snapshot::Snapshot;
-pub use streams::{Advisory, Duties, Duty, DutyName, MAX_STREAM_SUBJECTS, News, Stream, Streams, Task};
+pub use streams::{
+    Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
+    Streams,
+};
 pub use survey::{Survey, Usage};
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};
@@ -171,9 +174,9 @@ pub struct State {
     pub groups: Groups,
     pub consumers: Consumers,
     /// The topics whose consumers the current entry has changed.
-    stirred: Vec<Arc<str>>,
+    touched_topics: Vec<Arc<str>>,
     pub streams: Streams,
-    pub duties: Duties,
+    pub leader_tasks: LeaderTasks,
     long_ids: streams::LongIds,
     news: Vec<News>,
     pub delayed: Delayed,
@@ -235,7 +238,7 @@ impl State {
             streams: checkpoint.streams,
             topics: std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?,
             delayed: Delayed::new(sum.delayed),
-            duties: Duties::new(sum.duties),
+            leader_tasks: LeaderTasks::new(sum.leader_tasks),
             long_ids: streams::LongIds::new(sum.long_ids),
             chunks: Chunks {
                 uncleaned: checkpoint.uncleaned,
@@ -313,7 +316,7 @@ impl State {
         let changes = if self.is_format_3 {
             // Each part counts by the time that sealing needs for it.
             topics * 4
-                + (delayed + self.consumers.changed() + self.duties.by_name.changed()) * 2
+                + (delayed + self.consumers.changed() + self.leader_tasks.by_name.changed()) * 2
                 + self.long_ids.by_age.changed() / 2
                 + self.growing.rows / 2
                 + self.growing.ids / 8
@@ -357,7 +360,7 @@ impl State {
                 ages: age.into_iter().collect(),
                 chunks: self.chunks.by_last_index.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
-                duties: self.duties.by_name.take_changes(),
+                leader_tasks: self.leader_tasks.by_name.take_changes(),
                 long_ids: self.long_ids.by_age.take_changes(),
                 consumers: Some(self.consumers.take_changes())
                     .filter(|_| self.is_format_3)

@@ -70,9 +70,9 @@ pub enum Mutant {
     /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
     InterestIgnoresPending,
     /// A checkpoint omits the schedules, markers and advisories that are still to be published.
-    DutiesNotInCheckpoint,
+    LeaderTasksNotInCheckpoint,
     /// A schedule, marker or advisory stays due after it was published once.
-    DutyRepeated,
+    LeaderTaskRepeated,
     /// A checkpoint omits the ids of long duplicate windows.
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.

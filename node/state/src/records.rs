@@ -81,7 +81,7 @@ impl State {
         self.review_losses();
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         self.dispatch(runs.map(|run| &run[0].topic).chain(&applied.trimmed));
-        applied.trimmed.append(&mut self.stirred);
+        applied.trimmed.append(&mut self.touched_topics);
         applied.trimmed.dedup();
         applied.woken = self.consumers.take_woken();
         applied.news = std::mem::take(&mut self.news);
@@ -198,7 +198,7 @@ impl State {
             is_light: self.is_light(record),
         };
         self.announce(record);
-        self.rouse_groups(record);
+        self.wake_resting_groups(record);
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
             (
@@ -228,7 +228,7 @@ impl State {
         if self.is_format_3
             && let Command::DeadLetter { topic, group, offset } = Command::of(record)
         {
-            self.buried(topic, group, offset);
+            self.dead_letter_stored(topic, group, offset);
         }
         PublishOutcome::Published {
             offset,

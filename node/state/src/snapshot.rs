@@ -45,7 +45,7 @@ impl State {
             ages: self.ages.all(),
             chunks: self.chunks.by_last_index.whole(),
             delayed: self.delayed.by_name.whole(),
-            duties: self.duties.by_name.whole(),
+            leader_tasks: self.leader_tasks.by_name.whole(),
             long_ids: self.long_ids.by_age.whole(),
             consumers: if self.is_format_3 {
                 self.consumers.whole()

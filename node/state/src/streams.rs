@@ -4,9 +4,9 @@
 mod changes;
 mod cluster_time;
 mod consumers;
-mod duties;
 mod form;
 mod interest;
+mod leader_tasks;
 mod long_ids;
 mod losses;
 mod messages;
@@ -20,7 +20,7 @@ use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
 pub(crate) use self::long_ids::{LongId, LongIds};
 pub use self::{
-    duties::{Duties, Duty, DutyName, Task},
+    leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
     news::{Advisory, News},
 };
 
@@ -55,7 +55,7 @@ pub struct Streams {
     pub(crate) time: cluster_time::ClusterTime,
     /// When the consumers of a stream next look for deleted messages among their pending ones, see `losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
-    /// The serial number of the last duty or advisory.
+    /// The serial number of the last leader task or advisory.
     last_serial: u64,
     /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,

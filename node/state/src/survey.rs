@@ -137,7 +137,7 @@ impl State {
         let rows = self.chunks.by_last_index.len() + self.ages.kept.len();
         self.topics.totals().encoded_bytes
             + self.delayed.encoded_bytes
-            + self.duties.encoded_bytes
+            + self.leader_tasks.encoded_bytes
             + self.long_ids.encoded_bytes()
             + rows as u64 * 24
             + if self.is_format_3 {

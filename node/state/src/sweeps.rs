@@ -242,13 +242,14 @@ impl State {
                 }
                 is_complete
             }
-            Task::Schedules => self
-                .duties
-                .remove_some(name, Some(self.topics.log_start_offset(name)), work),
+            Task::Schedules => {
+                self.leader_tasks
+                    .remove_some(name, Some(self.topics.log_start_offset(name)), work)
+            }
             Task::Deletion => {
                 let is_complete = self.delayed.remove_some(name, work)
                     && self.consumers.remove_some(name, work)
-                    && self.duties.remove_some(name, None, work);
+                    && self.leader_tasks.remove_some(name, None, work);
                 if is_complete {
                     self.delete_topic(self.next_index() - 1, name);
                 }

@@ -210,16 +210,16 @@ impl Groups<'_> {
     pub(super) async fn commit_posts(self) -> Infallible {
         let replica: Arc<Replica> = self.0.loaded().await;
         loop {
-            let posts = replica.seats.next_posts(POSTS_AT_ONCE).await;
+            let posts = replica.local_members.next_posts(POSTS_AT_ONCE).await;
             let records = posts
                 .iter()
                 .map(|(key, action)| self.0.stamper.work_op(key, action.clone()));
             let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
             match self.commit(records.collect(), route).await {
-                Ok(_) => replica.seats.committed(posts.len()),
+                Ok(_) => replica.local_members.committed(posts.len()),
                 Err(refusal) => {
                     if matches!(refusal, GroupRefusal::NoRoom) {
-                        replica.seats.keep_only_leaves();
+                        replica.local_members.keep_only_leaves();
                     }
                     sleep(POST_PAUSE).await;
                 }

@@ -12,7 +12,7 @@ use wiber_storage::LostTail;
 
 use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
-    applied::{deliveries::Deliveries, seats::Seats, watermark::Watermarks},
+    applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
     clock::{RunningTime, leader_clock::LeaderClock},
     cluster::{membership::moves, repair::lost_tail},
     history::{Histories, deleted::DeletedEntries},
@@ -154,14 +154,15 @@ impl Broker {
         } = self.open_files(fatal.clone()).await?;
         self.local.lamport.observe(opened.state.lamport);
         let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
-        let (watermarks, deliveries, seats) = <(Arc<Watermarks>, Arc<Deliveries>, Arc<Seats>)>::default();
+        let (watermarks, deliveries, local_members) =
+            <(Arc<Watermarks>, Arc<Deliveries>, Arc<LocalMembers>)>::default();
         let rates = Arc::new(Rates::new(self.local.clock.clone()));
         let machine = StateMachine {
             state: state.clone(),
             index: index.clone(),
             watermarks: watermarks.clone(),
             deliveries: deliveries.clone(),
-            seats: seats.clone(),
+            local_members: local_members.clone(),
             rates: rates.clone(),
             lamport: self.local.lamport.clone(),
             trace: self.local.trace.clone(),
@@ -222,7 +223,7 @@ impl Broker {
             state,
             watermarks,
             deliveries,
-            seats,
+            local_members,
             summary: Mutex::default(),
             outlines: Arc::default(),
             copy_turn: tokio::sync::Semaphore::new(1),

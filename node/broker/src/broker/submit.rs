@@ -199,7 +199,7 @@ impl Deletions {
             self.replica.await_rollups(&self.rollups).await;
         }
         if !self.rejected.is_empty() {
-            self.replica.await_burials(&self.rejected).await;
+            self.replica.await_dead_letters(&self.rejected).await;
         }
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkAction};
-use wiber_state::{Burial, Key};
+use wiber_state::{DueLetter, Key};
 
 use super::letter::dead_letter;
 use crate::{
@@ -26,7 +26,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let (mut applied, mut paused) = (replica.watermarks.applied(), BTreeMap::<Key, Instant>::new());
     loop {
         applied.mark_unchanged();
-        if replica.state.read().consumers.burials().next().is_none() {
+        if replica.state.read().consumers.due_letters().next().is_none() {
             if applied.changed().await.is_err() {
                 return;
             }
@@ -42,23 +42,25 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             drop(timeout(PERIOD, applied.changed()).await);
             continue;
         }
-        for key in bury(&replica, &stamper, term, due).await {
+        for key in write_dead_letters(&replica, &stamper, term, due).await {
             paused.insert(key, Instant::now() + PAUSE);
         }
     }
 }
 
-fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(Key, Burial)> {
+fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(Key, DueLetter)> {
     let consumers = &replica.state.read().consumers;
-    let keys = consumers.burials().take_while(|(due_ms, _)| *due_ms <= now_ms);
+    let keys = consumers
+        .due_letters()
+        .take_while(|(due_ms, _)| *due_ms <= now_ms);
     let of_key = |(_, key): &(u64, Key)| {
-        let burials = consumers
+        let due_letters = consumers
             .get(key)
             .into_iter()
-            .flat_map(|consumer| consumer.burials(now_ms));
-        burials
+            .flat_map(|consumer| consumer.due_letters(now_ms));
+        due_letters
             .take(LETTERS_AT_ONCE)
-            .map(|burial| (key.clone(), burial))
+            .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
     keys.filter(|(_, key)| !paused.contains_key(key))
@@ -68,20 +70,25 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
 }
 
 /// Commits the first of the dead letters. Returns the consumers that must pause.
-async fn bury(replica: &Replica, stamper: &Stamper, term: u64, due: Vec<(Key, Burial)>) -> Vec<Key> {
+async fn write_dead_letters(
+    replica: &Replica,
+    stamper: &Stamper,
+    term: u64,
+    due: Vec<(Key, DueLetter)>,
+) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    for (key, burial) in due {
+    for (key, due_letter) in due {
         if bytes >= BYTES_AT_ONCE || failed.contains(&key) {
             continue;
         }
-        match record_for(replica, stamper, &key, &burial).await {
+        match record_for(replica, stamper, &key, &due_letter).await {
             Ok(record) => {
                 bytes += record.size_bytes();
                 records.push(record);
                 keys.push(key);
             }
             Err(error) => {
-                tracing::error!(target: "storage", "cannot move offset {} of {} to the dead-letter topic: {error}", burial.offset, key.topic);
+                tracing::error!(target: "storage", "cannot move offset {} of {} to the dead-letter topic: {error}", due_letter.offset, key.topic);
                 failed.push(key);
             }
         }
@@ -113,18 +120,18 @@ async fn record_for(
     replica: &Replica,
     stamper: &Stamper,
     key: &Key,
-    burial: &Burial,
+    due_letter: &DueLetter,
 ) -> Result<Record, FetchError> {
-    let original = match replica.read_one(&key.topic, burial.offset).await? {
-        None => replica.restore(key, burial.offset).await?,
+    let original = match replica.read_one(&key.topic, due_letter.offset).await? {
+        None => replica.restore(key, due_letter.offset).await?,
         stored => stored,
     };
     Ok(match original {
-        Some(original) => dead_letter(stamper, key, &original.record, burial),
+        Some(original) => dead_letter(stamper, key, &original.record, due_letter),
         None => stamper.work_op(
             key,
             WorkAction::Abandon {
-                offset: burial.offset,
+                offset: due_letter.offset,
             },
         ),
     })
@@ -132,23 +139,23 @@ async fn record_for(
 
 impl Replica {
     /// Waits a moment for the dead letters of rejected records, so that a worker that has its answer can read them.
-    pub(crate) async fn await_burials(&self, rejected: &[(Key, u64)]) {
-        let are_buried = |_: &u64| {
+    pub(crate) async fn await_dead_letters(&self, rejected: &[(Key, u64)]) {
+        let are_written = |_: &u64| {
             let state = self.state.read();
             let is_dying = |(key, offset): &(Key, u64)| {
                 state
                     .consumers
                     .get(key)
-                    .is_some_and(|of| of.needs_burial(*offset, state.clock_ms))
+                    .is_some_and(|of| of.needs_dead_letter(*offset, state.clock_ms))
             };
             !rejected.iter().any(is_dying)
         };
-        let buried = async {
+        let written = async {
             if self.await_read_index().await.is_ok() {
-                drop(self.watermarks.applied().wait_for(are_buried).await);
+                drop(self.watermarks.applied().wait_for(are_written).await);
             }
         };
         // The rejection is committed, so its dead letter follows in any case.
-        drop(timeout(PAUSE / 2, buried).await);
+        drop(timeout(PAUSE / 2, written).await);
     }
 }

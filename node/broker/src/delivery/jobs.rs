@@ -104,7 +104,7 @@ impl JobReader<'_> {
             receipt: self.receipt(grant),
             verdict: Verdict::Unsent,
         };
-        self.replica.seats.post(self.key, action);
+        self.replica.local_members.post(self.key, action);
     }
 
     fn receipt(&self, grant: &Grant) -> Receipt {

@@ -4,7 +4,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::{Extras, Record},
 };
-use wiber_state::{Burial, Committed, Failure, Key};
+use wiber_state::{Committed, DueLetter, Failure, Key};
 
 use crate::write::Stamper;
 
@@ -24,25 +24,25 @@ const HEADERS: [&str; 7] = [
 ];
 
 /// Creates the dead letter of `original`. Once it is stored, the consumer is done with the original.
-pub(super) fn dead_letter(stamper: &Stamper, key: &Key, original: &Record, burial: &Burial) -> Record {
+pub(super) fn dead_letter(stamper: &Stamper, key: &Key, original: &Record, due_letter: &DueLetter) -> Record {
     let copy = stamper.record(
         &stamper.moment(),
         key.dead_topic().into(),
         None,
         original.body.clone(),
     );
-    with_origin(copy, key, original, burial)
+    with_origin(copy, key, original, due_letter)
 }
 
-pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, burial: &Burial) -> Record {
+pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_letter: &DueLetter) -> Record {
     let values = [
         Some(key.topic.to_string()),
         Some(key.listed_name()),
-        Some(burial.offset.to_string()),
-        Some(burial.attempts.to_string()),
-        Some(Failure::reason(burial.failure).to_owned()),
+        Some(due_letter.offset.to_string()),
+        Some(due_letter.attempts.to_string()),
+        Some(Failure::reason(due_letter.failure).to_owned()),
         Some(original.id.clone()),
-        burial.error.as_deref().map(str::to_owned),
+        due_letter.error.as_deref().map(str::to_owned),
     ];
     let mut headers = own_headers(original);
     headers.extend(
@@ -58,7 +58,7 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, burial:
     };
     let action = GroupAction::DeadLetter {
         topic: key.topic.to_string(),
-        offset: burial.offset,
+        offset: due_letter.offset,
     };
     Record {
         headers,

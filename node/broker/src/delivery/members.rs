@@ -18,7 +18,9 @@ use super::{
     Job, Receipts,
     jobs::{JobReader, PAGE_RECORDS},
 };
-use crate::{applied::seats::Seat, platform::runtime, read::fetch::FetchError, replica::Replica};
+use crate::{
+    applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
+};
 
 /// A member may leave as soon as its acknowledgement is confirmed. A record waits this long before its last attempt, so
 /// that it is not sent to such a member and becomes a dead letter unseen.
@@ -39,7 +41,7 @@ pub struct Membership {
     replica: Arc<Replica>,
     key: Key,
     pub(crate) token: u64,
-    seat: Arc<Seat>,
+    local: Arc<LocalMember>,
     /// Whether the log may have the member.
     pub(crate) may_be_known: bool,
     /// The deliveries whose nacks are not applied yet.
@@ -51,7 +53,7 @@ pub struct Feed {
     replica: Arc<Replica>,
     key: Key,
     token: u64,
-    seat: Arc<Seat>,
+    local: Arc<LocalMember>,
     receipts: Receipts,
     /// The id of the group.
     id: u64,
@@ -71,14 +73,14 @@ pub enum News {
 
 /// Travels with a page of records to the member's connection.
 pub struct Sending {
-    seat: Arc<Seat>,
+    local: Arc<LocalMember>,
     last: u64,
 }
 
 impl Sending {
     /// Notes that the records are being sent. From now on, their attempts are spent.
     pub fn confirm(&self) {
-        self.seat.sent.fetch_max(self.last, Relaxed);
+        self.local.sent.fetch_max(self.last, Relaxed);
     }
 }
 
@@ -89,7 +91,7 @@ impl Membership {
             replica: replica.clone(),
             key,
             token,
-            seat: replica.seats.add(token),
+            local: replica.local_members.add(token),
             may_be_known: true,
             nacked: BTreeSet::new(),
         }
@@ -103,7 +105,7 @@ impl Membership {
             replica: self.replica.clone(),
             key: self.key.clone(),
             token: self.token,
-            seat: self.seat.clone(),
+            local: self.local.clone(),
             receipts: self.replica.receipts(&self.key.topic, &self.key.name),
             id: group.id,
             read: 0,
@@ -115,7 +117,7 @@ impl Membership {
     /// Asks for no further records, without waiting for the commit.
     pub fn drain(&self) {
         self.replica
-            .seats
+            .local_members
             .post(&self.key, WorkAction::Drain { token: self.token });
     }
 
@@ -128,7 +130,7 @@ impl Membership {
         // The client cannot know of a delivery that is still on its way. It means an earlier one, which has timed out.
         let delivery = group
             .held_by(self.token, offset)
-            .filter(|delivery| *delivery <= self.seat.sent.load(Relaxed));
+            .filter(|delivery| *delivery <= self.local.sent.load(Relaxed));
         let Some(delivery) = delivery.filter(|delivery| self.nacked.insert(*delivery)) else {
             return false;
         };
@@ -149,7 +151,7 @@ impl Membership {
             error: None,
         };
         self.replica
-            .seats
+            .local_members
             .post(&self.key, WorkAction::Answer { receipt, verdict });
         true
     }
@@ -157,8 +159,8 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let (token, sent) = (self.token, self.seat.sent.load(Relaxed));
-        let is_dismissed = self.seat.is_dismissed.load(Relaxed) || self.replica.out_of_service().is_some();
+        let (token, sent) = (self.token, self.local.sent.load(Relaxed));
+        let is_dismissed = self.local.is_dismissed.load(Relaxed) || self.replica.out_of_service().is_some();
         let parting = if is_dismissed {
             Parting::Dismissed { sent }
         } else {
@@ -166,10 +168,10 @@ impl Drop for Membership {
         };
         if self.may_be_known {
             self.replica
-                .seats
+                .local_members
                 .post(&self.key, WorkAction::Leave { token, parting });
         }
-        self.replica.seats.remove(token);
+        self.replica.local_members.remove(token);
     }
 }
 
@@ -195,7 +197,7 @@ impl Feed {
                     }
                     return Ok(News::Jobs);
                 }
-                None => self.seat.wake.notified().await,
+                None => self.local.wake.notified().await,
             }
         }
     }
@@ -226,7 +228,7 @@ impl Feed {
         Ok((
             jobs,
             Sending {
-                seat: self.seat.clone(),
+                local: self.local.clone(),
                 last: self.read,
             },
         ))
@@ -234,7 +236,7 @@ impl Feed {
 
     /// Ends the membership because of a fault of this node, for which no job is to blame.
     pub fn dismiss(&self) {
-        self.seat.is_dismissed.store(true, Relaxed);
+        self.local.is_dismissed.store(true, Relaxed);
     }
 
     /// Looks at the group, and at the member's next unread deliveries.
@@ -243,7 +245,7 @@ impl Feed {
         let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
         let group = group.ok_or(MembershipEnd::NoSuchGroup)?;
         let member = match group.holder(self.token) {
-            _ if self.seat.is_dismissed.load(Relaxed) => return Err(MembershipEnd::NotLeader),
+            _ if self.local.is_dismissed.load(Relaxed) => return Err(MembershipEnd::NotLeader),
             Some(member) => member,
             None if self.extends => return Err(MembershipEnd::TimedOut),
             None => return Err(MembershipEnd::NotLeader),

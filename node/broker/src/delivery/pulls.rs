@@ -127,7 +127,7 @@ impl Drop for Pulled {
         if self.may_hold {
             let (token, parting) = (self.token, Parting::Dismissed { sent: 0 });
             self.replica
-                .seats
+                .local_members
                 .post(&self.key, WorkAction::Leave { token, parting });
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
 //! - On a full disk no member can acknowledge. The leader removes one that has timed out, before it spends more attempts.
-//! - Each node removes its own members without a seat. These are from before its restart.
+//! - Each node removes its own members without a connection. These are from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -44,14 +44,16 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         }
         replica.await_period(PERIOD).await;
         // A leave may be on its way.
-        if replica.seats.has_posts() || !replica.is_caught_up() {
+        if replica.local_members.has_posts() || !replica.is_caught_up() {
             continue;
         }
         let began = Instant::now();
         // Nobody knows which records such a member has received, so all their attempts count.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {
-            replica.seats.post(&key, WorkAction::Leave { token, parting });
+            replica
+                .local_members
+                .post(&key, WorkAction::Leave { token, parting });
         }
         // With very many members, this task must not take a noticeable share of the time.
         sleep((began.elapsed() * 100).min(patience(&replica))).await;
@@ -84,7 +86,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
     let is_full = leads && replica.disk_space.is_full();
     let lost = members.into_iter().filter(|(_, token, node, is_silent)| {
         let is_gone = if **node == *own {
-            !replica.seats.contains(*token)
+            !replica.local_members.contains(*token)
         } else {
             leads
                 && *verdicts
@@ -133,7 +135,7 @@ pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
         let began = Instant::now();
         let asked = replica.leader();
         let is_fine = match asked {
-            _ if replica.seats.is_empty() => true,
+            _ if replica.local_members.is_empty() => true,
             Leader::Own { .. } => replica.has_working_leader(),
             Leader::Other { .. } => replica.await_read_index().await.is_ok(),
             Leader::Unknown => false,
@@ -142,7 +144,7 @@ pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
         if is_fine || ![asked, Leader::Unknown].contains(&replica.leader()) {
             failing_since = None;
         } else if failing_since.get_or_insert(began).elapsed() >= longest {
-            replica.seats.dismiss_all();
+            replica.local_members.dismiss_all();
         }
     }
 }

@@ -26,7 +26,7 @@ use super::{
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
-    applied::{deliveries::Deliveries, seats::Seats, watermark::Watermarks},
+    applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
     clock::Lamport,
     index::Index,
     observe::{
@@ -44,7 +44,7 @@ pub(crate) struct StateMachine {
     pub index: Arc<Index>,
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
-    pub seats: Arc<Seats>,
+    pub local_members: Arc<LocalMembers>,
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
@@ -127,7 +127,7 @@ impl StateMachine {
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
         }
-        self.seats.applied(&applied.woken);
+        self.local_members.applied(&applied.woken);
         self.watermarks.advance(at.index);
         Ok(applied)
     }
@@ -258,7 +258,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let state = state.await??;
         let old = std::mem::replace(&mut *self.state.write(), state);
         runtime::spawn(runtime::blocking(move || drop(old)));
-        self.seats.dismiss_all();
+        self.local_members.dismiss_all();
         self.watermarks.reset(applied.map_or(0, |at| at.index));
         Ok(())
     }

@@ -125,7 +125,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
             index: Arc::new(opened.index),
             watermarks: Arc::default(),
             deliveries: Arc::default(),
-            seats: Arc::default(),
+            local_members: Arc::default(),
             rates: Arc::new(Rates::new(Arc::new(SystemClock::new()))),
             lamport,
             trace,

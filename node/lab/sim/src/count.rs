@@ -176,7 +176,7 @@ counts! {
     ShopDuplicate "nats: old message recognised in a long duplicate window",
     ShopBilled "nats: order kept by interest until its one finish, in the order of its subject",
     ShopAdvisory "nats: advisory stored once",
-    ShopDuty "nats: marker or scheduled message stored once",
+    ShopLeaderTask "nats: marker or scheduled message stored once",
     ShopExpired "nats: time to live ends by the world's time",
     FullQueueConsumed "nats: work queue on full disks consumed one by one",
     WorkerCrashed "fault: worker crashes",

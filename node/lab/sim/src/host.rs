@@ -348,7 +348,7 @@ impl Host {
             }
             self.look();
         }
-        self.bury(&running, end).await;
+        self.remove_ended(&running, end).await;
     }
 
     async fn next_order(&self) -> End {
@@ -403,7 +403,7 @@ impl Host {
     }
 
     /// Removes the ended process, and changes the disk as `end` says.
-    async fn bury(&self, running: &Running, end: End) {
+    async fn remove_ended(&self, running: &Running, end: End) {
         let silent = matches!(end, End::PowerLoss | End::Wipe);
         say!(self.world, self.name, "ends: {end:?}");
         self.count_suspicions(running);

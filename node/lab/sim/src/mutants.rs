@@ -79,9 +79,9 @@ pub enum Broken {
     /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
     InterestIgnoresPending,
     /// A checkpoint omits the schedules, markers and advisories that are still to be published.
-    DutiesNotInCheckpoint,
+    LeaderTasksNotInCheckpoint,
     /// A schedule, marker or advisory stays due after it was published once.
-    DutyRepeated,
+    LeaderTaskRepeated,
     /// A checkpoint omits the ids of long duplicate windows.
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
@@ -124,8 +124,8 @@ impl Broken {
             | Self::EraseKeepsFile
             | Self::BatchNotAtomic => (&[Fault::Noise], 1_500),
             Self::InterestIgnoresPending
-            | Self::DutiesNotInCheckpoint
-            | Self::DutyRepeated
+            | Self::LeaderTasksNotInCheckpoint
+            | Self::LeaderTaskRepeated
             | Self::LongIdsNotInCheckpoint
             | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
             Self::HistoriesNotCompared => return,
@@ -169,8 +169,8 @@ impl Broken {
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts => settings.use_workers(Duration::ZERO),
             Self::InterestIgnoresPending
-            | Self::DutiesNotInCheckpoint
-            | Self::DutyRepeated
+            | Self::LeaderTasksNotInCheckpoint
+            | Self::LeaderTaskRepeated
             | Self::LongIdsNotInCheckpoint
             | Self::DowntimeNotCounted => settings.use_nats(Nats::Shop),
             _ => {}
@@ -212,8 +212,8 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
         Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),
         Some(Broken::InterestIgnoresPending) => Some(Mutant::InterestIgnoresPending),
-        Some(Broken::DutiesNotInCheckpoint) => Some(Mutant::DutiesNotInCheckpoint),
-        Some(Broken::DutyRepeated) => Some(Mutant::DutyRepeated),
+        Some(Broken::LeaderTasksNotInCheckpoint) => Some(Mutant::LeaderTasksNotInCheckpoint),
+        Some(Broken::LeaderTaskRepeated) => Some(Mutant::LeaderTaskRepeated),
         Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
         Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -102,7 +102,7 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
             due_us: Some(-1),
             ends_schedule: Some("a".to_owned()),
             fulfils: Some(Fulfilment {
-                kind: DutyKind::Marker,
+                kind: LeaderTaskKind::Marker,
                 number: 1,
                 serial: 2,
             }),

@@ -32,19 +32,19 @@ pub enum Life {
 
 /// The kinds of messages that the leader must publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DutyKind {
+pub enum LeaderTaskKind {
     Schedule,
     Marker,
     Advisory,
 }
 
-/// Names the duty that a message fulfils. The message is refused unless its stream still has that duty.
+/// Names the leader task that a message fulfils. The message is refused unless its stream still has that leader task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
-    pub kind: DutyKind,
+    pub kind: LeaderTaskKind,
     /// The offset of a schedule, or else `serial`.
     pub number: u64,
-    /// No other duty ever has this number.
+    /// No other leader task ever has this number.
     pub serial: u64,
 }
 
@@ -52,7 +52,7 @@ impl Life {
     pub const ALL: [Self; 4] = [Self::Plain, Self::Alone, Self::Marker, Self::Lasting];
 }
 
-impl DutyKind {
+impl LeaderTaskKind {
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         read_variant(reader, "duty", &[Self::Schedule, Self::Marker, Self::Advisory])
     }
@@ -76,7 +76,7 @@ impl Timing {
             ends_schedule: reader.optional_text("ended schedule")?,
             fulfils: if reader.flag("fulfils a duty")? {
                 Some(Fulfilment {
-                    kind: DutyKind::read(reader)?,
+                    kind: LeaderTaskKind::read(reader)?,
                     number: reader.varint("duty")?,
                     serial: reader.varint("duty")?,
                 })

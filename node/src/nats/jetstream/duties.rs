@@ -8,7 +8,7 @@ use wiber_broker::{
     Leader, Replica, Route, Write, observe::counters::count_many, platform::pauses::share_thread,
 };
 use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::Fulfilment};
-use wiber_state::{Duty, DutyName, Selector, Task};
+use wiber_state::{LeaderAction, LeaderTask, LeaderTaskName, Selector};
 
 use super::{
     JetStream, LEADER_TIMEOUT,
@@ -19,25 +19,25 @@ use super::{
     times::duration_text,
 };
 
-/// One commit fulfils at most this many duties, and takes no further one once their messages have this size.
-const DUTIES_AT_ONCE: usize = 512;
+/// One commit fulfils at most this many tasks, and takes no further one once their messages have this size.
+const TASKS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// While the state has duties, the task looks at them at least this often. It also pauses this long after a failure.
+/// While the state has tasks, the leader looks at them at least this often. It also pauses this long after a failure.
 const PERIOD: Duration = Duration::from_millis(250);
 
 impl JetStream {
     /// Runs forever.
-    pub(super) async fn fulfil_duties(self: Arc<Self>, replica: Arc<Replica>) {
+    pub(super) async fn run_leader_tasks(self: Arc<Self>, replica: Arc<Replica>) {
         let (mut last_error, mut failed) = (None, BTreeSet::new());
         loop {
             let Some(first_us) = replica
                 .state()
-                .duties
+                .leader_tasks
                 .in_order()
                 .next()
-                .map(|(_, duty)| duty.due_us())
+                .map(|(_, task)| task.due_us())
             else {
-                self.has_duties.notified().await;
+                self.has_leader_tasks.notified().await;
                 continue;
             };
             // The earliest time that it can be now, so that no schedule fires early.
@@ -53,7 +53,7 @@ impl JetStream {
                 drop(
                     timeout(
                         PERIOD.min(Duration::from_micros(first_us.abs_diff(now_us))),
-                        self.has_duties.notified(),
+                        self.has_leader_tasks.notified(),
                     )
                     .await,
                 );
@@ -67,22 +67,22 @@ impl JetStream {
         }
     }
 
-    /// The duties with the serial numbers in `failed` wait until no other one is due.
+    /// The tasks with the serial numbers in `failed` wait until no other one is due.
     async fn fulfil_due(
         &self,
         replica: &Replica,
         now_us: i64,
         failed: &mut BTreeSet<u64>,
     ) -> Result<(), ApiError> {
-        let due: Vec<(DutyName, Duty)> = {
+        let due: Vec<(LeaderTaskName, LeaderTask)> = {
             let state = replica.state();
             let due = state
-                .duties
+                .leader_tasks
                 .in_order()
-                .take_while(|(_, duty)| duty.due_us() <= now_us);
-            due.filter(|(_, duty)| !failed.contains(&duty.serial))
-                .take(DUTIES_AT_ONCE)
-                .map(|(name, duty)| (name.clone(), duty.clone()))
+                .take_while(|(_, task)| task.due_us() <= now_us);
+            due.filter(|(_, task)| !failed.contains(&task.serial))
+                .take(TASKS_AT_ONCE)
+                .map(|(name, task)| (name.clone(), task.clone()))
                 .collect()
         };
         if due.is_empty() {
@@ -90,11 +90,11 @@ impl JetStream {
         }
         let (routes, stamper) = (self.routes(), self.broker.stamper());
         let (mut write, mut bytes, mut result) = (Write::default(), 0, Ok(()));
-        for ((stream, kind, number), Duty { serial, task }) in due {
+        for ((stream, kind, number), LeaderTask { serial, action }) in due {
             let Some(target) = routes.named(&stream).filter(|_| bytes < BYTES_AT_ONCE) else {
                 continue;
             };
-            match self.draft(replica, target, task, now_us).await {
+            match self.draft(replica, target, action, now_us).await {
                 Ok(Some(mut draft)) => {
                     draft.timing().fulfils = Some(Fulfilment { kind, number, serial });
                     bytes += draft.subject.len() + draft.block.len() + draft.body.len();
@@ -129,17 +129,17 @@ impl JetStream {
         result
     }
 
-    /// Returns the message for a duty, or `None` if its schedule was just deleted.
+    /// Returns the message for a task, or `None` if its schedule was just deleted.
     async fn draft(
         &self,
         replica: &Replica,
         target: &Target,
-        task: Task,
+        action: LeaderAction,
         now_us: i64,
     ) -> Result<Option<Draft<'static>>, ApiError> {
         let mut draft;
-        match task {
-            Task::Advisory(advisory) => {
+        match action {
+            LeaderAction::Advisory(advisory) => {
                 draft = Draft::new(
                     advisory.subject(),
                     Vec::new(),
@@ -147,7 +147,7 @@ impl JetStream {
                 );
                 target.transform_if_possible(&mut draft);
             }
-            Task::Marker(subject) => {
+            LeaderAction::Marker(subject) => {
                 let ttl = duration_text(Duration::from_secs(target.config.marker_seconds().unwrap_or(1)));
                 let block = headers::with(
                     Vec::new(),
@@ -161,7 +161,7 @@ impl JetStream {
                 // A new value makes the marker obsolete.
                 draft.rules.expect_subject = Pattern::new(&subject).ok().map(|subject| (subject, 0));
             }
-            Task::Schedule { offset, due_us } => {
+            LeaderAction::Schedule { offset, due_us } => {
                 let Some(mut content) = replica.read_offset(&target.name, offset).await? else {
                     return Ok(None);
                 };

@@ -35,7 +35,7 @@ impl JetStream {
         }
     }
 
-    /// Sends an advisory to its subscribers. A stream gets it as a duty instead.
+    /// Sends an advisory to its subscribers. A stream gets it as a leader task instead.
     pub(super) fn advise(&self, advisory: &Advisory) {
         let (subject, body) = (advisory.subject(), self.advisory_json(advisory));
         self.hub.router.lock().tell_subscribers(&Message {

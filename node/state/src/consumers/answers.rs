@@ -140,7 +140,7 @@ impl Consumer {
             self.timeout_ms(attempts, now_ms),
         );
         if !matches!(ack, Ack::Unsent(_)) {
-            self.crew.heard(holder, delivery, timeout_ms);
+            self.holders.heard(holder, delivery, timeout_ms);
         }
         let step = match ack {
             Ack::Done => Some(Step::Acknowledged),
@@ -223,7 +223,7 @@ impl Consumer {
         });
         if self.kind == Kind::Group {
             self.redeliveries = self.redeliveries.saturating_sub((attempts > 1).into());
-            self.crew.edit(holder, |holder| {
+            self.holders.edit(holder, |holder| {
                 holder.remaining = holder.remaining.saturating_add(1);
             });
         }

@@ -9,7 +9,9 @@ use wiber_protocol::{
     work_op::{Expiry, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
 };
 
-use super::{Consumer, HUNGRY, Holder, Key, Kind, MAX_MEMBERS, Source, dispatch::Context, setup::changes_of};
+use super::{
+    Consumer, Holder, Key, Kind, MAX_MEMBERS, Source, WITH_CAPACITY, dispatch::Context, setup::changes_of,
+};
 use crate::{
     AdvisoryKind, State,
     mutant::{self, Mutant},
@@ -51,17 +53,17 @@ impl State {
     }
 
     /// Like [`Self::edit_consumer`], for a change after which a group may have something to deliver.
-    pub(super) fn stir_consumer<T>(
+    pub(super) fn edit_and_dispatch<T>(
         &mut self,
         key: &Key,
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        if self.stirred.last() != Some(&key.topic) {
-            self.stirred.push(key.topic.clone());
+        if self.touched_topics.last() != Some(&key.topic) {
+            self.touched_topics.push(key.topic.clone());
         }
         self.edit_consumer(key, |consumer, context| {
             let result = change(consumer, context);
-            consumer.stir(context.now_ms);
+            consumer.schedule_dispatch(context.now_ms);
             result
         })
     }
@@ -74,11 +76,11 @@ impl State {
         let outcome = match &op.action {
             WorkAction::Define { start, changes } => return self.define_group(origin, key, *start, changes),
             WorkAction::Answer { receipt, verdict } => Some(self.answer(&key, *receipt, verdict)),
-            WorkAction::Join(joiner) => self.stir_consumer(&key, |group, context| {
-                if group.crew.member_count() >= MAX_MEMBERS {
+            WorkAction::Join(joiner) => self.edit_and_dispatch(&key, |group, context| {
+                if group.holders.member_count() >= MAX_MEMBERS {
                     return WorkOutcome::TooManyMembers;
                 }
-                if group.crew.number_of(joiner.token).is_none() {
+                if group.holders.number_of(joiner.token).is_none() {
                     group.join(
                         Holder::new(joiner, Some(record.node.clone()), context.now_ms),
                         context.date_ms,
@@ -86,33 +88,33 @@ impl State {
                 }
                 WorkOutcome::Done(0)
             }),
-            WorkAction::Pull { token, max } => self.stir_consumer(&key, |group, context| {
-                let is_new = group.crew.number_of(*token).is_none() && *max > 0;
+            WorkAction::Pull { token, max } => self.edit_and_dispatch(&key, |group, context| {
+                let is_new = group.holders.number_of(*token).is_none() && *max > 0;
                 WorkOutcome::Done(if is_new {
                     group.pull(*token, *max, context)
                 } else {
                     0
                 })
             }),
-            WorkAction::Drain { token } => self.stir_consumer(&key, |group, _| {
-                if let Some(number) = group.crew.number_of(*token) {
-                    group.crew.edit(number, |member| member.remaining = 0);
+            WorkAction::Drain { token } => self.edit_and_dispatch(&key, |group, _| {
+                if let Some(number) = group.holders.number_of(*token) {
+                    group.holders.edit(number, |member| member.remaining = 0);
                 }
                 WorkOutcome::Done(0)
             }),
-            WorkAction::Leave { token, parting } => self.stir_consumer(&key, |group, context| {
-                if let Some(number) = group.crew.number_of(*token) {
+            WorkAction::Leave { token, parting } => self.edit_and_dispatch(&key, |group, context| {
+                if let Some(number) = group.holders.number_of(*token) {
                     group.leave(number, *parting, context);
-                    group.is_hungry &= group.crew.member_count() > 0;
+                    group.has_capacity &= group.holders.member_count() > 0;
                 }
                 WorkOutcome::Done(0)
             }),
-            WorkAction::Abandon { offset } => self.stir_consumer(&key, |consumer, context| {
+            WorkAction::Abandon { offset } => self.edit_and_dispatch(&key, |consumer, context| {
                 let is_deleted = context
                     .source
                     .size_of(*offset, consumer.copy_of(*offset))
                     .is_none();
-                if is_deleted && consumer.needs_burial(*offset, context.now_ms) {
+                if is_deleted && consumer.needs_dead_letter(*offset, context.now_ms) {
                     consumer.finish(*offset, context.source);
                 }
                 WorkOutcome::Done(is_deleted.into())
@@ -129,7 +131,7 @@ impl State {
         outcome.map_or(PublishOutcome::NoSuchGroup, PublishOutcome::Work)
     }
 
-    /// Like [`Self::stir_consumer`], for a change that concerns the dead-letter topic.
+    /// Like [`Self::edit_and_dispatch`], for a change that concerns the dead-letter topic.
     fn with_dead_topic<T>(
         &mut self,
         key: &Key,
@@ -137,7 +139,7 @@ impl State {
     ) -> Option<T> {
         let (name, now_ms, log_index): (Arc<str>, _, _) =
             (key.dead_topic().into(), self.clock_ms, self.next_index() - 1);
-        self.stirred.push(key.topic.clone());
+        self.touched_topics.push(key.topic.clone());
         // The topic may have been deleted with its settings.
         self.consumers.summary.repinned.insert(name.clone());
         let date_ms = self.date_ms();
@@ -156,7 +158,7 @@ impl State {
                     woken,
                 },
             );
-            consumer.stir(now_ms);
+            consumer.schedule_dispatch(now_ms);
             result
         })
     }
@@ -178,12 +180,12 @@ impl State {
     pub(super) fn note_late_answer(&mut self, key: &Key, receipt: Receipt) {
         let late = self.consumers.get(key).and_then(|group| {
             let number = group.pending.get(&receipt.offset)?.holder;
-            (receipt.delivery <= group.crew.get(number)?.lapsed).then_some(number)
+            (receipt.delivery <= group.holders.get(number)?.lapsed).then_some(number)
         });
         if let Some(number) = late {
-            self.stir_consumer(key, |group, context| {
+            self.edit_and_dispatch(key, |group, context| {
                 group
-                    .crew
+                    .holders
                     .heard(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
             });
         }
@@ -201,7 +203,7 @@ impl State {
             }
             return WorkOutcome::Expired(expiry);
         }
-        let judged = self.stir_consumer(key, |consumer, context| {
+        let judged = self.edit_and_dispatch(key, |consumer, context| {
             if key.kind == Kind::Nats {
                 consumer.note_use(context.now_ms);
             }
@@ -224,7 +226,7 @@ impl State {
             self.topics.next_offset(topic),
         );
         let is_changed = match &op.action {
-            GroupAction::Ack { offsets } => self.stir_consumer(&key, |group, context| {
+            GroupAction::Ack { offsets } => self.edit_and_dispatch(&key, |group, context| {
                 let is_delivered = offsets
                     .iter()
                     .all(|range| group.has_reached(*range.end(), context.source));
@@ -233,12 +235,12 @@ impl State {
                 }
                 is_delivered
             }),
-            GroupAction::Seek { next_offset } => self.stir_consumer(&key, |group, context| {
+            GroupAction::Seek { next_offset } => self.edit_and_dispatch(&key, |group, context| {
                 group.seek((*next_offset).clamp(1, end), context.source);
                 true
             }),
             GroupAction::Delete => self.consumers.remove(&key).then(|| {
-                self.stirred.push(topic.clone());
+                self.touched_topics.push(topic.clone());
                 true
             }),
             // A member has begun to join just before the switch.
@@ -262,19 +264,24 @@ impl State {
     }
 
     /// Returns why the record at `offset` cannot be moved to the dead-letter topic, or `None` if it can.
-    pub(crate) fn burial_refusal(&self, topic: &str, group: &str, offset: u64) -> Option<PublishOutcome> {
+    pub(crate) fn dead_letter_refusal(
+        &self,
+        topic: &str,
+        group: &str,
+        offset: u64,
+    ) -> Option<PublishOutcome> {
         if !self.is_format_3 {
             return self.groups.dead_letter_refusal(topic, group, offset);
         }
         match self.consumers.get(&Key::listed(topic, group)) {
-            Some(consumer) if consumer.needs_burial(offset, self.clock_ms) => None,
+            Some(consumer) if consumer.needs_dead_letter(offset, self.clock_ms) => None,
             Some(_) => Some(PublishOutcome::OutOfGroupRange),
             None => Some(PublishOutcome::NoSuchGroup),
         }
     }
 
     /// Notes that the dead letter of the record at `offset` was just stored.
-    pub(crate) fn buried(&mut self, topic: &str, group: &str, offset: u64) {
+    pub(crate) fn dead_letter_stored(&mut self, topic: &str, group: &str, offset: u64) {
         let key = Key::listed(topic, group);
         // A rejected message is no longer open, and has had its advisory.
         if let Some(grant) = self
@@ -285,7 +292,7 @@ impl State {
             self.advise(AdvisoryKind::MaxDeliveries, &key, grant, "");
         }
         self.with_dead_topic(&key, |consumer, dead, context| {
-            dead.map(|dead| consumer.bury(offset, dead, context))
+            dead.map(|dead| consumer.note_dead_letter(offset, dead, context))
         });
         self.consumed(&key, &[offset]);
     }
@@ -310,15 +317,15 @@ impl State {
         }
     }
 
-    /// Dispatches for the groups that are due, and for the hungry groups of the `changed` topics.
+    /// Dispatches for the groups that are due, and for the groups with free capacity of the `changed` topics.
     pub(crate) fn dispatch<'a>(&mut self, changed: impl Iterator<Item = &'a Arc<str>>) {
         let (summary, now_ms) = (&self.consumers.summary, self.clock_ms);
         let due = summary.wakes.iter().take_while(|(wake_ms, _)| *wake_ms <= now_ms);
         let most = usize::try_from(DISPATCH_WORK / GROUP_WORK).unwrap_or(usize::MAX);
         let mut keys: Vec<Key> = due.take(most).map(|(_, key)| key.clone()).collect();
-        if !summary.sets[HUNGRY].is_empty() {
+        if !summary.sets[WITH_CAPACITY].is_empty() {
             for topic in changed.collect::<BTreeSet<_>>() {
-                let later = summary.sets[HUNGRY]
+                let later = summary.sets[WITH_CAPACITY]
                     .range((Bound::Included(Key::group(topic.clone(), "")), Bound::Unbounded));
                 let is_undue = |key: &&Key| {
                     self.consumers
@@ -341,9 +348,9 @@ impl State {
                         Kind::Group => self.edit_consumer(&key, Consumer::dispatch).unwrap_or(0),
                         Kind::Nats => GROUP_WORK * self.give_up(&key),
                     };
-                self.stirred.push(key.topic);
+                self.touched_topics.push(key.topic);
             } else {
-                self.edit_consumer(&key, |group, _| group.stir(now_ms));
+                self.edit_consumer(&key, |group, _| group.schedule_dispatch(now_ms));
             }
         }
         self.pin_dead_letters();

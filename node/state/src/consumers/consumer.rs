@@ -14,7 +14,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Failure, Key, Kind, Selector, crew::Crew, history::History, letters::Marks, locks::Locks, turns::Turns,
+    Failure, Key, Kind, Selector, history::History, holders::Holders, letters::Marks, locks::Locks,
+    turns::Turns,
 };
 use crate::{Topic, Topics};
 
@@ -74,11 +75,11 @@ pub struct Consumer {
     pub(super) kept: BTreeSet<u64>,
     pub(super) locks: Locks,
     pub(super) marks: Marks,
-    pub(super) crew: Crew,
+    pub(super) holders: Holders,
     /// When the group must dispatch again even if nothing else happens.
     pub(super) wake_ms: Option<u64>,
     /// Whether the last dispatch left a member with free capacity.
-    pub(super) is_hungry: bool,
+    pub(super) has_capacity: bool,
     /// Whether the group waits for a record that matches its filter, see `resting.rs`.
     pub(super) is_resting: bool,
     /// A rising number, and the first and last offset, of the latest ranges that were deleted before their delivery.
@@ -215,9 +216,9 @@ impl Consumer {
             parked: BTreeSet::new(),
             locks: Locks::default(),
             marks: Marks::default(),
-            crew: Crew::default(),
+            holders: Holders::default(),
             wake_ms: None,
-            is_hungry: false,
+            has_capacity: false,
             is_resting: false,
             skips: VecDeque::new(),
             events: Events::default(),
@@ -319,7 +320,7 @@ impl Consumer {
         match pending.place {
             Place::Waiting => _ = self.schedule_of(&pending).remove(&(pending.due_ms, offset)),
             Place::Held => {
-                pending.due_ms = self.crew.release(pending.holder, pending.delivery);
+                pending.due_ms = self.holders.release(pending.holder, pending.delivery);
                 pending.place = Place::Waiting;
             }
             Place::Parked => _ = self.parked.remove(&offset),

@@ -19,7 +19,7 @@ use wiber_protocol::{
 use super::{
     Consumer, Failure, Holder, Source, Wanted,
     consumer::{LOSSES_TO_ISOLATE, Pending, Place},
-    crew::Held,
+    holders::Held,
     plan::plan_steps,
 };
 use crate::mutant::{self, Mutant};
@@ -60,18 +60,18 @@ impl Consumer {
     }
 
     /// Makes the group dispatch at the end of the entry, if a member could get something.
-    pub(super) fn stir(&mut self, now_ms: u64) {
-        self.wake_ms = if self.crew.member_count() > 0 {
+    pub(super) fn schedule_dispatch(&mut self, now_ms: u64) {
+        self.wake_ms = if self.holders.member_count() > 0 {
             Some(self.wake_ms.unwrap_or(now_ms).min(now_ms))
         } else {
-            self.crew.next_deadline().map(|(due_ms, _)| due_ms)
+            self.holders.next_deadline().map(|(due_ms, _)| due_ms)
         };
     }
 
     pub(super) fn join(&mut self, member: Holder, date_ms: u64) {
         let address = member.address.as_deref().map(str::to_owned);
         let skips_before = self.skips.back().map_or(0, |[number, ..]| *number);
-        let number = self.crew.add(Holder {
+        let number = self.holders.add(Holder {
             skips_before,
             ..member
         });
@@ -81,7 +81,7 @@ impl Consumer {
 
     /// Removes a holder, and makes its records wait for another one.
     pub(super) fn leave(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
-        let Some(holder) = self.crew.get(number) else {
+        let Some(holder) = self.holders.get(number) else {
             return;
         };
         let (held, now_ms): (Vec<_>, _) = (holder.deadlines().collect(), context.now_ms);
@@ -130,18 +130,21 @@ impl Consumer {
                 self.change(held.offset, |pending| pending.due_ms = due_ms);
             }
         }
-        self.crew.remove(number);
+        self.holders.remove(number);
     }
 
     /// Takes back the records whose deadlines have passed.
     fn expire(&mut self, context: &mut Context<'_>) {
         let now_ms = context.now_ms;
-        while let Some((_, number)) = self.crew.next_deadline().filter(|(due_ms, _)| *due_ms <= now_ms)
-            && let Some(holder) = self.crew.get(number)
+        while let Some((_, number)) = self
+            .holders
+            .next_deadline()
+            .filter(|(due_ms, _)| *due_ms <= now_ms)
+            && let Some(holder) = self.holders.get(number)
             && let Some((&delivery, &Held { offset, .. })) = holder.held.first_key_value()
         {
             let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
-            self.crew.edit(number, |holder| {
+            self.holders.edit(number, |holder| {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.lapsed = delivery;
             });
@@ -172,17 +175,17 @@ impl Consumer {
         let (now_ms, before) = (context.now_ms, (self.delivered.0, self.next));
         self.expire(context);
         let mut wakes = Vec::new();
-        if self.crew.member_count() > 0 {
+        if self.holders.member_count() > 0 {
             let timeout_ms = self.timeout_ms(1, 0);
             let pulled_until_ms = Some(self.active_ms + 2 * timeout_ms)
                 .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms);
             let is_lively = |holder: &Holder| holder.silent_since_ms.is_none() && holder.remaining > 0;
             let has_rival =
-                pulled_until_ms.is_some() || self.crew.members().any(|(_, holder)| is_lively(holder));
+                pulled_until_ms.is_some() || self.holders.members().any(|(_, holder)| is_lively(holder));
             let draining = self.hand_out_isolated(has_rival, context);
             for is_silent in [false, true] {
                 let members = self
-                    .crew
+                    .holders
                     .members()
                     .filter(|(number, holder)| holder.is_silent() == is_silent && Some(*number) != draining);
                 let capacities = members.map(|(number, holder)| {
@@ -215,12 +218,12 @@ impl Consumer {
                     .map(|(due_ms, _)| *due_ms)
             };
             wakes.extend(later(&self.by_due).into_iter().chain(later(&self.isolated)));
-            self.forgive_if_dry();
+            self.end_silence_if_drained();
         }
-        wakes.extend(self.crew.next_deadline().map(|(due_ms, _)| due_ms));
+        wakes.extend(self.holders.next_deadline().map(|(due_ms, _)| due_ms));
         self.wake_ms = wakes.into_iter().min();
-        self.is_hungry = self
-            .crew
+        self.has_capacity = self
+            .holders
             .members()
             .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
         self.rest_if_idle(context.source);
@@ -240,11 +243,11 @@ impl Consumer {
     }
 
     /// Ends the silence of the members once nothing is left that they could answer.
-    fn forgive_if_dry(&mut self) {
+    fn end_silence_if_drained(&mut self) {
         if self.pending.len() == self.parked.len() {
-            let silent = self.crew.members().filter(|(_, holder)| holder.is_silent());
+            let silent = self.holders.members().filter(|(_, holder)| holder.is_silent());
             for number in silent.map(|(number, _)| number).collect::<Vec<_>>() {
-                self.crew.edit(number, |holder| holder.silent_since_ms = None);
+                self.holders.edit(number, |holder| holder.silent_since_ms = None);
             }
         }
     }
@@ -260,14 +263,14 @@ impl Consumer {
             extends: false,
             address: None,
         };
-        let number = self.crew.add(Holder::new(&joiner, None, context.now_ms));
+        let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
         match self.next_isolated(context) {
             Some(offset) => self.give(offset, number, context),
             None => _ = self.hand_out([(number, max)].into(), Wanted::records(0, 0), context),
         }
-        let count = self.crew.get(number).map_or(0, |holder| holder.received);
+        let count = self.holders.get(number).map_or(0, |holder| holder.received);
         if count == 0 {
-            self.crew.remove(number);
+            self.holders.remove(number);
         }
         count
     }
@@ -291,7 +294,7 @@ impl Consumer {
         loop {
             let offset = self.next_isolated(context)?;
             let fit = self
-                .crew
+                .holders
                 .members()
                 .filter(|(_, holder)| holder.remaining > 0 && !(has_rival && holder.is_silent()));
             // A member that has an isolated record is the next to become idle, so the others can go on.
@@ -355,7 +358,7 @@ impl Consumer {
             due_ms: self.timeout_ms(grant.attempt, context.now_ms),
             log_index: context.log_index,
         };
-        self.crew.edit(number, |holder| {
+        self.holders.edit(number, |holder| {
             holder.held.insert(grant.sequence, held);
             (holder.received, holder.remaining) = (holder.received + 1, holder.remaining - 1);
             holder.is_alone = pending.losses >= LOSSES_TO_ISOLATE;
@@ -363,7 +366,7 @@ impl Consumer {
                 context.woken.push(holder.token);
             }
         });
-        self.crew.last_served = number;
+        self.holders.last_served = number;
         self.put(
             offset,
             Pending {
@@ -374,7 +377,7 @@ impl Consumer {
         );
         self.lock_delivered(offset, context.source);
         let member = self
-            .crew
+            .holders
             .get(number)
             .filter(|holder| holder.node.is_some())
             .map(|member| (number, member.address.clone()));

@@ -9,7 +9,7 @@
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · is_hungry + is_resting · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · wake_ms option · has_capacity + is_resting · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history
 //! ```
 
@@ -25,7 +25,7 @@ use wiber_protocol::{
 use super::{
     Consumer, Failure, Holder, Key, Kind,
     consumer::{Pending, Place},
-    crew::Held,
+    holders::Held,
     locks::Lock,
 };
 use crate::{
@@ -83,7 +83,7 @@ impl Consumer {
     /// Returns about the size of the encoding. Errors and long keys make it larger.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         let items =
-            self.pending.len() + self.locks.iter().len() + self.crew.iter().len() + self.events.0.len();
+            self.pending.len() + self.locks.iter().len() + self.holders.iter().len() + self.events.0.len();
         (128 + self.definition.config.len()
             + 64 * (items + self.history.len())
             + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
@@ -194,12 +194,12 @@ impl Consumer {
         put_varints(
             out,
             &[
-                self.crew.last_number,
-                self.crew.last_served,
-                self.crew.iter().len() as u64,
+                self.holders.last_number,
+                self.holders.last_served,
+                self.holders.iter().len() as u64,
             ],
         );
-        for (number, holder) in self.crew.iter() {
+        for (number, holder) in self.holders.iter() {
             put_varint(out, number);
             put_holder(out, holder);
         }
@@ -207,7 +207,7 @@ impl Consumer {
         put_varints(
             out,
             &[
-                u64::from(self.is_hungry) + u64::from(self.is_resting),
+                u64::from(self.has_capacity) + u64::from(self.is_resting),
                 self.skips.len() as u64,
             ],
         );
@@ -258,13 +258,13 @@ impl Consumer {
             .list("marks", |reader| read_numbers::<2>(reader).map(Into::into))?
             .into_iter()
             .collect();
-        [self.crew.last_number, self.crew.last_served] = read_numbers(reader)?;
+        [self.holders.last_number, self.holders.last_served] = read_numbers(reader)?;
         for _ in 0..reader.count("holders")? {
-            self.crew.put(reader.varint("holder")?, read_holder(reader)?);
+            self.holders.put(reader.varint("holder")?, read_holder(reader)?);
         }
         self.wake_ms = reader.option("wake time")?;
-        let hunger = reader.varint("hunger")?;
-        (self.is_hungry, self.is_resting) = (hunger > 0, hunger > 1);
+        let waiting = reader.varint("hunger")?;
+        (self.has_capacity, self.is_resting) = (waiting > 0, waiting > 1);
         self.skips = reader.list("skips", read_numbers)?.into();
         self.events = Events::read(reader)?;
         self.resets = reader.varint("resets")?;

@@ -77,7 +77,7 @@ impl Failure {
 
 /// A record that needs its dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Burial {
+pub struct DueLetter {
     pub offset: u64,
     pub attempts: u64,
     pub failure: Option<Failure>,
@@ -126,11 +126,11 @@ impl Marks {
 
 impl Consumer {
     /// Returns the records whose dead letters are due.
-    pub fn burials(&self, now_ms: u64) -> impl Iterator<Item = Burial> {
+    pub fn due_letters(&self, now_ms: u64) -> impl Iterator<Item = DueLetter> {
         let due = self.dying.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms);
         due.map(|&(_, offset)| {
             let pending = &self.pending[&offset];
-            Burial {
+            DueLetter {
                 offset,
                 attempts: pending.attempts,
                 failure: pending
@@ -141,7 +141,7 @@ impl Consumer {
         })
     }
 
-    pub fn needs_burial(&self, offset: u64, now_ms: u64) -> bool {
+    pub fn needs_dead_letter(&self, offset: u64, now_ms: u64) -> bool {
         let pending = self.pending.get(&offset);
         pending
             .is_some_and(|pending| pending.due_ms <= now_ms && self.dying.contains(&(pending.due_ms, offset)))
@@ -171,7 +171,7 @@ impl Consumer {
     }
 
     /// Notes that the record at `offset` has its dead letter, which is the newest record of `dead`.
-    pub(super) fn bury(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
+    pub(super) fn note_dead_letter(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
         self.enter_scope(dead);
         self.exhausted += 1;
         self.remember_timeout(offset, context);

@@ -234,8 +234,8 @@ impl State {
     pub(super) fn give_up(&mut self, key: &Key) -> u64 {
         let mut grants = Vec::new();
         self.edit_consumer(key, |consumer, context| {
-            let due = consumer.burials(context.now_ms).take(GIVEN_UP_AT_ONCE);
-            for offset in due.map(|burial| burial.offset).collect::<Vec<_>>() {
+            let due = consumer.due_letters(context.now_ms).take(GIVEN_UP_AT_ONCE);
+            for offset in due.map(|due_letter| due_letter.offset).collect::<Vec<_>>() {
                 consumer.remember_timeout(offset, context);
                 consumer.remember(Step::DeadLettered, offset, context);
                 grants.extend(consumer.forget(offset, context.source));

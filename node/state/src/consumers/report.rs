@@ -15,17 +15,17 @@ const MAX_PARKED: usize = 100;
 
 impl Consumer {
     pub fn holder(&self, token: u64) -> Option<&Holder> {
-        self.crew.get(self.crew.number_of(token)?)
+        self.holders.get(self.holders.number_of(token)?)
     }
 
     pub fn members(&self) -> impl Iterator<Item = &Holder> {
-        self.crew.members().map(|(_, member)| member)
+        self.holders.members().map(|(_, member)| member)
     }
 
     /// Returns the number of members. The pulls of the last two timeouts count as one.
     pub fn workers(&self, now_ms: u64) -> u64 {
         let is_pulled = self.active_ms > 0 && now_ms < self.active_ms + 2 * self.timeout_ms(1, 0);
-        (self.crew.member_count() as u64).max(is_pulled.into())
+        (self.holders.member_count() as u64).max(is_pulled.into())
     }
 
     /// Returns the records that `holder` has received after the delivery with the number `after`, in this order.
@@ -40,7 +40,7 @@ impl Consumer {
     /// Returns the number of the delivery with which the holder `token` has the record at `offset`.
     pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
         let pending = self.pending.get(&offset)?;
-        (pending.place == Place::Held && self.crew.number_of(token) == Some(pending.holder))
+        (pending.place == Place::Held && self.holders.number_of(token) == Some(pending.holder))
             .then_some(pending.delivery)
     }
 
@@ -68,7 +68,7 @@ impl Consumer {
             .first()
             .copied()
             .into_iter()
-            .chain(self.crew.next_deadline());
+            .chain(self.holders.next_deadline());
         firsts.min().is_some_and(|(due_ms, _)| due_ms <= now_ms)
     }
 
@@ -88,7 +88,7 @@ impl Consumer {
     }
 
     fn pending_ranges(&self, now_ms: u64) -> Vec<PendingRecords> {
-        let held = self.crew.iter().flat_map(|(_, holder)| holder.deadlines());
+        let held = self.holders.iter().flat_map(|(_, holder)| holder.deadlines());
         let deadlines: std::collections::BTreeMap<_, _> =
             held.map(|(_, held)| (held.offset, held.due_ms)).collect();
         let mut ranges = Vec::<PendingRecords>::new();
@@ -239,7 +239,10 @@ impl State {
             .rev()
             .take(if has_marks { MAX_RANGES } else { 0 })
             .rev();
-        let members = consumer.crew.iter().filter(|(_, holder)| holder.node.is_some());
+        let members = consumer
+            .holders
+            .iter()
+            .filter(|(_, holder)| holder.node.is_some());
         let parked = consumer.parked().take(MAX_PARKED);
         let source = Source::of(&self.topics, key, consumer);
         let mut locked: Vec<_> = consumer

@@ -39,7 +39,7 @@ impl Resting {
 
 impl Consumer {
     pub(super) fn rest_if_idle(&mut self, source: Source<'_>) {
-        self.is_resting = self.is_hungry
+        self.is_resting = self.has_capacity
             && !self.definition.filters.is_empty()
             && self.pending.is_empty()
             && self.locks.is_empty()
@@ -68,7 +68,7 @@ impl State {
     }
 
     /// Ends the rest of the groups that want a record. Call it before the record is stored.
-    pub(crate) fn rouse_groups(&mut self, record: &Record) {
+    pub(crate) fn wake_resting_groups(&mut self, record: &Record) {
         if let Some((resting, key)) = self
             .consumers
             .resting

@@ -187,7 +187,7 @@ impl State {
             }
             (Some(old), _) => {
                 if new != *old {
-                    self.stir_consumer(&key, |group, context| group.configure(new.into(), context));
+                    self.edit_and_dispatch(&key, |group, context| group.configure(new.into(), context));
                 }
                 WorkOutcome::Done(0)
             }
@@ -199,7 +199,7 @@ impl State {
         self.groups.restart_topic(topic);
         let groups = self.consumers.of_topic(Key::group(topic.clone(), ""));
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.stir_consumer(&key, |group, context| group.seek(1, context.source));
+            self.edit_and_dispatch(&key, |group, context| group.seek(1, context.source));
         }
     }
 }

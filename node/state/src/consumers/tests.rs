@@ -216,11 +216,11 @@ impl Case {
     }
 
     /// Writes the dead letters that are due, and returns the offsets of their originals.
-    fn bury(&mut self) -> Vec<u64> {
+    fn write_dead_letters(&mut self) -> Vec<u64> {
         let offsets: Vec<_> = self
             .group()
-            .burials(self.clock_ms)
-            .map(|burial| burial.offset)
+            .due_letters(self.clock_ms)
+            .map(|due_letter| due_letter.offset)
             .collect();
         for &offset in &offsets {
             let key = self.group().pending[&offset].key.as_deref().map(str::to_owned);

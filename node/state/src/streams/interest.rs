@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::stream_op::DutyKind;
+use wiber_protocol::stream_op::LeaderTaskKind;
 
 use crate::{Key, Kind, State, sweeps::Task, topic::Work};
 
@@ -65,9 +65,9 @@ impl State {
     /// short when consumers acknowledge in the order of their names. Without `after`, the message is new.
     fn is_wanted(&self, name: &Arc<str>, offset: u64, after: Option<&str>, work: &mut Work) -> bool {
         if self
-            .duties
+            .leader_tasks
             .by_name
-            .contains_key(&(name.clone(), DutyKind::Schedule, offset))
+            .contains_key(&(name.clone(), LeaderTaskKind::Schedule, offset))
         {
             return true;
         }
@@ -94,6 +94,6 @@ impl State {
             topic.remove(offset);
             topic.take_dropped()
         });
-        self.duties.end_schedules(name, &dropped);
+        self.leader_tasks.end_schedules(name, &dropped);
     }
 }

@@ -24,8 +24,8 @@ impl State {
                 continue;
             }
             let start = self.topics.log_start_offset(&name);
-            self.duties.end_schedules(&name, &offsets);
-            if !self.duties.remove_some(&name, Some(start), &mut work) {
+            self.leader_tasks.end_schedules(&name, &offsets);
+            if !self.leader_tasks.remove_some(&name, Some(start), &mut work) {
                 self.start_upkeep(&name, Task::Schedules);
             }
             if !self.streams.reviews.contains_key(&name)
@@ -45,7 +45,7 @@ impl State {
                     .reviews
                     .insert(name.clone(), self.clock_ms + REVIEW_MS);
             }
-            self.stirred.push(name);
+            self.touched_topics.push(name);
         }
     }
 

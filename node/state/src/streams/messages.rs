@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, State, Task, Topic,
+    Command, LeaderAction, State, Topic,
     admission::Claims,
     topic::{Keys, Purge},
 };
@@ -81,14 +81,14 @@ impl State {
             .as_ref()
             .is_some_and(|timing| timing.ends_schedule.is_some());
 
-        let is_duty = message
+        let is_leader_task = message
             .timing
             .as_ref()
             .is_some_and(|timing| timing.fulfils.is_some());
-        if (message.rollup.is_some() || ends_schedule) && bounds.deny_delete && !is_duty {
+        if (message.rollup.is_some() || ends_schedule) && bounds.deny_delete && !is_leader_task {
             return Some(PublishOutcome::DeleteDenied);
         }
-        if (message.rollup.is_some() || ends_schedule) && self.sweeps.is_full() && !is_duty {
+        if (message.rollup.is_some() || ends_schedule) && self.sweeps.is_full() && !is_leader_task {
             return Some(PublishOutcome::TopicBusy);
         }
         let stored = || {
@@ -113,7 +113,7 @@ impl State {
         match self.exceeded_limit(record, Some(topic), claims)? {
             // The message takes the place of its schedule, or of an expired message.
             PublishOutcome::TooManyTracked
-                if is_duty && (ends_schedule || message.expect_subject.is_some()) =>
+                if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {
                 None
             }
@@ -171,13 +171,14 @@ impl State {
             .extras()
             .key
             .as_ref()
-            .filter(|_| !self.duties.by_name.is_empty())
+            .filter(|_| !self.leader_tasks.by_name.is_empty())
         {
             let previous = self
                 .topics
                 .get(&record.topic)
                 .and_then(|topic| topic.table()?.versions_in(key, 0..offset).next_back());
-            self.duties.end_schedules(&record.topic, previous.as_slice());
+            self.leader_tasks
+                .end_schedules(&record.topic, previous.as_slice());
         }
         if let Some(timing) = record.extras().timing() {
             if let Some(subject) = &timing.ends_schedule {
@@ -189,7 +190,7 @@ impl State {
                 );
             }
             if let Some(due_us) = timing.due_us.filter(|_| timing.fulfils.is_none()) {
-                self.add_duty(&record.topic, Task::Schedule { offset, due_us });
+                self.add_leader_task(&record.topic, LeaderAction::Schedule { offset, due_us });
             }
         }
         if by_interest {

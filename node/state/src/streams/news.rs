@@ -2,7 +2,7 @@
 
 use wiber_protocol::record::Record;
 
-use super::Task;
+use super::LeaderAction;
 use crate::{AdvisoryKind, Grant, Key, Kind, State};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,10 @@ impl State {
             .iter()
             .find(|(wanted, _)| wanted.matches(&subject))
         {
-            self.add_duty(&stream.clone(), Task::Advisory(Box::new(advisory.clone())));
+            self.add_leader_task(
+                &stream.clone(),
+                LeaderAction::Advisory(Box::new(advisory.clone())),
+            );
         }
         self.news.push(News::Advisory(advisory));
     }

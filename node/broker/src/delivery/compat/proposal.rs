@@ -6,7 +6,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
 };
-use wiber_state::{Burial, State, Topic};
+use wiber_state::{DueLetter, State, Topic};
 
 use super::{
     Key,
@@ -132,14 +132,14 @@ impl Proposer {
                 continue;
             };
             bytes += original.record.body.len();
-            let burial = Burial {
+            let due_letter = DueLetter {
                 offset: delivered.offset,
                 attempts: delivered.delivery.into(),
                 failure: *failure,
                 error: None,
             };
             let key = wiber_state::Key::group(topic.clone(), group.clone());
-            records.push(dead_letter(&self.stamper, &key, &original.record, &burial));
+            records.push(dead_letter(&self.stamper, &key, &original.record, &due_letter));
             if bytes >= DEAD_LETTER_BYTES {
                 break;
             }

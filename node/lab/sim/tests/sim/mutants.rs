@@ -184,13 +184,13 @@ fn a_message_deleted_in_spite_of_interest_is_detected() {
 }
 
 #[test]
-fn a_checkpoint_without_duties_is_detected() {
-    is_detected_as(Broken::DutiesNotInCheckpoint, "other streams");
+fn a_checkpoint_without_leader_tasks_is_detected() {
+    is_detected_as(Broken::LeaderTasksNotInCheckpoint, "other streams");
 }
 
 #[test]
-fn a_repeated_duty_is_detected() {
-    is_detected_as(Broken::DutyRepeated, "stored twice");
+fn a_repeated_leader_task_is_detected() {
+    is_detected_as(Broken::LeaderTaskRepeated, "stored twice");
 }
 
 #[test]

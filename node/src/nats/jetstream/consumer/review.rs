@@ -51,16 +51,16 @@ impl JetStream {
         let replica = self.broker.loaded().await;
         let (mut applied, mut reviewed) = (replica.watch_applied(), [0; 2]);
         loop {
-            let (revisions, has_duties, has_push) = {
+            let (revisions, has_leader_tasks, has_push) = {
                 let state = replica.state();
                 (
                     [state.streams.streams_revision, state.streams.consumers_revision],
-                    state.duties.in_order().next().is_some(),
+                    state.leader_tasks.in_order().next().is_some(),
                     state.consumers.pushing().next().is_some(),
                 )
             };
-            if has_duties {
-                self.has_duties.notify_one();
+            if has_leader_tasks {
+                self.has_leader_tasks.notify_one();
             }
             if has_push {
                 let leads = matches!(replica.followed(), Leader::Own { .. });

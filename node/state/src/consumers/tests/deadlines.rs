@@ -42,7 +42,7 @@ fn a_crashing_job_costs_its_neighbours_at_most_two_attempts() {
             case.join(token, 8);
             assert!(work_until(&mut case, token, poison) <= 3);
             case.crash(token);
-            dead.extend(case.bury());
+            dead.extend(case.write_dead_letters());
         }
         assert_eq!(
             (dead, case.group().pending_count(), case.group().next),
@@ -60,7 +60,7 @@ fn a_job_that_crashes_or_hangs_a_puller_takes_no_neighbour_with_it() {
             case.act(WorkAction::Pull { token, max: 6 });
             work_until(&mut case, token, 1);
             case.wait(TIMEOUT_MS);
-            dead.extend(case.bury());
+            dead.extend(case.write_dead_letters());
         }
         assert_eq!((dead, case.group().pending_count()), (vec![1], 0));
     }
@@ -131,7 +131,7 @@ fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
         assert_eq!(case.held(1), [(1, attempt)]);
     }
     case.answer(1, NACK);
-    assert_eq!(case.bury(), [1]);
+    assert_eq!(case.write_dead_letters(), [1]);
 }
 
 #[test]
@@ -193,10 +193,13 @@ fn a_sole_member_that_hangs_does_not_empty_its_queue() {
     let mut dead = 0;
     for _ in 0..400 {
         case.wait(TIMEOUT_MS);
-        dead += case.bury().len();
+        dead += case.write_dead_letters().len();
     }
     assert!((4..=8).contains(&dead), "{dead} dead letters");
     case.fill("-");
     work_until(&mut case, 1, 0);
-    assert_eq!((case.group().pending_count(), case.bury()), (0, vec![]));
+    assert_eq!(
+        (case.group().pending_count(), case.write_dead_letters()),
+        (0, vec![])
+    );
 }

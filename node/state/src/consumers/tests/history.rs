@@ -25,7 +25,7 @@ fn a_life_has_every_attempt_and_outlasts_healthy_traffic() {
     );
     assert_eq!((life(&case, 1).holds_up, life(&case, 2).waits_for), (1, Some(1)));
     case.answer(1, REJECT);
-    case.bury();
+    case.write_dead_letters();
     case.answer(2, Verdict::Ack);
     case.settle(true, 1, 1);
     case.answer(1, Verdict::Ack);
@@ -62,7 +62,7 @@ fn a_purged_dead_letter_does_not_make_a_dropped_one_open() {
     case.join(1, 2);
     case.answer(1, REJECT);
     case.answer(2, REJECT);
-    case.bury();
+    case.write_dead_letters();
     let topic_op = Some(TopicOp::Purge {
         before: Some(2),
         key: None,

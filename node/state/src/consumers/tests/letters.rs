@@ -12,7 +12,7 @@ fn a_redriven_record_waits_for_its_key_and_outlives_its_original() {
     case.join(1, 8);
     case.answer(1, REJECT);
     assert_eq!(
-        (case.held(1), case.bury(), case.held(1)),
+        (case.held(1), case.write_dead_letters(), case.held(1)),
         (vec![], vec![1], vec![(2, 1)])
     );
     case.purge(2);
@@ -38,7 +38,7 @@ fn a_parked_key_waits_for_a_redrive_or_a_drop() {
     case.join(1, 8);
     case.answer(1, REJECT);
     case.answer(2, REJECT);
-    case.bury();
+    case.write_dead_letters();
     case.act_as_released(GroupAction::Ack { offsets: vec![1..=2] });
     case.wait(10 * TIMEOUT_MS);
     assert_eq!(case.held(1), []);
@@ -108,7 +108,7 @@ fn a_redrive_after_a_seek_delivers_no_record_twice() {
     case.join(1, 8);
     case.answer(1, Verdict::Ack);
     case.answer(2, REJECT);
-    case.bury();
+    case.write_dead_letters();
     case.act_as_released(GroupAction::Seek { next_offset: 1 });
     case.settle(true, 1, 2);
     case.answer(1, Verdict::Ack);

@@ -172,7 +172,7 @@ fn many_lost_messages_and_schedules_are_forgotten_in_steps() {
     let open = |case: &Case| {
         (
             case.consumer().pending_count(),
-            case.state.duties.in_order().count(),
+            case.state.leader_tasks.in_order().count(),
         )
     };
     assert_eq!(open(&case), (40, 40));

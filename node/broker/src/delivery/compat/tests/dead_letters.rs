@@ -5,7 +5,7 @@ use wiber_state::Committed;
 
 use super::*;
 use crate::delivery::letter::with_origin;
-use wiber_state::{Burial, Key, dead_letter_topic};
+use wiber_state::{DueLetter, Key, dead_letter_topic};
 
 #[test]
 fn a_record_becomes_a_dead_letter_after_its_last_failed_attempt() {
@@ -61,7 +61,7 @@ fn a_dead_letter_has_headers_that_describe_its_origin() {
         lamport: 9,
         log_id: LogId { term: 1, index: 4 },
     };
-    let burial = Burial {
+    let due_letter = DueLetter {
         offset: 3,
         attempts: 5,
         failure: None,
@@ -71,7 +71,7 @@ fn a_dead_letter_has_headers_that_describe_its_origin() {
         Record::default(),
         &Key::group("dead.t.g", "again"),
         &original.record,
-        &burial,
+        &due_letter,
     );
     assert_eq!(
         made.headers,

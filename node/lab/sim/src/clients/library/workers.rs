@@ -54,7 +54,7 @@ impl Clients {
 }
 
 impl Program {
-    fn crew(&self) -> Group {
+    fn group(&self) -> Group {
         self.client.group(JOBS, GROUP)
     }
 
@@ -85,7 +85,7 @@ impl Program {
             .max_deliveries(self.dice.pick(&[2, 5]))
             .backoff([0, 80].map(Duration::from_millis))
             .on_exhausted(self.dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
-        while let Err(error) = self.crew().set(&setup).await {
+        while let Err(error) = self.group().set(&setup).await {
             say!(self.world(), self.name, "no group yet: {error}");
             sleep(Duration::from_millis(100)).await;
         }
@@ -95,9 +95,9 @@ impl Program {
         loop {
             sleep(self.dice.pause(200, 1_500)).await;
             self.tolerate(if self.dice.permille(750) {
-                self.crew().redrive(Letters::All).await
+                self.group().redrive(Letters::All).await
             } else {
-                self.crew().drop_dead_letters(Letters::All).await
+                self.group().drop_dead_letters(Letters::All).await
             });
         }
     }
@@ -132,7 +132,7 @@ impl Program {
     async fn pull_jobs(self) {
         loop {
             let pulled = self
-                .crew()
+                .group()
                 .pull(self.dice.pick(&[1, 6]), Duration::from_secs(1))
                 .await;
             for job in self.tolerate(pulled).unwrap_or_default() {
@@ -180,7 +180,7 @@ impl Program {
             }
         };
         loop {
-            let worker = self.crew().worker().parallel(2).on_event(drop);
+            let worker = self.group().worker().parallel(2).on_event(drop);
             if let Ok(ended) = timeout(self.dice.pause(300, 4_000), worker.run(handler)).await {
                 return self.fail(&format!("the worker loop has ended: {ended:?}"));
             }
@@ -214,7 +214,7 @@ impl Program {
 
     /// Works on a job. Returns false if the worker crashes.
     async fn survives(&self, job: &RecordDetails) -> bool {
-        let (group, result, whim) = (self.crew(), self.result_of(job), self.whim());
+        let (group, result, whim) = (self.group(), self.result_of(job), self.whim());
         let receipt = job.receipt.as_deref().unwrap_or_default();
         let finish = async || {
             let finished = group

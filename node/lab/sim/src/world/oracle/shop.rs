@@ -111,7 +111,7 @@ impl Shop {
                     )
                 }));
             }
-            _ if self.owed.remove(&(subject.clone(), body.clone())) => world.count(Count::ShopDuty),
+            _ if self.owed.remove(&(subject.clone(), body.clone())) => world.count(Count::ShopLeaderTask),
             _ => world.fail(format!("{subject} {body} is stored twice, or without a cause")),
         }
         if self.stored.insert((subject, body), offset).is_some() {
@@ -170,7 +170,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
         });
         (
             topics,
-            state.duties.in_order().collect::<Vec<_>>(),
+            state.leader_tasks.in_order().collect::<Vec<_>>(),
             &state.streams,
         )
     });

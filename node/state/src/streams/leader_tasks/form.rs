@@ -1,4 +1,4 @@
-//! The encoding of the duties that changed in an index segment. All numbers are varints.
+//! The encoding of the tasks that changed in an index segment. All numbers are varints.
 //!
 //! ```text
 //! changes = count · { stream bytes · kind · number · serial option · [task] }*
@@ -10,40 +10,40 @@
 use bytes::BytesMut;
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints},
-    stream_op::DutyKind,
+    stream_op::LeaderTaskKind,
 };
 
-use super::{Duties, Duty, DutyName, Task};
+use super::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks};
 use crate::{
     Advisory, AdvisoryKind, Grant, Key,
     journal::Changes,
     mutant::{self, Mutant},
 };
 
-pub(super) fn encoded_bytes((stream, ..): &DutyName, duty: &Duty) -> u64 {
-    let texts = match &duty.task {
-        Task::Schedule { .. } => 0,
-        Task::Marker(subject) => subject.len(),
-        Task::Advisory(of) => of.consumer.topic.len() + of.consumer.name.len() + of.reason.len(),
+pub(super) fn encoded_bytes((stream, ..): &LeaderTaskName, task: &LeaderTask) -> u64 {
+    let texts = match &task.action {
+        LeaderAction::Schedule { .. } => 0,
+        LeaderAction::Marker(subject) => subject.len(),
+        LeaderAction::Advisory(of) => of.consumer.topic.len() + of.consumer.name.len() + of.reason.len(),
     };
     (64 + stream.len() + texts) as u64
 }
 
-impl Duties {
-    pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<DutyName, Duty>) {
+impl LeaderTasks {
+    pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<LeaderTaskName, LeaderTask>) {
         put_varint(out, changes.len() as u64);
-        for ((stream, kind, number), duty) in changes {
-            let duty = duty
+        for ((stream, kind, number), task) in changes {
+            let task = task
                 .as_ref()
-                .filter(|_| !mutant::is_broken(Mutant::DutiesNotInCheckpoint));
+                .filter(|_| !mutant::is_broken(Mutant::LeaderTasksNotInCheckpoint));
             put_bytes(out, stream.as_bytes());
             put_varints(out, &[*kind as u64, *number]);
-            put_option(out, duty.map(|duty| duty.serial));
-            match duty.map(|duty| &duty.task) {
+            put_option(out, task.map(|task| task.serial));
+            match task.map(|task| &task.action) {
                 None => {}
-                Some(Task::Schedule { due_us, .. }) => put_varint(out, due_us.cast_unsigned()),
-                Some(Task::Marker(subject)) => put_bytes(out, subject.as_bytes()),
-                Some(Task::Advisory(of)) => {
+                Some(LeaderAction::Schedule { due_us, .. }) => put_varint(out, due_us.cast_unsigned()),
+                Some(LeaderAction::Marker(subject)) => put_bytes(out, subject.as_bytes()),
+                Some(LeaderAction::Advisory(of)) => {
                     let kind = match of.kind {
                         AdvisoryKind::MaxDeliveries => 0,
                         AdvisoryKind::Terminated => 1,
@@ -68,25 +68,27 @@ impl Duties {
         }
     }
 
-    pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<DutyName, Duty>, DecodeError> {
+    pub(crate) fn read_changes(
+        reader: &mut Reader,
+    ) -> Result<Changes<LeaderTaskName, LeaderTask>, DecodeError> {
         reader.list("duties", |reader| {
             let name = (
                 reader.string("stream of a duty")?.into(),
-                DutyKind::read(reader)?,
+                LeaderTaskKind::read(reader)?,
                 reader.varint("duty")?,
             );
             let Some(serial) = reader.option("duty")? else {
                 return Ok((name, None));
             };
-            let task = match name.1 {
-                DutyKind::Schedule => Task::Schedule {
+            let action = match name.1 {
+                LeaderTaskKind::Schedule => LeaderAction::Schedule {
                     offset: name.2,
                     due_us: reader.varint("due time")?.cast_signed(),
                 },
-                DutyKind::Marker => Task::Marker(reader.string("marked subject")?.into()),
-                DutyKind::Advisory => Task::Advisory(Box::new(read_advisory(reader)?)),
+                LeaderTaskKind::Marker => LeaderAction::Marker(reader.string("marked subject")?.into()),
+                LeaderTaskKind::Advisory => LeaderAction::Advisory(Box::new(read_advisory(reader)?)),
             };
-            Ok((name, Some(Duty { serial, task })))
+            Ok((name, Some(LeaderTask { serial, action })))
         })
     }
 }

@@ -53,8 +53,8 @@ pub(super) struct Held {
 
 /// The holders by their numbers, which are never used again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Crew {
-    holders: BTreeMap<u64, Holder>,
+pub(super) struct Holders {
+    by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
     /// The next deadline and the number of each holder that has records.
@@ -119,9 +119,9 @@ impl Holder {
     }
 }
 
-impl Crew {
+impl Holders {
     pub(super) fn get(&self, number: u64) -> Option<&Holder> {
-        self.holders.get(&number)
+        self.by_number.get(&number)
     }
 
     pub(super) fn number_of(&self, token: u64) -> Option<u64> {
@@ -129,7 +129,7 @@ impl Crew {
     }
 
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Holder)> {
-        self.holders.iter().map(|(number, holder)| (*number, holder))
+        self.by_number.iter().map(|(number, holder)| (*number, holder))
     }
 
     pub(super) fn member_count(&self) -> usize {
@@ -142,7 +142,7 @@ impl Crew {
             .members
             .range(self.last_served + 1..)
             .chain(self.members.range(..=self.last_served));
-        numbers.map(|number| (*number, &self.holders[number]))
+        numbers.map(|number| (*number, &self.by_number[number]))
     }
 
     /// Returns the earliest deadline, and the number of its holder.
@@ -162,12 +162,12 @@ impl Crew {
         self.members.extend(holder.node.is_some().then_some(number));
         self.deadlines
             .extend(holder.next_deadline().map(|due_ms| (due_ms, number)));
-        self.holders.insert(number, holder);
+        self.by_number.insert(number, holder);
     }
 
     /// Removes a holder that has no records.
     pub(super) fn remove(&mut self, number: u64) {
-        if let Some(holder) = self.holders.remove(&number) {
+        if let Some(holder) = self.by_number.remove(&number) {
             self.numbers.remove(&holder.token);
             self.members.remove(&number);
         }
@@ -175,7 +175,7 @@ impl Crew {
 
     /// Changes a holder, if it exists.
     pub(super) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Holder)) {
-        let Some(holder) = self.holders.get_mut(&number) else {
+        let Some(holder) = self.by_number.get_mut(&number) else {
             return;
         };
         let old = holder.next_deadline();

@@ -14,12 +14,12 @@ use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
 /// Maximum number of changes that wait to be committed. A further one is dropped: its record then times out, or its
-/// member is found without a seat.
+/// member is found without a connection.
 const MAX_POSTED: usize = 65_536;
 
 /// What the tasks of one member share.
 #[derive(Debug, Default)]
-pub(crate) struct Seat {
+pub(crate) struct LocalMember {
     pub wake: Notify,
     /// The number of the last delivery that has reached the client's connection.
     pub sent: AtomicU64,
@@ -28,14 +28,14 @@ pub(crate) struct Seat {
 }
 
 #[derive(Default)]
-pub(crate) struct Seats {
-    by_token: Mutex<BTreeMap<u64, Arc<Seat>>>,
+pub(crate) struct LocalMembers {
+    by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
 }
 
-impl Seats {
-    pub(crate) fn add(&self, token: u64) -> Arc<Seat> {
+impl LocalMembers {
+    pub(crate) fn add(&self, token: u64) -> Arc<LocalMember> {
         self.by_token.lock().entry(token).or_default().clone()
     }
 
@@ -53,17 +53,17 @@ impl Seats {
 
     /// Wakes the members for which an entry has news.
     pub(crate) fn applied(&self, tokens: &[u64]) {
-        let seats = self.by_token.lock();
-        for seat in tokens.iter().filter_map(|token| seats.get(token)) {
-            seat.wake.notify_one();
+        let local_members = self.by_token.lock();
+        for local in tokens.iter().filter_map(|token| local_members.get(token)) {
+            local.wake.notify_one();
         }
     }
 
     /// Ends all memberships.
     pub(crate) fn dismiss_all(&self) {
-        for seat in self.by_token.lock().values() {
-            seat.is_dismissed.store(true, Relaxed);
-            seat.wake.notify_one();
+        for local in self.by_token.lock().values() {
+            local.is_dismissed.store(true, Relaxed);
+            local.wake.notify_one();
         }
     }
 

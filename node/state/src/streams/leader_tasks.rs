@@ -1,0 +1,183 @@
+//! Leader tasks: the messages that the leader must publish to streams, because applying the log cannot add a record.
+//!
+//! Such a message names its task and ends it. So it is stored exactly once, whichever leaders try.
+
+mod form;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{record::Record, stream_op::LeaderTaskKind};
+
+use super::Advisory;
+use crate::{
+    State,
+    journal::Journaled,
+    mutant::{self, Mutant},
+    topic::Work,
+};
+
+/// While this many advisories wait, further ones are not stored. Each other task stands for a tracked record, and so has
+/// their limit.
+const MAX_ADVISORIES: usize = 1_000_000;
+
+/// The stream of a task, its kind, and its [`wiber_protocol::stream_op::Fulfilment::number`].
+pub type LeaderTaskName = (Arc<str>, LeaderTaskKind, u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaderTask {
+    pub serial: u64,
+    pub action: LeaderAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaderAction {
+    /// The message at `offset` is a schedule, which is due at this cluster time.
+    Schedule {
+        offset: u64,
+        due_us: i64,
+    },
+    /// The last message of this subject has expired.
+    Marker(Arc<str>),
+    Advisory(Box<Advisory>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct LeaderTasks {
+    pub(crate) by_name: Journaled<LeaderTaskName, LeaderTask>,
+    by_due: BTreeMap<(i64, u64), LeaderTaskName>,
+    advisories: usize,
+    pub(crate) encoded_bytes: u64,
+}
+
+impl LeaderTask {
+    /// Returns the cluster time from which the task is due, in microseconds since the Unix epoch.
+    pub fn due_us(&self) -> i64 {
+        match self.action {
+            LeaderAction::Schedule { due_us, .. } => due_us,
+            LeaderAction::Marker(_) | LeaderAction::Advisory(_) => i64::MIN,
+        }
+    }
+}
+
+impl LeaderTasks {
+    pub(crate) fn new(by_name: Journaled<LeaderTaskName, LeaderTask>) -> Self {
+        let mut leader_tasks = Self::default();
+        for (name, task) in by_name.iter() {
+            leader_tasks.file(name, task);
+        }
+        Self {
+            by_name,
+            ..leader_tasks
+        }
+    }
+
+    /// Returns the tasks in the order in which they are due.
+    pub fn in_order(&self) -> impl Iterator<Item = (&LeaderTaskName, &LeaderTask)> {
+        self.by_due.values().map(|name| (name, &self.by_name[name]))
+    }
+
+    fn file(&mut self, name: &LeaderTaskName, task: &LeaderTask) {
+        self.by_due.insert((task.due_us(), task.serial), name.clone());
+        self.advisories += usize::from(name.1 == LeaderTaskKind::Advisory);
+        self.encoded_bytes += form::encoded_bytes(name, task);
+    }
+
+    fn remove(&mut self, name: &LeaderTaskName) {
+        if let Some(task) = self.by_name.remove(name) {
+            self.by_due.remove(&(task.due_us(), task.serial));
+            self.advisories -= usize::from(name.1 == LeaderTaskKind::Advisory);
+            self.encoded_bytes -= form::encoded_bytes(name, &task);
+        }
+    }
+
+    pub(super) fn end_schedules(&mut self, stream: &Arc<str>, offsets: &[u64]) {
+        for offset in offsets {
+            self.remove(&(stream.clone(), LeaderTaskKind::Schedule, *offset));
+        }
+    }
+
+    /// Ends the schedules of a stream `below` an offset, or else all its tasks, as far as `work` allows. Returns whether
+    /// none is left.
+    pub(crate) fn remove_some(&mut self, stream: &Arc<str>, below: Option<u64>, work: &mut Work) -> bool {
+        let (kind, end) = below.map_or((LeaderTaskKind::Advisory, u64::MAX), |offset| {
+            (LeaderTaskKind::Schedule, offset)
+        });
+        let names = (stream.clone(), LeaderTaskKind::Schedule, 0)..(stream.clone(), kind, end);
+        while let Some((name, _)) = self.by_name.range(names.clone()).next() {
+            if !work.take(Work::REMOVAL) {
+                return false;
+            }
+            self.remove(&name.clone());
+        }
+        true
+    }
+}
+
+impl State {
+    pub(super) fn add_leader_task(&mut self, stream: &Arc<str>, action: LeaderAction) {
+        let serial = self.streams.next_serial();
+        let (kind, number) = match action {
+            LeaderAction::Schedule { offset, .. } => (LeaderTaskKind::Schedule, offset),
+            LeaderAction::Marker(_) => (LeaderTaskKind::Marker, serial),
+            LeaderAction::Advisory(_) if self.leader_tasks.advisories >= MAX_ADVISORIES => return,
+            LeaderAction::Advisory(_) => (LeaderTaskKind::Advisory, serial),
+        };
+        let (name, task) = ((stream.clone(), kind, number), LeaderTask { serial, action });
+        self.leader_tasks.remove(&name);
+        self.leader_tasks.file(&name, &task);
+        self.leader_tasks.by_name.insert(name, task);
+    }
+
+    /// Asks for a marker if an expired message was the last one of its subject.
+    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>) {
+        if self
+            .streams
+            .get(name)
+            .is_some_and(|stream| stream.definition.rules.has_markers)
+            && self
+                .topics
+                .get(name)
+                .and_then(|topic| topic.table()?.of_key(&key))
+                .is_none()
+        {
+            self.add_leader_task(name, LeaderAction::Marker(key));
+        }
+    }
+
+    /// Ends the task that `record` names, if it names one. Returns false if that task has ended before.
+    pub(crate) fn fulfil(&mut self, record: &Record) -> bool {
+        let Some((named, next_us)) = record
+            .extras()
+            .timing()
+            .and_then(|timing| Some((timing.fulfils?, timing.due_us)))
+        else {
+            return true;
+        };
+        let name = (record.topic.clone(), named.kind, named.number);
+        let Some(task) = self
+            .leader_tasks
+            .by_name
+            .get(&name)
+            .filter(|task| task.serial == named.serial)
+        else {
+            return false;
+        };
+        let repeated = (mutant::is_broken(Mutant::LeaderTaskRepeated) && task.serial % 3 == 0)
+            .then(|| task.action.clone());
+        self.leader_tasks.remove(&name);
+        let offset = named.number;
+        let is_live = named.kind != LeaderTaskKind::Schedule
+            || self
+                .topics
+                .get(&record.topic)
+                .is_some_and(|topic| topic.size_of(offset).is_some());
+        if let Some(next) = next_us
+            .map(|due_us| LeaderAction::Schedule { offset, due_us })
+            .or(repeated)
+            .filter(|_| is_live)
+        {
+            self.add_leader_task(&record.topic, next);
+        }
+        is_live
+    }
+}
