@@ -15,7 +15,6 @@ mod outbox;
 mod pipes;
 mod router;
 mod standing;
-mod subjects;
 mod websocket;
 
 use std::{collections::BTreeMap, io, sync::Arc};

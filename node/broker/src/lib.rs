@@ -14,6 +14,7 @@ mod cluster;
 pub mod delivery;
 mod history;
 mod index;
+pub mod jetstream;
 pub mod observe;
 pub mod platform;
 mod raft;

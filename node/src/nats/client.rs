@@ -10,7 +10,7 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
-use wiber_broker::{Broker, rights::Rights};
+use wiber_broker::{Broker, jetstream::config::is_subject, rights::Rights};
 use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
 
@@ -21,7 +21,6 @@ use super::{
     op::{self, Limits, Message, Op, Violation},
     outbox::Outbox,
     router::{Options, TooMany},
-    subjects,
 };
 use crate::{
     security::{Caller, Login},
@@ -195,7 +194,7 @@ impl Session<'_> {
             && allowed.is_ok()
             && !(self.options.verbose || self.options.pedantic)
             && (self.options.headers || message.header_bytes == 0)
-            && subjects::is_valid(message.subject)
+            && is_subject(message.subject)
         {
             return Ok(Some(message));
         }
@@ -242,11 +241,9 @@ impl Session<'_> {
         }
         router.limit_backlog(self.outbox);
         Ok(match (op, answer) {
-            (Op::Pub(message), Ok(())) if subjects::is_valid(message.subject) => Some(message),
+            (Op::Pub(message), Ok(())) if is_subject(message.subject) => Some(message),
             (Op::Pub(message), Ok(()))
-                if self.options.no_responders
-                    && self.options.headers
-                    && subjects::is_valid(message.reply) =>
+                if self.options.no_responders && self.options.headers && is_subject(message.reply) =>
             {
                 router.tell_no_responders(id, &message);
                 None
@@ -338,7 +335,7 @@ impl Session<'_> {
 
 /// Returns the pattern of a `SUB`, or the text of the refusal.
 fn pattern_for(subject: &str, rights: &Rights) -> Result<Pattern, String> {
-    let pattern = Pattern::new(subject).ok().filter(|_| subjects::is_valid(subject));
+    let pattern = Pattern::new(subject).ok().filter(|_| is_subject(subject));
     let pattern = pattern.ok_or("Invalid Subject")?;
     if !rights.may_subscribe(subject) {
         return Err(format!("Permissions Violation for Subscription to \"{subject}\""));

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_broker::{platform::runtime, rights::Rights};
+use wiber_broker::{jetstream::config::is_subject, platform::runtime, rights::Rights};
 use wiber_protocol::{
     clients::{
         ConnectedClient, MAX_LISTED_CLIENTS, MAX_LISTED_SUBSCRIPTIONS, NatsMessage, NatsMessages,
@@ -21,7 +21,6 @@ use super::{
     op::Message,
     outbox::Outbox,
     router::{ConnectionId, OBSERVER, Options},
-    subjects,
 };
 
 const MAX_TAILS: usize = 16;
@@ -52,9 +51,7 @@ pub(super) struct Tails(Mutex<BTreeMap<(u64, String), Listener>>);
 
 fn pattern(text: &str) -> Result<Pattern, Refusal> {
     let is_word = text.len() <= MAX_SUBJECT_BYTES && !text.contains(char::is_whitespace);
-    let pattern = Pattern::new(text)
-        .ok()
-        .filter(|_| is_word && subjects::is_valid(text));
+    let pattern = Pattern::new(text).ok().filter(|_| is_word && is_subject(text));
     pattern.ok_or_else(|| {
         (
             StatusCode::UNPROCESSABLE_ENTITY,

@@ -6,27 +6,24 @@
 
 mod api;
 mod batches;
-mod config;
 mod consumer;
 mod duties;
-mod error;
-mod headers;
 mod ingress;
 mod news;
 mod pipeline;
-mod publish;
 mod rights;
 mod routes;
-mod schedule;
-mod times;
-mod transform;
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Broker, Replica, Route, Write, platform::runtime};
+use wiber_broker::{
+    Broker, Replica, Route, Write,
+    jetstream::{config, error, headers, schedule, target as publish, times},
+    platform::runtime,
+};
 use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamOp};
 
 use self::{consumer::Consumers, error::ApiError, routes::Routes};
@@ -142,7 +139,7 @@ impl JetStream {
         match outcomes[..] {
             [PublishOutcome::TopicChanged { removed }] => Ok(removed),
             [PublishOutcome::Sweeping { .. }] => Err(ApiError::UNKNOWN_RESULT),
-            [refusal] => Err(self.refusal(stream, refusal)),
+            [refusal] => Err(self.broker.refusal(stream, refusal)),
             _ => Err(ApiError::UNKNOWN_RESULT),
         }
     }

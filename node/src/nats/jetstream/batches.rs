@@ -4,8 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wiber_broker::rights::Rights;
-use wiber_protocol::{line::MAX_BATCH_RECORDS, stream_op::Rollup};
+use wiber_protocol::line::MAX_BATCH_RECORDS;
 
 use super::{
     error::{ApiError, require},
@@ -133,46 +132,5 @@ impl Batches {
             .flatten()
             .map(|(_, batch)| batch.bytes)
             .sum::<usize>();
-    }
-}
-
-impl Target {
-    /// Checks the messages of a batch. Expectations and rollups refer to the stream before the batch, so no earlier message
-    /// of the batch may concern them.
-    pub(super) fn check_batch<'a>(
-        &self,
-        drafts: Vec<Draft<'a>>,
-        rights: &Rights,
-    ) -> Result<Vec<Draft<'a>>, ApiError> {
-        let mut checked: Vec<Draft<'_>> = Vec::new();
-        for draft in drafts {
-            let draft = self.check(draft, rights)?;
-            let rules = &draft.rules;
-            require(
-                rules.expect_id.is_none(),
-                (400, 10177),
-                "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id",
-            )?;
-            let is_touched = rules
-                .expect_subject
-                .iter()
-                .any(|(subjects, _)| checked.iter().any(|earlier| subjects.matches(&earlier.subject)));
-            require(
-                !is_touched && (checked.is_empty() || draft.expect.is_none()),
-                (400, 10164),
-                "wrong last sequence",
-            )?;
-            match rules.rollup {
-                Some(Rollup::All) => require(checked.is_empty(), (500, 10111), "batch rollup all invalid")?,
-                Some(Rollup::Subject) => require(
-                    checked.iter().all(|earlier| earlier.subject != draft.subject),
-                    (500, 10111),
-                    "batch rollup sub invalid",
-                )?,
-                None => {}
-            }
-            checked.push(draft);
-        }
-        Ok(checked)
     }
 }

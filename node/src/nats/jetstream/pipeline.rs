@@ -186,7 +186,7 @@ fn finish_result(
         (PublishOutcome::Work(WorkOutcome::Repeated), PublishOutcome::Duplicate { offset }) => Ok(offset),
         (_, PublishOutcome::Duplicate { .. }) => Err(ApiError::ALREADY_STORED),
         (PublishOutcome::BatchRefused, refusal) | (refusal, _) => {
-            Err(jetstream.refusal(&target.name, refusal))
+            Err(jetstream.broker.refusal(&target.name, refusal))
         }
     }
 }
@@ -209,7 +209,7 @@ fn batch_result(
             Some(PublishOutcome::Duplicate { .. } | PublishOutcome::Conflict) => {
                 ApiError::new(400, 10201, "atomic publish batch contains duplicate message id")
             }
-            cause => jetstream.refusal(
+            cause => jetstream.broker.refusal(
                 &target.name,
                 cause.copied().unwrap_or(PublishOutcome::BatchRefused),
             ),
@@ -259,7 +259,7 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
                 target.write_answer(Ok((offset, true)), &mut body);
             }
             (Answer::Stored(target), Ok(refusal)) => {
-                target.write_answer(Err(&jetstream.refusal(&target.name, refusal)), &mut body);
+                target.write_answer(Err(&jetstream.broker.refusal(&target.name, refusal)), &mut body);
             }
             (Answer::Stored(target), Err(error)) => target.write_answer(Err(error), &mut body),
             (Answer::Acknowledged(_), Ok(PublishOutcome::TopicChanged { .. })) => {}

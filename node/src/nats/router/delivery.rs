@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::{RngExt as _, seq::IteratorRandom as _};
-use wiber_broker::{observe::counters::count, platform::runtime};
+use wiber_broker::{jetstream::config::is_subject, observe::counters::count, platform::runtime};
 use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
 use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, Party, Router, Subscribers};
-use crate::nats::{
-    op::{MAX_NODE_BODY_BYTES, Message},
-    subjects,
-};
+use crate::nats::op::{MAX_NODE_BODY_BYTES, Message};
 
 /// The receivers of one message.
 #[derive(Default)]
@@ -68,7 +65,7 @@ impl Router {
 
     /// Sends a message of the node itself to its subscribers and its stream. An empty subject reaches nobody.
     pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
-        if subjects::is_valid(message.subject) {
+        if is_subject(message.subject) {
             self.store(message.subject, message);
             self.tell_subscribers(message);
         }

@@ -2,7 +2,7 @@
 
 mod cron;
 
-use wiber_broker::rights::{Rights, SubjectUse, TopicRight};
+use crate::rights::{Rights, SubjectUse, TopicRight};
 use wiber_protocol::{record::Record, stream_op::Rollup};
 
 use self::cron::Cron;
@@ -10,9 +10,8 @@ use super::{
     config::pattern,
     error::{ApiError, require},
     headers,
-    publish::{Draft, Target, parse_ttl},
-    time_text,
-    times::{Time, parse_duration},
+    target::{Draft, Target, parse_ttl},
+    times::{Time, parse_duration, time_text},
 };
 
 const SECOND_US: i64 = 1_000_000;
@@ -58,7 +57,7 @@ impl Schedule {
 }
 
 /// Sets when a checked message is first due, if it is a schedule.
-pub(super) fn begin(draft: &mut Draft<'_>, now_us: i64) {
+pub fn begin(draft: &mut Draft<'_>, now_us: i64) {
     if draft.rules.rollup.is_some()
         && draft.header("Nats-Schedule").is_some()
         && let Ok(schedule) = Schedule::of(draft)
@@ -73,7 +72,7 @@ pub(super) fn begin(draft: &mut Draft<'_>, now_us: i64) {
 
 impl Target {
     /// Checks the headers that begin or end a schedule.
-    pub(super) fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
+    pub fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
         let is_enabled = || {
             require(
                 self.config.allow_msg_schedules,
@@ -150,7 +149,7 @@ impl Target {
 }
 
 /// Returns the message of a `schedule` that was due at `due_us`. It has the body and the other headers of `content`.
-pub(super) fn fire(
+pub fn fire(
     schedule: &Draft<'_>,
     content: &Record,
     due_us: i64,

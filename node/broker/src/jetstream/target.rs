@@ -2,13 +2,13 @@
 
 use std::{borrow::Cow, io::Write as _, sync::Arc};
 
-use bytes::Bytes;
-use serde_json::json;
-use wiber_broker::{
+use crate::{
     clock::Moment,
     rights::{Rights, SubjectUse, TopicRight},
     write::Stamper,
 };
+use bytes::Bytes;
+use serde_json::json;
 use wiber_protocol::{
     line::check_id,
     pattern::Pattern,
@@ -28,7 +28,7 @@ use super::{
 const MAX_SUBJECT_BYTES: usize = 2_048;
 
 /// A message on its way into a stream.
-pub(super) struct Draft<'a> {
+pub struct Draft<'a> {
     pub subject: Cow<'a, str>,
     pub block: Cow<'a, [u8]>,
     pub body: Bytes,
@@ -38,11 +38,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(
-        subject: impl Into<Cow<'a, str>>,
-        block: impl Into<Cow<'a, [u8]>>,
-        body: Bytes,
-    ) -> Self {
+    pub fn new(subject: impl Into<Cow<'a, str>>, block: impl Into<Cow<'a, [u8]>>, body: Bytes) -> Self {
         Self {
             subject: subject.into(),
             block: block.into(),
@@ -53,26 +49,26 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub(super) fn header(&self, name: &str) -> Option<String> {
+    pub fn header(&self, name: &str) -> Option<String> {
         headers::value(&self.block, name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
-    pub(super) fn add_header(&mut self, name: &str, value: &str) {
+    pub fn add_header(&mut self, name: &str, value: &str) {
         self.block = headers::with(self.block.to_vec(), &[(name, &value)]).into();
     }
 
-    pub(super) fn timing(&mut self) -> &mut Timing {
+    pub fn timing(&mut self) -> &mut Timing {
         self.rules.timing.get_or_insert_default()
     }
 }
 
 /// Returns whether a block has headers that ask the server for something, other than an id.
-pub(super) fn has_requests(block: &[u8]) -> bool {
+pub fn has_requests(block: &[u8]) -> bool {
     headers::fields(block).any(|(name, _)| name.starts_with(b"Nats-") && name != b"Nats-Msg-Id")
 }
 
 /// Parses a time to live. Returns whole seconds, and 0 for `never`.
-pub(super) fn parse_ttl(text: &str) -> Option<u64> {
+pub fn parse_ttl(text: &str) -> Option<u64> {
     let seconds = parse_duration(text)
         .map(|time| time.as_secs())
         .or_else(|| text.parse().ok());
@@ -82,7 +78,7 @@ pub(super) fn parse_ttl(text: &str) -> Option<u64> {
 }
 
 /// What the publishers of a stream need to know about it.
-pub(super) struct Target {
+pub struct Target {
     pub name: Arc<str>,
     pub config: StreamConfig,
     pub subjects: Vec<Pattern>,
@@ -93,12 +89,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn new(
-        name: Arc<str>,
-        config: StreamConfig,
-        subjects: Vec<Pattern>,
-        domain: Option<&str>,
-    ) -> Self {
+    pub fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>, domain: Option<&str>) -> Self {
         let domain = domain
             .map(|name| format!(r#""domain":"{name}","#))
             .unwrap_or_default();
@@ -114,7 +105,7 @@ impl Target {
     }
 
     /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
-    pub(super) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
+    pub fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         self.allow(rights, TopicRight::Publish)?;
         self.transform(&mut draft);
         self.check_size(
@@ -146,8 +137,47 @@ impl Target {
         Ok(draft)
     }
 
+    /// Checks the messages of a batch. Expectations and rollups refer to the stream before the batch, so no earlier message
+    /// of the batch may concern them.
+    pub fn check_batch<'a>(
+        &self,
+        drafts: Vec<Draft<'a>>,
+        rights: &Rights,
+    ) -> Result<Vec<Draft<'a>>, ApiError> {
+        let mut checked: Vec<Draft<'_>> = Vec::new();
+        for draft in drafts {
+            let draft = self.check(draft, rights)?;
+            let rules = &draft.rules;
+            require(
+                rules.expect_id.is_none(),
+                (400, 10177),
+                "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id",
+            )?;
+            let is_touched = rules
+                .expect_subject
+                .iter()
+                .any(|(subjects, _)| checked.iter().any(|earlier| subjects.matches(&earlier.subject)));
+            require(
+                !is_touched && (checked.is_empty() || draft.expect.is_none()),
+                (400, 10164),
+                "wrong last sequence",
+            )?;
+            match rules.rollup {
+                Some(Rollup::All) => require(checked.is_empty(), (500, 10111), "batch rollup all invalid")?,
+                Some(Rollup::Subject) => require(
+                    checked.iter().all(|earlier| earlier.subject != draft.subject),
+                    (500, 10111),
+                    "batch rollup sub invalid",
+                )?,
+                None => {}
+            }
+            checked.push(draft);
+        }
+        Ok(checked)
+    }
+
     /// Applies the subject transform. Also removes a status, which a consumer's client would take for the end of its pull.
-    pub(super) fn transform(&self, draft: &mut Draft<'_>) {
+    pub fn transform(&self, draft: &mut Draft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
         {
@@ -163,7 +193,7 @@ impl Target {
     }
 
     /// Applies the subject transform to a message that cannot be refused, unless the result is no storable subject.
-    pub(super) fn transform_if_possible(&self, draft: &mut Draft<'_>) {
+    pub fn transform_if_possible(&self, draft: &mut Draft<'_>) {
         let subject = draft.subject.clone();
         self.transform(draft);
         if self.check_size(&draft.subject, 0, 0).is_err() {
@@ -172,7 +202,7 @@ impl Target {
     }
 
     /// Returns whether publishers can give a message of the stream this subject.
-    pub(super) fn has_subject(&self, subject: &str) -> bool {
+    pub fn has_subject(&self, subject: &str) -> bool {
         self.subjects.iter().any(|own| own.matches(subject))
             || self
                 .transform
@@ -180,7 +210,7 @@ impl Target {
                 .is_some_and(|transform| transform.results().matches(subject))
     }
 
-    pub(super) fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
+    pub fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()
             .is_none_or(|max| bytes <= max);
@@ -197,7 +227,7 @@ impl Target {
         )
     }
 
-    pub(super) fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
+    pub fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             require(
@@ -258,7 +288,7 @@ impl Target {
         Ok(())
     }
 
-    pub(super) fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
+    pub fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
         super::schedule::begin(&mut draft, moment.corrected_us);
         let (headers, header_block) = headers::for_record(&draft.block);
         let id = headers::value(&draft.block, "Nats-Msg-Id").map(record_id);
@@ -308,18 +338,19 @@ impl Target {
         Ok(rollup)
     }
 
-    pub(super) fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
+    pub fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
         rights.check_topic(right, &self.name).map_err(ApiError::forbidden)
     }
 
-    pub(super) fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
+    pub fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
         rights
             .check_in_stream(used, &self.subjects)
             .map_err(ApiError::forbidden)
     }
 
     /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.
-    pub(super) fn write_answer(&self, stored: Result<(u64, bool), &ApiError>, out: &mut Vec<u8>) {
+    #[expect(clippy::missing_panics_doc, reason = "a vector takes any bytes")]
+    pub fn write_answer(&self, stored: Result<(u64, bool), &ApiError>, out: &mut Vec<u8>) {
         out.extend_from_slice(self.answer_start.as_bytes());
         let written = match stored {
             Ok((offset, false)) => write!(out, "{offset}}}"),

@@ -12,12 +12,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use wiber_protocol::{line::check_topic, pattern::Pattern};
 
-pub(super) use self::{
+pub use self::{
     consumer::{ConsumerConfig, DeliverPolicy},
     stream::{Retention, StreamConfig},
 };
 use super::error::{ApiError, require_with};
-use crate::nats::subjects;
 
 /// Maximum size of a configuration in JSON.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
@@ -28,7 +27,7 @@ const SECOND: i64 = 1_000_000_000;
 const SHORTEST_TIME: i64 = SECOND / 10;
 
 /// Parses a request. An empty one has all defaults.
-pub(super) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
+pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
     let parsed = match json.trim_ascii() {
         [] | b"null" | b"[]" => Ok(Map::new()),
         json => serde_json::from_slice(json),
@@ -95,16 +94,22 @@ fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
 }
 
 /// Returns whether the text of a request says nothing.
-pub(super) fn is_empty(json: &[u8]) -> bool {
+pub fn is_empty(json: &[u8]) -> bool {
     matches!(json.trim_ascii(), [] | b"{}" | b"null")
 }
 
+/// Returns whether no part of `subject` is empty.
+#[inline]
+pub fn is_subject(subject: &str) -> bool {
+    !(subject.is_empty() || subject.starts_with('.') || subject.ends_with('.') || subject.contains(".."))
+}
+
 /// Parses a subject that may contain wildcards.
-pub(super) fn pattern(subject: &str) -> Option<Pattern> {
+pub fn pattern(subject: &str) -> Option<Pattern> {
     let is_word = !subject.contains(|c: char| c.is_ascii_whitespace());
     Pattern::new(subject)
         .ok()
-        .filter(|_| is_word && subjects::is_valid(subject))
+        .filter(|_| is_word && is_subject(subject))
 }
 
 /// Returns the first two patterns that overlap.

@@ -14,14 +14,14 @@ use wiber_protocol::{
 use wiber_state::WindowLimits;
 
 use super::{SECOND, is_default, limit, millis, pattern};
-use crate::nats::jetstream::transform::Transform;
+use crate::jetstream::transform::Transform;
 
 /// With this key and the value `cluster` in its metadata, a stream of an earlier release changes to ages by cluster time.
 const CLOCK: &str = "wiber.clock";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(in crate::nats) enum Retention {
+pub enum Retention {
     #[default]
     Limits,
     Interest,
@@ -72,7 +72,7 @@ pub(super) struct ConsumerLimits {
     clippy::struct_excessive_bools,
     reason = "the protocol defines these switches"
 )]
-pub(in crate::nats) struct StreamConfig {
+pub struct StreamConfig {
     pub name: String,
     #[serde(skip_serializing_if = "is_default")]
     description: String,
@@ -124,12 +124,12 @@ pub(in crate::nats) struct StreamConfig {
 }
 
 impl StreamConfig {
-    pub(in crate::nats) fn stored(definition: &StreamDefinition) -> Self {
+    pub fn stored(definition: &StreamDefinition) -> Self {
         super::stored(&definition.config)
     }
 
     /// Returns the configuration with the current settings of its topic, which Wiber's own clients can change too.
-    pub(in crate::nats) fn with_settings(self, settings: &TopicSettings) -> Self {
+    pub fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
         let max_age = match settings.max_age_ms {
             same if same == millis(self.max_age) => self.max_age,
@@ -151,29 +151,29 @@ impl StreamConfig {
     }
 
     /// Returns the configuration as `nats-server` shows it.
-    pub(in crate::nats) fn shown(&self) -> Value {
+    pub fn shown(&self) -> Value {
         let mut shown = json!(self);
         shown["allow_msg_ttl"] = json!(self.allow_msg_ttl);
         shown
     }
 
-    pub(in crate::nats) fn marker_seconds(&self) -> Option<u64> {
+    pub fn marker_seconds(&self) -> Option<u64> {
         limit(self.subject_delete_marker_ttl / SECOND)
     }
 
-    pub(in crate::nats::jetstream) fn transform(&self) -> Option<Transform> {
+    pub fn transform(&self) -> Option<Transform> {
         self.subject_transform
             .as_ref()
             .and_then(|of| Transform::new(&of.src, &of.dest).ok())
     }
 
-    pub(in crate::nats::jetstream) fn republisher(&self) -> Option<Transform> {
+    pub fn republisher(&self) -> Option<Transform> {
         self.republish
             .as_ref()
             .and_then(|of| Transform::new(&of.src, &of.dest).ok())
     }
 
-    pub(in crate::nats) fn republishes_headers_only(&self) -> bool {
+    pub fn republishes_headers_only(&self) -> bool {
         self.republish
             .as_ref()
             .is_some_and(|republish| republish.headers_only)
@@ -205,7 +205,7 @@ impl StreamConfig {
 
     /// Returns the change that gives the stream this configuration in place of the revision `replaces`. A new stream with
     /// `max_age` switches the log to format 3 if that `is_open`.
-    pub(in crate::nats) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
+    pub fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {
             definition: StreamDefinition {

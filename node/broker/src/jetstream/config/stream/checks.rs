@@ -4,7 +4,7 @@ use serde_json::json;
 use wiber_protocol::{pattern::Pattern, topic_op::Discard};
 
 use super::{CLOCK, Retention, StreamConfig};
-use crate::nats::jetstream::{
+use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, SECOND, SHORTEST_TIME, is_name, overlap, pattern,
         refuse_correction, refuse_unknown,
@@ -24,7 +24,7 @@ fn check(condition: bool, text: &'static str) -> Result<(), ApiError> {
 
 impl StreamConfig {
     /// Checks a client's configuration for the stream `name`, and fills in the defaults.
-    pub(in crate::nats) fn complete(mut self, name: &str) -> Result<Self, ApiError> {
+    pub fn complete(mut self, name: &str) -> Result<Self, ApiError> {
         self.unknown
             .retain(|key, value| key != "persist_mode" || *value != "default");
         refuse_unknown(&self.unknown, INVALID)?;
@@ -259,7 +259,7 @@ impl StreamConfig {
     }
 
     /// Fails if the stream must not change from `old` to this configuration.
-    pub(in crate::nats) fn check_update(&self, old: &Self) -> Result<(), ApiError> {
+    pub fn check_update(&self, old: &Self) -> Result<(), ApiError> {
         let forbidden = [
             (self.storage != old.storage, "change storage type"),
             (

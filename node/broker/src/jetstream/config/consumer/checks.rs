@@ -5,7 +5,7 @@ use std::time::Duration;
 use wiber_protocol::stream_op::AckPolicy;
 
 use super::{ConsumerConfig, DeliverPolicy, INVALID};
-use crate::nats::jetstream::{
+use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, Retention, SECOND, SHORTEST_TIME, StreamConfig, is_name, limit,
         pattern, refuse_correction, refuse_unknown,
@@ -20,18 +20,14 @@ const MAX_ACK_PENDING: i64 = 1_000_000;
 const MAX_FILTERS: usize = 256;
 
 impl ConsumerConfig {
-    pub(in crate::nats) fn refuse_unknown(&mut self) -> Result<(), ApiError> {
+    pub fn refuse_unknown(&mut self) -> Result<(), ApiError> {
         self.unknown
             .retain(|key, value| key != "priority_policy" || *value != "none");
         refuse_unknown(&self.unknown, INVALID)
     }
 
     /// Checks a client's configuration for a consumer of `stream`, and fills in the defaults.
-    pub(in crate::nats) fn complete(
-        mut self,
-        stream: &StreamConfig,
-        is_pedantic: bool,
-    ) -> Result<Self, ApiError> {
+    pub fn complete(mut self, stream: &StreamConfig, is_pedantic: bool) -> Result<Self, ApiError> {
         self.refuse_unknown()?;
         require(
             self.sample_freq.is_empty() || self.sample_percent().is_some(),
@@ -66,7 +62,7 @@ impl ConsumerConfig {
         Ok(self)
     }
 
-    pub(in crate::nats) fn check_work_queue(&self, stream: &StreamConfig) -> Result<(), ApiError> {
+    pub fn check_work_queue(&self, stream: &StreamConfig) -> Result<(), ApiError> {
         if stream.retention == Retention::WorkQueue {
             require(
                 self.ack_policy == AckPolicy::Explicit,
@@ -253,7 +249,7 @@ impl ConsumerConfig {
     }
 
     /// Fails if the consumer exceeds the stream's `consumer_limits`.
-    pub(in crate::nats) fn check_limits(&self, stream: &StreamConfig) -> Result<(), ApiError> {
+    pub fn check_limits(&self, stream: &StreamConfig) -> Result<(), ApiError> {
         let limits = stream.consumer_limits;
         let most = Some(limits.max_ack_pending)
             .filter(|most| (1..MAX_ACK_PENDING).contains(most))
@@ -330,7 +326,7 @@ impl ConsumerConfig {
     }
 
     /// Fails if the consumer must not change from `old`, which `is_bound` if it has a subscriber.
-    pub(in crate::nats) fn check_update(&self, old: &Self, is_bound: bool) -> Result<(), ApiError> {
+    pub fn check_update(&self, old: &Self, is_bound: bool) -> Result<(), ApiError> {
         const FORBIDDEN: (u16, u16) = (500, 10012);
         for (is_same, what) in [
             (self.deliver_policy == old.deliver_policy, "deliver policy"),

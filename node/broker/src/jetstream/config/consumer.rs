@@ -12,7 +12,7 @@ use wiber_protocol::{
 };
 
 use super::{is_default, limit, millis, pattern};
-use crate::nats::jetstream::{
+use crate::jetstream::{
     error::{ApiError, require},
     times::Time,
 };
@@ -23,7 +23,7 @@ const MAX_ACK_PENDING: u64 = 65_536;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::nats) enum DeliverPolicy {
+pub enum DeliverPolicy {
     #[default]
     #[serde(alias = "undefined")]
     All,
@@ -44,7 +44,7 @@ enum ReplayPolicy {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::nats) struct ConsumerConfig {
+pub struct ConsumerConfig {
     pub durable_name: String,
     pub name: String,
     description: String,
@@ -80,12 +80,12 @@ pub(in crate::nats) struct ConsumerConfig {
 }
 
 impl ConsumerConfig {
-    pub(in crate::nats) fn stored(definition: &ConsumerDefinition) -> Self {
+    pub fn stored(definition: &ConsumerDefinition) -> Self {
         super::stored(&definition.config)
     }
 
     /// Returns the configuration without the fields that have no value, as `nats-server` shows it.
-    pub(in crate::nats) fn shown(&self) -> Value {
+    pub fn shown(&self) -> Value {
         let Value::Object(fields) = json!(self) else {
             unreachable!("a struct becomes an object");
         };
@@ -94,13 +94,13 @@ impl ConsumerConfig {
         fields.into()
     }
 
-    pub(in crate::nats) fn is_push(&self) -> bool {
+    pub fn is_push(&self) -> bool {
         !self.deliver_subject.is_empty()
     }
 
     /// Returns whether the consumer lives only in the memory of one node. Clients configure their ordered consumers and
     /// watchers like this, and create them again when they are lost.
-    pub(in crate::nats) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.ack_policy == AckPolicy::None
             && self.mem_storage
             && self.durable_name.is_empty()
@@ -112,30 +112,30 @@ impl ConsumerConfig {
     }
 
     /// Returns whether the messages from before the consumer's creation keep their original distances in time.
-    pub(in crate::nats) fn replays(&self) -> bool {
+    pub fn replays(&self) -> bool {
         self.replay_policy == ReplayPolicy::Original
     }
 
-    pub(in crate::nats) fn heartbeat(&self) -> Option<Duration> {
+    pub fn heartbeat(&self) -> Option<Duration> {
         limit(self.idle_heartbeat).map(Duration::from_nanos)
     }
 
-    pub(in crate::nats) fn inactive_time(&self) -> Option<Duration> {
+    pub fn inactive_time(&self) -> Option<Duration> {
         limit(self.inactive_threshold).map(Duration::from_nanos)
     }
 
     /// Returns `opt_start_time` in microseconds since the Unix epoch.
-    pub(in crate::nats) fn start_us(&self) -> Option<i64> {
+    pub fn start_us(&self) -> Option<i64> {
         self.opt_start_time.as_ref().map(|time| time.us)
     }
 
     /// Returns how long the consumer stays paused after the cluster time `now_us`.
-    pub(in crate::nats) fn pause_left(&self, now_us: i64) -> Option<Duration> {
+    pub fn pause_left(&self, now_us: i64) -> Option<Duration> {
         limit(self.pause_until.as_ref()?.us.saturating_sub(now_us)).map(Duration::from_micros)
     }
 
     /// Returns the settings that Wiber reads from the metadata.
-    pub(in crate::nats) fn rules(&self) -> Result<WorkRules, ApiError> {
+    pub fn rules(&self) -> Result<WorkRules, ApiError> {
         let (mut rules, mut dead_letters) = (WorkRules::default(), None);
         for (key, value) in self.metadata.iter().filter(|(key, _)| key.starts_with("wiber.")) {
             match (key.as_str(), value.as_str()) {
@@ -175,7 +175,7 @@ impl ConsumerConfig {
         Ok(rules)
     }
 
-    pub(in crate::nats) fn subjects(&self) -> impl Iterator<Item = &str> {
+    pub fn subjects(&self) -> impl Iterator<Item = &str> {
         let single = Some(&self.filter_subject).filter(|subject| !subject.is_empty());
         single
             .into_iter()
@@ -183,7 +183,7 @@ impl ConsumerConfig {
             .map(String::as_str)
     }
 
-    pub(in crate::nats) fn definition(&self, now_us: i64) -> ConsumerDefinition {
+    pub fn definition(&self, now_us: i64) -> ConsumerDefinition {
         let pause_ms = self.pause_left(now_us).map_or(0, |left| {
             left.as_secs() * 1_000 + u64::from(left.subsec_millis()) + 1
         });

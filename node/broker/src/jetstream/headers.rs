@@ -13,10 +13,10 @@ use wiber_protocol::{
 const FIRST_LINE: &str = "NATS/1.0";
 
 /// Headers to add to a block.
-pub(super) type Added<'a> = &'a [(&'a str, &'a dyn Display)];
+pub type Added<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the keys and values of a block. Skips lines of another form.
-pub(super) fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let ends = memchr::memchr_iter(b'\n', block).chain([block.len()]);
     let lines = ends.scan(0, |start, end| {
         Some(&block[std::mem::replace(start, end + 1)..end])
@@ -28,21 +28,21 @@ pub(super) fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 /// Returns the first value of the header `name`, unless it is empty.
-pub(super) fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (_, value) = fields(block).find(|(key, _)| *key == name.as_bytes())?;
     Some(value).filter(|value| !value.is_empty())
 }
 
 /// Returns the first value of the header `name` and the block without it, if the block has that header. Its name may have
 /// any case, because some clients change it.
-pub(super) fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
+pub fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
     let is_it = |key: &[u8]| key.eq_ignore_ascii_case(name.as_bytes());
     let (_, value) = fields(block).find(|(key, _)| is_it(key))?;
     Some((value, without(block, is_it)))
 }
 
 /// Returns a block without the headers whose names meet a condition.
-pub(super) fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+pub fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let lines = block.split_inclusive(|byte| *byte == b'\n');
     let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(&is_it));
     let rest: Vec<u8> = others.flatten().copied().collect();
@@ -59,7 +59,7 @@ fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns the headers of a block that a record can have, and the block itself unless they restore it exactly.
-pub(super) fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
+pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
     let mut headers = Vec::new();
     for (key, value) in parse(block).take(MAX_HEADERS) {
         headers.push((key.to_owned(), value.to_owned()));
@@ -81,7 +81,7 @@ pub(super) fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>)
 }
 
 /// Returns the block of a record with the `added` headers. It is empty if there are no headers at all.
-pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
+pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
     let kept = record
         .extras()
         .stream_message
@@ -101,7 +101,7 @@ pub(super) fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
 }
 
 /// Adds headers to a block, which may be empty.
-pub(super) fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
+pub fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
     if !added.is_empty() {
         block.truncate(block.trim_ascii_end().len());
         if block.is_empty() {
@@ -113,8 +113,8 @@ pub(super) fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
 }
 
 /// Returns the block of a stored message that is sent outside a consumer, with the headers that say where it is.
-pub(super) fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
-    let time = super::time_text(Some(record.corrected_us));
+pub fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
+    let time = super::times::time_text(Some(record.corrected_us));
     let place: Added<'_> = &[
         ("Nats-Stream", &record.topic),
         ("Nats-Subject", &subject_of(record)),
@@ -125,7 +125,7 @@ pub(super) fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<
 }
 
 /// Returns the block of a status such as `404 No Messages`.
-pub(super) fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
+pub fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
     let mut block = format!("{FIRST_LINE} {}", status.replace(['\r', '\n'], " ")).into_bytes();
     finish(&mut block, headers.iter().copied());
     block
@@ -133,7 +133,7 @@ pub(super) fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
 
 /// Returns the subject of a record. Wiber's own clients can put any text into a key, but white space would break the
 /// control line. So this function percent-encodes white space.
-pub(super) fn subject_of(record: &Record) -> Cow<'_, str> {
+pub fn subject_of(record: &Record) -> Cow<'_, str> {
     let subject = record.extras().key.as_deref().unwrap_or(&record.topic);
     if !subject.bytes().any(|byte| byte.is_ascii_whitespace()) {
         return subject.into();

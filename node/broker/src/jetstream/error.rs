@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::{Broker, GrantError, NO_LEADER, read::fetch::FetchError, write::PublishResult};
 use serde::Serialize;
-use wiber_broker::{GrantError, NO_LEADER, read::fetch::FetchError, write::PublishResult};
 use wiber_protocol::{
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
@@ -11,10 +11,8 @@ use wiber_protocol::{
 };
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
-use super::JetStream;
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct ApiError {
+pub struct ApiError {
     /// Like the status code of HTTP.
     pub code: u16,
     pub err_code: u16,
@@ -30,31 +28,31 @@ const fn fixed(code: u16, err_code: u16, description: &'static str) -> ApiError 
 }
 
 impl ApiError {
-    pub(super) const BAD_REQUEST: Self = fixed(400, 10003, "bad request");
-    pub(super) const NO_STREAM: Self = fixed(404, 10059, "stream not found");
-    pub(super) const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");
-    pub(super) const NO_MESSAGE: Self = fixed(404, 10037, "no message found");
-    pub(super) const NO_SEQUENCE: Self = fixed(400, 10043, "sequence not found");
-    pub(super) const OTHER_STREAM: Self = fixed(400, 10056, "stream name in subject does not match request");
-    pub(super) const SEALED: Self = fixed(400, 10109, "invalid operation on sealed stream");
-    pub(super) const TOO_MANY_CONSUMERS: Self = fixed(400, 10026, "maximum consumers limit reached");
-    pub(super) const OUTDATED: Self = fixed(
+    pub const BAD_REQUEST: Self = fixed(400, 10003, "bad request");
+    pub const NO_STREAM: Self = fixed(404, 10059, "stream not found");
+    pub const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");
+    pub const NO_MESSAGE: Self = fixed(404, 10037, "no message found");
+    pub const NO_SEQUENCE: Self = fixed(400, 10043, "sequence not found");
+    pub const OTHER_STREAM: Self = fixed(400, 10056, "stream name in subject does not match request");
+    pub const SEALED: Self = fixed(400, 10109, "invalid operation on sealed stream");
+    pub const TOO_MANY_CONSUMERS: Self = fixed(400, 10026, "maximum consumers limit reached");
+    pub const OUTDATED: Self = fixed(
         503,
         10008,
         "another client changed the stream or consumer at the same time: try again",
     );
-    pub(super) const ALREADY_STORED: Self = fixed(
+    pub const ALREADY_STORED: Self = fixed(
         409,
         10003,
         "already_stored: the stream has a message with this Nats-Msg-Id, so nothing was acknowledged",
     );
-    pub(super) const UNKNOWN_RESULT: Self = fixed(
+    pub const UNKNOWN_RESULT: Self = fixed(
         503,
         10008,
         "the leader did not confirm the change, which may still take effect",
     );
 
-    pub(super) fn new(code: u16, err_code: u16, description: impl Into<Cow<'static, str>>) -> Self {
+    pub fn new(code: u16, err_code: u16, description: impl Into<Cow<'static, str>>) -> Self {
         let description = description.into();
         Self {
             code,
@@ -63,7 +61,7 @@ impl ApiError {
         }
     }
 
-    pub(super) fn unavailable(reason: &str) -> Self {
+    pub fn unavailable(reason: &str) -> Self {
         Self::new(
             503,
             10008,
@@ -71,20 +69,20 @@ impl ApiError {
         )
     }
 
-    pub(super) fn expired(expiry: Expiry) -> Self {
+    pub fn expired(expiry: Expiry) -> Self {
         Self::new(409, 10003, format!("receipt_expired: {expiry}"))
     }
 
-    pub(super) fn forbidden(reason: String) -> Self {
+    pub fn forbidden(reason: String) -> Self {
         Self::new(403, 10003, reason)
     }
 
-    pub(super) fn invalid_json(error: &dyn std::fmt::Display) -> Self {
+    pub fn invalid_json(error: &dyn std::fmt::Display) -> Self {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
 
     /// Returns the outcomes of a submission, or why it has none.
-    pub(super) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
+    pub fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
             PublishResult::NotLeader | PublishResult::Unreachable(_) => {
@@ -97,7 +95,7 @@ impl ApiError {
 }
 
 /// Like [`require`], for a text that is made only if it is needed.
-pub(super) fn require_with(
+pub fn require_with(
     condition: bool,
     (code, err_code): (u16, u16),
     text: std::fmt::Arguments<'_>,
@@ -110,11 +108,7 @@ pub(super) fn require_with(
 }
 
 /// Fails with the error of these numbers and this text unless `condition` holds.
-pub(super) fn require(
-    condition: bool,
-    (code, err_code): (u16, u16),
-    text: &'static str,
-) -> Result<(), ApiError> {
+pub fn require(condition: bool, (code, err_code): (u16, u16), text: &'static str) -> Result<(), ApiError> {
     condition.then_some(()).ok_or(fixed(code, err_code, text))
 }
 
@@ -130,10 +124,10 @@ impl From<FetchError> for ApiError {
     }
 }
 
-impl JetStream {
+impl Broker {
     /// Returns the error for a message or a change that the log has refused.
-    pub(super) fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
-        let replica = self.broker.replica();
+    pub fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
+        let replica = self.replica();
         match outcome {
             PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
             PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// Formats microseconds since the Unix epoch as in RFC 3339. `None` gives the time that NATS uses for "never".
-pub(in crate::nats) fn time_text(us: Option<i64>) -> String {
+pub fn time_text(us: Option<i64>) -> String {
     match us.and_then(chrono::DateTime::from_timestamp_micros) {
         Some(time) => time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true),
         None => "0001-01-01T00:00:00Z".to_owned(),
@@ -15,7 +15,7 @@ pub(in crate::nats) fn time_text(us: Option<i64>) -> String {
 /// A time in RFC 3339, which is shown as its client wrote it.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(in crate::nats) struct Time {
+pub struct Time {
     /// Microseconds since the Unix epoch.
     pub us: i64,
     text: String,
@@ -23,7 +23,7 @@ pub(in crate::nats) struct Time {
 
 impl Time {
     /// Returns false for the time that Go writes where none is set.
-    pub(super) fn is_set(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         self.us != -62_135_596_800_000_000
     }
 }
@@ -55,7 +55,7 @@ impl From<Time> for String {
 }
 
 /// Parses a duration such as `1h30m` or `1.5s`. Returns `None` for a negative one.
-pub(super) fn parse_duration(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let is_digit = |c: char| c.is_ascii_digit() || c == '.';
     let (mut rest, mut total) = (text.strip_prefix('+').unwrap_or(text), Duration::ZERO);
     if rest == "0" {
@@ -82,7 +82,7 @@ pub(super) fn parse_duration(text: &str) -> Option<Duration> {
     }
 }
 
-pub(super) fn duration_text(duration: Duration) -> String {
+pub fn duration_text(duration: Duration) -> String {
     let (minutes, seconds) = (
         duration.as_secs() / 60,
         Duration::new(duration.as_secs() % 60, duration.subsec_nanos()).as_secs_f64(),

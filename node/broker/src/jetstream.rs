@@ -1,0 +1,10 @@
+//! The rules of `JetStream`, for the NATS port and for the broker's own tasks: the configurations of streams and
+//! consumers, and how a NATS message becomes a record. `docs/nats.md` describes them for users.
+
+pub mod config;
+pub mod error;
+pub mod headers;
+pub mod schedule;
+pub mod target;
+pub mod times;
+pub mod transform;
