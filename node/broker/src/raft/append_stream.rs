@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use futures_util::{Stream, StreamExt, stream::FuturesOrdered};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::rpc::{AppendReply, Response};
 use wiber_state::mutant::{self, Mutant};
@@ -61,7 +61,7 @@ pub(super) fn answers<C: PeerCheck>(
     peer: &Peer<C>,
     appends: impl Stream<Item = Append>,
     max_wait: Duration,
-) -> impl Stream<Item = Rpc<StreamAppendResult<TypeConfig>>> {
+) -> impl Stream<Item = Rpc<AppendResult<TypeConfig>>> {
     let link = &peer.link;
     async_stream::stream! {
         let mut input = pin!(appends);
@@ -105,7 +105,7 @@ pub(super) fn answers<C: PeerCheck>(
                     if !matches!(reply, AppendReply::HigherVote(_)) {
                         peer.confirmations.note(peer.target, term, ticket);
                     }
-                    let result = stream_result(&reply);
+                    let result = result(&reply);
                     let ends = result.is_err();
                     let is_partial = matches!(&result, Ok(stored) if *stored < last);
                     yield Ok(result);
@@ -132,10 +132,13 @@ pub(super) fn answers<C: PeerCheck>(
 }
 
 /// Converts a peer's answer to an append into the result that the engine expects.
-fn stream_result(reply: &AppendReply) -> StreamAppendResult<TypeConfig> {
+pub(super) fn result(reply: &AppendReply) -> AppendResult<TypeConfig> {
     match reply {
         AppendReply::Stored(log_id) => Ok(log_id.map(convert::log_id)),
-        AppendReply::Conflict(log_id) => Err(StreamAppendError::Conflict(convert::log_id(*log_id))),
-        AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(convert::vote(*vote))),
+        AppendReply::Conflict(log_id) => Err(AppendError::Conflict {
+            log_id: convert::log_id(*log_id),
+            hint: None,
+        }),
+        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(convert::vote(*vote))),
     }
 }

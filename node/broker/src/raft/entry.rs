@@ -120,11 +120,6 @@ impl RaftEntry for LogEntry {
         (self.log_id.committed_leader_id(), self.log_id.index())
     }
 
-    fn set_log_id(&mut self, new: LogId) {
-        self.log_id = new;
-        self.encoded = None;
-    }
-
     fn get_membership(&self) -> Option<Membership> {
         self.payload.get_membership()
     }

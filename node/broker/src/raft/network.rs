@@ -14,14 +14,14 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use wiber_protocol::{
     ids::RaftId,
     membership::Member,
-    rpc::{self, AppendReply, Request, Response, SnapshotChunk, TransferReply},
+    rpc::{self, Request, Response, SnapshotChunk, TransferReply},
 };
 
 use super::{
@@ -197,7 +197,7 @@ impl<C: PeerCheck> Peer<C> {
         let request = wrap(rpc::VoteRequest {
             vote: convert::from_vote(&request.vote),
             last: convert::from_log_ids(request.last_log_id.as_ref()),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         });
         match self.call(request, max_wait).await? {
             Response::Vote(reply) | Response::PreVote(reply) => Ok(VoteResponse::new(
@@ -217,25 +217,9 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        let last = request
-            .entries
-            .last()
-            .map(|entry| entry.log_id)
-            .or(request.prev_log_id);
+    ) -> Rpc<AppendResult<TypeConfig>> {
         match self.call(self.append(request), option.soft_ttl()).await? {
-            Response::Append(AppendReply::Stored(log_id)) => {
-                let log_id = log_id.map(convert::log_id);
-                Ok(if log_id == last {
-                    AppendEntriesResponse::Success
-                } else {
-                    AppendEntriesResponse::PartialSuccess(log_id)
-                })
-            }
-            Response::Append(AppendReply::Conflict(_)) => Ok(AppendEntriesResponse::Conflict),
-            Response::Append(AppendReply::HigherVote(vote)) => {
-                Ok(AppendEntriesResponse::HigherVote(convert::vote(vote)))
-            }
+            Response::Append(reply) => Ok(append_stream::result(&reply)),
             _ => self.mismatch(),
         }
     }
@@ -244,7 +228,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {

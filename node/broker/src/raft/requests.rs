@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest};
+use openraft::raft::{AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest};
 use wiber_protocol::{
     entry::Entry,
     ids::Vote,
@@ -46,7 +46,14 @@ impl DecodedAppend {
 
 impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
-        let reply = self.0.vote(vote_request(request)).await;
+        let mut asked = vote_request(request);
+        if request.leadership_transfer {
+            // The engine waives its lease only for a transfer by the leader that it follows. The frame does not name that
+            // leader, and need not: Wiber has no lease reads, so a lease only avoids needless elections.
+            let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
+            asked.leadership_transfer_from = Some(followed.map_err(stopped)?);
+        }
+        let reply = self.0.vote(asked).await;
         reply.map(|reply| vote_reply(&reply)).map_err(stopped)
     }
 
@@ -78,18 +85,11 @@ impl Raft {
 
     /// Handles a single append, such as a heartbeat.
     pub(crate) async fn append(&self, append: DecodedAppend) -> Result<AppendReply, EngineError> {
-        let prev = append.0.prev_log_id;
-        Ok(match self.0.append_entries(append.0).await.map_err(stopped)? {
-            AppendEntriesResponse::Success => AppendReply::Stored(from_log_ids(prev.as_ref())),
-            AppendEntriesResponse::PartialSuccess(log_id) => {
-                AppendReply::Stored(from_log_ids(log_id.as_ref()))
-            }
-            AppendEntriesResponse::Conflict => {
-                let prev = prev.ok_or_else(|| EngineError::new("a conflict without a previous entry"))?;
-                AppendReply::Conflict(from_log_id(&prev))
-            }
-            AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(from_vote(&vote)),
-        })
+        self.0
+            .append_entries(append.0)
+            .await
+            .map(append_reply)
+            .map_err(stopped)
     }
 
     /// Stores appends in order, and replies to each one when its entries are on disk. The stream of replies ends after
@@ -99,12 +99,7 @@ impl Raft {
         appends: impl Stream<Item = DecodedAppend> + Send + 'static,
     ) -> impl Stream<Item = Result<AppendReply, EngineStopped>> + Send {
         let replies = self.0.stream_append(appends.map(|append| append.0));
-        replies.map(|reply| match reply {
-            Ok(Ok(log_id)) => Ok(AppendReply::Stored(from_log_ids(log_id.as_ref()))),
-            Ok(Err(StreamAppendError::Conflict(log_id))) => Ok(AppendReply::Conflict(from_log_id(&log_id))),
-            Ok(Err(StreamAppendError::HigherVote(vote))) => Ok(AppendReply::HigherVote(from_vote(&vote))),
-            Err(_) => Err(EngineStopped),
-        })
+        replies.map(|reply| reply.map(append_reply).map_err(|_| EngineStopped))
     }
 
     /// Replaces this node's state with the leader's snapshot `data`, which `chunk` describes. Returns this node's vote.
@@ -135,9 +130,16 @@ fn stopped(error: impl std::fmt::Display) -> EngineError {
 }
 
 fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
-    let mut request = openraft::raft::VoteRequest::new(vote(from.vote), from.last.map(log_id));
-    request.leadership_transfer = from.leadership_transfer;
-    request
+    openraft::raft::VoteRequest::new(vote(from.vote), from.last.map(log_id))
+}
+
+/// The frame has no place for the hint of a conflict. Without it, the leader finds the common entry by binary search.
+fn append_reply(result: AppendResult<TypeConfig>) -> AppendReply {
+    match result {
+        Ok(log_id) => AppendReply::Stored(from_log_ids(log_id.as_ref())),
+        Err(AppendError::Conflict { log_id, hint: _ }) => AppendReply::Conflict(from_log_id(&log_id)),
+        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(from_vote(&vote)),
+    }
 }
 
 fn vote_reply(from: &openraft::raft::VoteResponse<TypeConfig>) -> VoteReply {
