@@ -60,7 +60,7 @@ pub(crate) async fn run(
     let _ends_with_this = ended.clone().drop_guard();
     let reloader = Reloader::start(settings, broker.clone())?;
     runtime::spawn(free_space::watch(log_dir, broker.clone()));
-    let gate = |limit| Gate::new(access.clone(), limit);
+    let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.clone(), nats, ended.clone());
     let hub = port.hub.clone();
     // The ports for clients share one limit, and so do the two HTTP ports.
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     limits.clients = limits.clients.div_ceil(1 + open.count());
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
-            let gate = Gate::new(access.for_nats(), limits.clients);
+            let gate = Gate::new(access.for_nats(), broker.clone(), limits.clients);
             runtime::spawn(
                 port.clone()
                     .serve(Listener::of(listener, &nats_host)?, gate, transport),

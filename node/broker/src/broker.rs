@@ -43,6 +43,7 @@ use crate::{
     delivery::{compat::Coordinators, pulls::Turns},
     observe::{counters::Counters, trace::Trace},
     platform::machine::Machine,
+    read::ReadIndexError,
     replica::{Replica, ReplicaCell},
     report::status::{StatusBoard, StatusSource},
     rpc::{link::Local, links::Links, names::Names},
@@ -61,6 +62,22 @@ pub use self::{
 /// Why a node that is starting serves no clients.
 pub const NOT_LOADED: &str = "this node has not loaded its log yet, or is not in a cluster";
 pub const NO_LEADER: &str = "this node reaches no leader with a majority";
+
+/// Why a node cannot answer a request now. Another node may.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    #[error("{NOT_LOADED}")]
+    NotLoaded,
+    /// The node takes part in nothing, for this reason.
+    #[error("{0}")]
+    OutOfService(String),
+    #[error("{NO_LEADER}")]
+    NoLeader,
+    /// No majority has confirmed that this node is current.
+    #[error(transparent)]
+    Unconfirmed(#[from] ReadIndexError),
+}
+
 /// The pause before the next look for a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(5);
 
@@ -111,14 +128,15 @@ impl Broker {
     }
 
     /// Returns the replica, or the reason why this node does not serve clients now.
-    pub fn serving(&self) -> Result<Arc<Replica>, String> {
-        let replica = self.replica.get().ok_or(NOT_LOADED)?;
-        replica.out_of_service().map_or(Ok(replica), Err)
+    pub fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
+        let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
+        let reason = replica.out_of_service();
+        reason.map_or(Ok(replica), |reason| Err(Unavailable::OutOfService(reason)))
     }
 
     /// Returns the replica once it has applied everything that was committed before the call. Waits for a leader until
     /// `deadline`, but tries at least once.
-    pub async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, String> {
+    pub async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
         loop {
             match self.try_current(deadline).await {
                 Err(_) if Instant::now() < deadline => sleep(LEADER_PAUSE).await,
@@ -128,14 +146,14 @@ impl Broker {
     }
 
     /// Makes one attempt for [`Self::current`]. It gets a short time even if `deadline` has passed.
-    async fn try_current(&self, deadline: Instant) -> Result<Arc<Replica>, String> {
+    async fn try_current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.serving()?;
         if !replica.has_working_leader() {
-            return Err(NO_LEADER.to_owned());
+            return Err(Unavailable::NoLeader);
         }
         let deadline = deadline.max(Instant::now() + replica.timings.read_index / 4);
         let read = timeout_at(deadline, replica.await_read_index()).await;
-        read.map_err(|_| NO_LEADER)?.map_err(|error| error.to_string())?;
+        read.map_err(|_| Unavailable::NoLeader)??;
         Ok(replica)
     }
 

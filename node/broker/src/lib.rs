@@ -23,6 +23,7 @@ mod replica;
 pub mod report;
 pub mod rights;
 mod rpc;
+mod session;
 mod timings;
 mod upkeep;
 pub mod write;
@@ -31,12 +32,13 @@ pub use self::{
     applied::deliveries::Deliveries,
     broker::{
         Broker, GrantError, Granted, Grants, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED,
-        NotOpened, Peer, Pending, Route, Start, Write,
+        NotOpened, Peer, Pending, Route, Start, Unavailable, Write,
     },
     cluster::{
         membership::operator::{ChangeError, Operator},
         new_cluster,
     },
     replica::{Replica, leader::Leader},
+    session::Session,
     timings::Timings,
 };

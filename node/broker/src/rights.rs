@@ -39,6 +39,28 @@ pub enum TopicRight {
     Manage,
 }
 
+/// The right that a user lacks for a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Forbidden {
+    #[error("forbidden: the user {user} lacks the right `{right}` for {topic} in cluster.yaml")]
+    Topic {
+        user: String,
+        right: &'static str,
+        topic: String,
+    },
+    #[error(
+        "forbidden: in the stream {stream}, the user {user} has the right `{right}` only for the subjects {granted} in cluster.yaml"
+    )]
+    Subjects {
+        user: String,
+        right: &'static str,
+        stream: String,
+        granted: String,
+    },
+    #[error("forbidden: the user {user} needs {needed} in cluster.yaml")]
+    Cluster { user: String, needed: &'static str },
+}
+
 /// A user of `cluster.yaml`.
 pub struct User {
     pub name: String,
@@ -47,10 +69,11 @@ pub struct User {
     manage: Topics,
     monitor: bool,
     /// The topics for the replies to this user's requests. The user may always read them.
-    inbox: Pattern,
+    inbox: Topics,
 }
 
 /// The topics to which a right applies.
+#[derive(Default)]
 struct Topics(Vec<Pattern>);
 
 impl Topics {
@@ -94,7 +117,7 @@ impl User {
             subscribe: Topics::new(&entry.subscribe)?,
             manage: Topics::new(&entry.manage)?,
             monitor: entry.monitor,
-            inbox: Pattern::new(&format!("_inbox.{}.*", entry.name))?,
+            inbox: Topics::new(&[format!("_inbox.{}.*", entry.name)])?,
         })
     }
 
@@ -107,29 +130,30 @@ impl User {
         }
     }
 
-    fn require(&self, is_granted: bool, right: &str, topic: &str) -> Result<(), String> {
-        let name = &self.name;
-        is_granted.then_some(()).ok_or_else(|| {
-            format!("forbidden: the user {name} lacks the right `{right}` for {topic} in cluster.yaml")
+    fn require(&self, is_granted: bool, right: &'static str, topic: &str) -> Result<(), Forbidden> {
+        is_granted.then_some(()).ok_or_else(|| Forbidden::Topic {
+            user: self.name.clone(),
+            right,
+            topic: topic.to_owned(),
         })
     }
 
-    fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+    fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), Forbidden> {
         let publish = |topic| self.require(self.publish.contain(topic), "publish", topic);
         publish(command.topic)?;
         // Otherwise a request could make its responder publish where the requester must not.
         let named = command.headers.iter().filter(|(key, _)| key == HEADER_REPLY_TO);
         named
-            .filter(|(_, topic)| !self.inbox.matches(topic))
+            .filter(|(_, topic)| !self.inbox.contain(topic))
             .try_for_each(|(_, topic)| publish(topic))
     }
 
-    fn check(&self, command: &Command<'_>) -> Result<(), String> {
+    fn check(&self, command: &Command<'_>) -> Result<(), Forbidden> {
         let require = |is_granted, right, topic: &str| self.require(is_granted, right, topic);
         let publish = |topic| require(self.publish.contain(topic), "publish", topic);
         let read = |topic| {
             require(
-                self.subscribe.contain(topic) || self.inbox.matches(topic),
+                self.subscribe.contain(topic) || self.inbox.contain(topic),
                 "subscribe",
                 topic,
             )
@@ -140,7 +164,7 @@ impl User {
             Command::Read(command) => read(command.topic),
             Command::Origin { topic } if self.subscribe.cover(topic) => Ok(()),
             Command::Subscribe(command) => {
-                let is_inbox = command.group.is_none() && self.inbox.covers(command.pattern);
+                let is_inbox = command.group.is_none() && self.inbox.cover(command.pattern);
                 require(
                     is_inbox || self.subscribe.cover(command.pattern),
                     "subscribe",
@@ -177,9 +201,21 @@ impl User {
 }
 
 impl Rights {
-    /// Returns the text of the refusal if the command is forbidden.
+    /// Returns no right at all, for the tasks of a port that serve no user.
+    pub fn none() -> Self {
+        Self::Of(Arc::new(User {
+            name: "-".to_owned(),
+            publish: Topics::default(),
+            subscribe: Topics::default(),
+            manage: Topics::default(),
+            monitor: false,
+            inbox: Topics::default(),
+        }))
+    }
+
+    /// Fails if the command is forbidden.
     #[inline]
-    pub fn check(&self, command: &Command<'_>) -> Result<(), String> {
+    pub fn check(&self, command: &Command<'_>) -> Result<(), Forbidden> {
         match self {
             Self::All => Ok(()),
             Self::Of(user) => user.check(command),
@@ -188,7 +224,7 @@ impl Rights {
 
     /// Like [`Self::check`], for a `PUBLISH`.
     #[inline]
-    pub fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), String> {
+    pub fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), Forbidden> {
         match self {
             Self::All => Ok(()),
             Self::Of(user) => user.check_publish(command),
@@ -216,8 +252,8 @@ impl Rights {
         self.may_publish(reply) || (reply.starts_with("_INBOX.") && self.may_subscribe(reply))
     }
 
-    /// Returns the text of the refusal if `right` is missing for a topic that `pattern` matches.
-    pub fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), String> {
+    /// Fails if `right` is missing for a topic that `pattern` matches.
+    pub fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
             return Ok(());
         };
@@ -225,8 +261,8 @@ impl Rights {
         user.require(topics.cover(pattern), name, pattern)
     }
 
-    /// Returns the text of the refusal if `right` is missing.
-    pub fn check_cluster(&self, right: ClusterRight) -> Result<(), String> {
+    /// Fails if `right` is missing.
+    pub fn check_cluster(&self, right: ClusterRight) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
             return Ok(());
         };
@@ -239,9 +275,10 @@ impl Rights {
                 "the rights `manage` and `subscribe` for >",
             ),
         };
-        is_granted
-            .then_some(())
-            .ok_or_else(|| format!("forbidden: the user {} needs {needed} in cluster.yaml", user.name))
+        is_granted.then_some(()).ok_or_else(|| Forbidden::Cluster {
+            user: user.name.clone(),
+            needed,
+        })
     }
 
     /// Returns whether listings show this topic and its groups.

@@ -66,6 +66,6 @@ async fn authorize(
         .map_err(|reason| (StatusCode::UNAUTHORIZED, reason.to_owned()))?;
     rights
         .check_cluster(needed)
-        .map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
+        .map_err(|reason| (StatusCode::FORBIDDEN, reason.to_string()))?;
     Ok(Some(rights))
 }

@@ -122,7 +122,11 @@ impl Served {
         let source = Arc::clone(&node) as Arc<dyn StatusSource>;
         let task = tokio::spawn(serve(
             listener.into(),
-            Gate::new(crate::security::Access::default(), 2 * events::MAX_LISTENERS),
+            Gate::new(
+                crate::security::Access::default(),
+                Broker::blank(),
+                2 * events::MAX_LISTENERS,
+            ),
             vec!["box7".into()],
             source,
             Broker::blank(),

@@ -304,7 +304,12 @@ impl Responder {
     fn replica(&mut self) -> Option<Arc<Replica>> {
         let serving = self.clients.broker.serving();
         serving
-            .map_err(|reason| Reply::Unavailable { reason: &reason }.write(&mut self.out))
+            .map_err(|reason| {
+                Reply::Unavailable {
+                    reason: &reason.to_string(),
+                }
+                .write(&mut self.out)
+            })
             .ok()
     }
 

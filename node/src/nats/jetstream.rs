@@ -121,7 +121,7 @@ impl JetStream {
     /// but at least once.
     async fn current_replica(&self, deadline: Instant) -> Result<Arc<Replica>, ApiError> {
         let current = self.broker.current(deadline).await;
-        current.map_err(|reason| ApiError::unavailable(&reason))
+        current.map_err(|reason| ApiError::unavailable(&reason.to_string()))
     }
 
     /// Commits a change, and returns the number of records that it deleted.

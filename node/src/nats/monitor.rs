@@ -117,7 +117,7 @@ async fn healthz(State(monitor): Shared, options: Options) -> Response {
     } else if let Some(reason) = port.jetstream.standing.refusal() {
         Some(reason.to_owned())
     } else if is_set(&options, "js-server-only") && !port.info.lame_duck.is_cancelled() {
-        port.broker.serving().err()
+        port.broker.serving().err().map(|error| error.to_string())
     } else {
         let ready = timeout(source.ready_timeout(), source.ready()).await;
         ready.map_or_else(

@@ -42,8 +42,8 @@ impl Pipes {
             ..Info::default()
         };
         Arc::new(Self {
-            port: Port::start(broker, info, stop),
-            gate: Gate::new(Access::default(), usize::MAX),
+            port: Port::start(broker.clone(), info, stop),
+            gate: Gate::new(Access::default(), broker, usize::MAX),
         })
     }
 

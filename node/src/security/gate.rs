@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::rights::Rights;
+use wiber_broker::{Broker, Session, rights::Rights};
 use wiber_net::{
     accept::LogInterval,
     pending::{LOGIN_TIMEOUT, Pending},
@@ -50,6 +50,7 @@ const WRONG_LOGIN: &str = "unauthorized: wrong user or password; see `users` in 
 /// The checks and the limit of one port.
 pub struct Gate {
     pub(crate) access: Access,
+    broker: Arc<Broker>,
     limit: usize,
     pending: Pending,
     refusal_logged: Mutex<LogInterval>,
@@ -115,6 +116,11 @@ impl Caller {
         Ok(rights)
     }
 
+    /// Opens the caller's session, or returns the text of the refusal.
+    pub(crate) async fn session(&self, login: Login) -> Result<Session, &'static str> {
+        Ok(self.gate.broker.session(self.rights(login).await?))
+    }
+
     /// Returns why the caller is refused without a password. `None` if it needs none.
     fn refusal(&self, rules: &Rules) -> Option<&'static str> {
         if rules.trusts(self.address, self.gate.access.is_nats) {
@@ -156,10 +162,11 @@ impl Caller {
 
 impl Gate {
     /// Creates the gate of a port that has up to `limit` connections at once.
-    pub(crate) fn new(access: Access, limit: usize) -> Arc<Self> {
+    pub(crate) fn new(access: Access, broker: Arc<Broker>, limit: usize) -> Arc<Self> {
         let pending = Pending::new((limit / 2).clamp(1, MAX_PENDING));
         Arc::new(Self {
             access,
+            broker,
             limit,
             pending,
             refusal_logged: Mutex::default(),

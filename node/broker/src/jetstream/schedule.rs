@@ -83,7 +83,7 @@ impl Target {
         let may_publish = |subject: &str| {
             rights
                 .check_topic(TopicRight::Publish, subject)
-                .map_err(ApiError::forbidden)
+                .map_err(|error| ApiError::forbidden(error.to_string()))
         };
         if draft.header("Nats-Schedule").is_some() {
             is_enabled()?;

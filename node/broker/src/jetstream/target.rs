@@ -339,13 +339,15 @@ impl Target {
     }
 
     pub fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
-        rights.check_topic(right, &self.name).map_err(ApiError::forbidden)
+        rights
+            .check_topic(right, &self.name)
+            .map_err(|error| ApiError::forbidden(error.to_string()))
     }
 
     pub fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
         rights
             .check_in_stream(used, &self.subjects)
-            .map_err(ApiError::forbidden)
+            .map_err(|error| ApiError::forbidden(error.to_string()))
     }
 
     /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::Streams;
 
-use super::{Rights, TopicRight};
+use super::{Forbidden, Rights, TopicRight};
 
 /// The subject of a request that concerns a whole stream.
 const ALL_SUBJECTS: &str = ">";
@@ -140,9 +140,9 @@ impl Rights {
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
     }
 
-    /// Returns the text of the refusal if the user is limited to other subjects in one of the `streams`. The right for
+    /// Fails if the user is limited to other subjects in one of the `streams`. The right for
     /// the topic is checked elsewhere.
-    pub fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), String> {
+    pub fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {
             let mut reached = streams.iter().filter(|(name, _)| used.reaches(name));
@@ -153,7 +153,7 @@ impl Rights {
     }
 
     /// Like [`Self::check_subjects`], for the stream `used.topic`, whose subjects are `defined`.
-    pub fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), String> {
+    pub fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), Forbidden> {
         let Self::Of(client) = self else {
             return Ok(());
         };
@@ -167,16 +167,21 @@ impl Rights {
             return Ok(());
         }
         let named: Vec<&str> = named().map(Pattern::as_str).collect();
-        Err(format!(
-            "forbidden: in the stream {}, the user {} has the right `{right}` only for the subjects {} in cluster.yaml",
-            used.topic,
-            client.name,
-            named.join(", ")
-        ))
+        Err(Forbidden::Subjects {
+            user: client.name.clone(),
+            right,
+            stream: used.topic.to_owned(),
+            granted: named.join(", "),
+        })
     }
 
     /// Like [`Self::check_subjects`], for using a NATS consumer with these `filters`. No filter stands for all subjects.
-    pub fn check_filters(&self, stream: &str, filters: &[Pattern], streams: &Streams) -> Result<(), String> {
+    pub fn check_filters(
+        &self,
+        stream: &str,
+        filters: &[Pattern],
+        streams: &Streams,
+    ) -> Result<(), Forbidden> {
         let check = |subject| self.check_subjects(SubjectUse::read(stream, subject), streams);
         if filters.is_empty() {
             return check(None);
@@ -207,7 +212,7 @@ mod tests {
             subscribe: Topics(Vec::new()),
             manage: Topics(Vec::new()),
             monitor: false,
-            inbox: Pattern::new("_inbox.shop.*").unwrap(),
+            inbox: Topics::default(),
         }));
         let used = SubjectUse::publish("S", key);
         let is_allowed = rights.check_in_stream(used, &patterns(defined)).is_ok();

@@ -32,7 +32,11 @@ impl Reader {
     /// Returns the answer that refuses a `PUBLISH`, if the client lacks a right for its topic or its subject.
     pub(super) async fn check_publish(&mut self, command: &PublishCommand<'_>) -> Result<(), Vec<u8>> {
         let checked = self.rights.check_publish(command);
-        checked.map_err(|text| line(Reply::Refused { text: &text }))?;
+        checked.map_err(|text| {
+            line(Reply::Refused {
+                text: &text.to_string(),
+            })
+        })?;
         for used in SubjectUse::of_publish(command) {
             self.check_subjects(used).await?;
         }
@@ -41,9 +45,11 @@ impl Reader {
 
     /// Returns the answer that refuses a command other than `PUBLISH`, if the client lacks a right for it.
     pub(super) async fn check_command(&mut self, command: &Command<'_>) -> Result<(), Vec<u8>> {
-        self.rights
-            .check(command)
-            .map_err(|text| line(Reply::Refused { text: &text }))?;
+        self.rights.check(command).map_err(|text| {
+            line(Reply::Refused {
+                text: &text.to_string(),
+            })
+        })?;
         let Some(used) = SubjectUse::of_change(command) else {
             return Ok(());
         };
@@ -67,7 +73,11 @@ impl Reader {
         }
         let replica = self.current_replica().await?;
         let checked = self.rights.check_subjects(used, &replica.state().streams);
-        checked.map_err(|text| line(Reply::Refused { text: &text }))
+        checked.map_err(|text| {
+            line(Reply::Refused {
+                text: &text.to_string(),
+            })
+        })
     }
 
     /// Lets a limited user cancel a delayed record of its own subjects. An unknown id is refused, because another user's

@@ -55,7 +55,10 @@ impl Reader {
         {
             Ok(Some(receipt)) => return Ok(receipt),
             Ok(None) => WorkRefusal::ReceiptExpired.write(Expiry::Foreign, &mut refusal),
-            Err(reason) => Reply::Unavailable { reason: &reason }.write(&mut refusal),
+            Err(reason) => Reply::Unavailable {
+                reason: &reason.to_string(),
+            }
+            .write(&mut refusal),
         }
         Err(refusal)
     }

@@ -81,7 +81,7 @@ impl Responder {
         let topic = read.topic.as_str();
         let replica = match self.clients.broker.serving() {
             Ok(replica) => replica,
-            Err(reason) => return Ok(Err(Refusal::Unavailable(reason))),
+            Err(reason) => return Ok(Err(Refusal::Unavailable(reason.to_string()))),
         };
         match read.consistency {
             Consistency::Strong => {

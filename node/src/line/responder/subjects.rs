@@ -16,7 +16,9 @@ impl Responder {
         }
         let replica = self.clients.broker.replica();
         replica.map_or(Ok(()), |replica| {
-            self.rights.check_subjects(used, &replica.state().streams)
+            self.rights
+                .check_subjects(used, &replica.state().streams)
+                .map_err(|error| error.to_string())
         })
     }
 

@@ -11,16 +11,22 @@ impl JetStream {
         {
             return Ok(());
         }
-        rights.check_topic(TopicRight::Publish, subject)?;
+        rights
+            .check_topic(TopicRight::Publish, subject)
+            .map_err(|error| error.to_string())?;
         self.routes().storing(subject).map_or(Ok(()), |stream| {
-            rights.check_topic(TopicRight::Publish, &stream.name)
+            rights
+                .check_topic(TopicRight::Publish, &stream.name)
+                .map_err(|error| error.to_string())
         })
     }
 
     /// Returns the text of the refusal if the client must not read all that the consumer `name` delivers. A consumer
     /// that this node does not know could deliver any subject.
     pub(super) fn check_consumer(&self, rights: &Rights, stream: &str, name: &str) -> Result<(), String> {
-        rights.check_topic(TopicRight::Subscribe, stream)?;
+        rights
+            .check_topic(TopicRight::Subscribe, stream)
+            .map_err(|error| error.to_string())?;
         if !rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return Ok(());
         }
@@ -34,6 +40,8 @@ impl JetStream {
         let filters = definition
             .as_ref()
             .map_or(&[][..], |definition| &definition.filters);
-        rights.check_filters(stream, filters, &state.streams)
+        rights
+            .check_filters(stream, filters, &state.streams)
+            .map_err(|error| error.to_string())
     }
 }

@@ -92,7 +92,11 @@ impl JetStream {
         details: Details,
         has_configs: bool,
     ) -> Result<Value, String> {
-        let replica = self.broker.current(Instant::now() + LEADER_TIMEOUT).await?;
+        let replica = self
+            .broker
+            .current(Instant::now() + LEADER_TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())?;
         let mut account = self.usage_of(totals(&replica.state(), &Rights::All));
         let (api, mut streams) = (
             Api {

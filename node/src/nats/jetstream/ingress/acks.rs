@@ -41,7 +41,7 @@ impl JetStream {
             ));
         };
         self.check_consumer(rights, stream, consumer)
-            .map_err(ApiError::forbidden)?;
+            .map_err(|error| ApiError::forbidden(error.to_string()))?;
         Ok(self
             .broker
             .stamper()

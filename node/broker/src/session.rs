@@ -1,0 +1,84 @@
+//! The [`Session`]: all that a port gets of a node.
+//!
+//! A session belongs to one user. A method that reads or changes topics checks that user's rights first, or belongs to a
+//! handle that only such a method returns. So a port cannot forget a check. The methods in this file need no right: they
+//! give a port the budgets and counters that all connections share.
+
+use std::sync::Arc;
+
+use crate::{
+    broker::{Broker, Unavailable},
+    budget::{input::MemoryBudget, output::OutputBudget},
+    observe::{counters::Counters, trace::Trace},
+    rights::Rights,
+};
+
+/// A user's access to a node.
+#[derive(Clone)]
+pub struct Session {
+    broker: Arc<Broker>,
+    rights: Rights,
+}
+
+impl Broker {
+    /// Opens a session for a user who has logged in.
+    pub fn session(self: &Arc<Self>, rights: Rights) -> Session {
+        Session {
+            broker: self.clone(),
+            rights,
+        }
+    }
+}
+
+impl Session {
+    /// Returns the user's name. `None` for a client that needs no login.
+    pub fn user(&self) -> Option<&str> {
+        match &self.rights {
+            Rights::All => None,
+            Rights::Of(user) => Some(&user.name),
+        }
+    }
+
+    /// Fails if this node does not serve clients now.
+    pub fn check_serving(&self) -> Result<(), Unavailable> {
+        self.broker.serving().map(drop)
+    }
+
+    /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
+    pub async fn await_end_of_service(&self) {
+        self.broker.await_end_of_service().await;
+    }
+
+    /// Returns the cluster's time, in microseconds since 1970.
+    pub fn now_us(&self) -> i64 {
+        self.broker.stamper().moment().corrected_us
+    }
+
+    /// Returns the budget for the input of all clients.
+    pub fn input(&self) -> &MemoryBudget {
+        self.broker.input()
+    }
+
+    /// Returns the budget for the output that waits for all clients.
+    pub fn output(&self) -> &Arc<OutputBudget> {
+        self.broker.output()
+    }
+
+    /// Returns the maximum size of a message body.
+    pub fn max_message_bytes(&self) -> usize {
+        self.broker.max_message_bytes()
+    }
+
+    pub fn counters(&self) -> &Arc<Counters> {
+        self.broker.counters()
+    }
+
+    pub fn trace(&self) -> &Trace {
+        self.broker.trace()
+    }
+
+    /// Returns the address of this node's NATS port, while it accepts clients.
+    pub fn nats_address(&self) -> Option<String> {
+        self.broker.nats_address()
+    }
+}
