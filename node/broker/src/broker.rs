@@ -41,6 +41,7 @@ use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
     delivery::{compat::Coordinators, pulls::Turns},
+    jetstream::routes::{RouteCache, Routes},
     observe::{counters::Counters, trace::Trace},
     platform::machine::Machine,
     read::ReadIndexError,
@@ -108,6 +109,7 @@ pub struct Broker {
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
     pull_turns: Turns,
+    routes: RouteCache,
     input: MemoryBudget,
     output: Arc<OutputBudget>,
     max_message_bytes: AtomicUsize,
@@ -163,6 +165,12 @@ impl Broker {
         // The waits cannot fail, because the sender lives as long as the replica.
         drop(service.wait_for(|out| out.reason().is_none()).await);
         drop(service.wait_for(|out| out.reason().is_some()).await);
+    }
+
+    /// Returns the streams that this node knows. The caller must hold no lock of the state.
+    pub fn routes(&self) -> Arc<Routes> {
+        let replica = self.replica();
+        replica.map_or_else(Arc::default, |replica| self.routes.current(&replica))
     }
 
     /// Returns the functions for consumer groups.

@@ -4,6 +4,7 @@
 pub mod config;
 pub mod error;
 pub mod headers;
+pub mod routes;
 pub mod schedule;
 pub mod target;
 pub mod times;

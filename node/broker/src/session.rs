@@ -4,6 +4,8 @@
 //! handle that only such a method returns. So a port cannot forget a check. The methods in this file need no right: they
 //! give a port the budgets and counters that all connections share.
 
+mod streams;
+
 use std::sync::Arc;
 
 use crate::{

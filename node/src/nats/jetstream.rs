@@ -12,21 +12,24 @@ mod ingress;
 mod news;
 mod pipeline;
 mod rights;
-mod routes;
 
-use std::{sync::Arc, time::Duration};
+use std::{io::Write as _, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Replica, Route, Write,
-    jetstream::{config, error, headers, schedule, target as publish, times},
+    jetstream::{
+        config, error, headers,
+        routes::{self, Routes},
+        schedule, target as publish, times,
+    },
     platform::runtime,
 };
-use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamOp};
+use wiber_protocol::{pattern::PatternMap, rpc::PublishOutcome, stream_op::StreamOp};
 
-use self::{consumer::Consumers, error::ApiError, routes::Routes};
+use self::{consumer::Consumers, error::ApiError};
 use super::{Hub, op::Message, standing::Standing};
 
 pub(super) use self::{api::Details, ingress::Ingress, times::time_text};
@@ -38,7 +41,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct JetStream {
     hub: Arc<Hub>,
     broker: Arc<Broker>,
-    routes: Mutex<Arc<Routes>>,
+    /// The revision of the streams whose subjects the router knows.
+    routed: Mutex<u64>,
     consumers: Consumers,
     batches: Mutex<batches::Batches>,
     /// The number of requests that this node has answered, and of the errors among them.
@@ -63,7 +67,7 @@ impl JetStream {
         let jetstream = Arc::new(Self {
             hub,
             broker,
-            routes: Mutex::default(),
+            routed: Mutex::default(),
             consumers: Consumers::default(),
             batches: Mutex::default(),
             requests: Mutex::default(),
@@ -105,6 +109,40 @@ impl JetStream {
         } else {
             format!("$JS.API.{rest}")
         })
+    }
+
+    /// Returns the current routes. The caller must hold no lock of the state or the router.
+    fn routes(&self) -> Arc<Routes> {
+        let (mut routed, routes) = (self.routed.lock(), self.broker.routes());
+        if std::mem::replace(&mut *routed, routes.revision) != routes.revision {
+            let mut stored = PatternMap::default();
+            for subject in routes.all().flat_map(|target| &target.subjects) {
+                stored.change(subject, |()| true);
+            }
+            self.hub.router.lock().stored = stored;
+            self.hub.subscribed.notify_waiters();
+            self.has_streams.cancel();
+        }
+        routes
+    }
+
+    /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.
+    fn write_answer(
+        &self,
+        target: &publish::Target,
+        stored: Result<(u64, bool), &ApiError>,
+        out: &mut Vec<u8>,
+    ) {
+        let domain = self.domain.iter().flat_map(|name| [r#","domain":""#, name, "\""]);
+        for part in [r#"{"stream":"#, &target.quoted_name].into_iter().chain(domain) {
+            out.extend_from_slice(part.as_bytes());
+        }
+        let written = match stored {
+            Ok((offset, false)) => write!(out, r#","seq":{offset}}}"#),
+            Ok((offset, true)) => write!(out, r#","seq":{offset},"duplicate":true}}"#),
+            Err(error) => write!(out, r#","seq":0,"error":{}}}"#, serde_json::json!(error)),
+        };
+        written.expect("a vector takes any bytes");
     }
 
     /// Waits until the cluster has had a stream.

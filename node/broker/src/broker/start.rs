@@ -156,6 +156,7 @@ impl Broker {
             input: MemoryBudget::new(),
             stamper: Arc::new(stamper),
             coordinators: Arc::default(),
+            routes: crate::jetstream::routes::RouteCache::default(),
             pull_turns: crate::delivery::pulls::Turns::default(),
             configured,
             form_without: start.form_without,

@@ -2,14 +2,10 @@
 
 use std::borrow::Cow;
 
-use crate::{Broker, GrantError, NO_LEADER, read::fetch::FetchError, write::PublishResult};
 use serde::Serialize;
-use wiber_protocol::{
-    rpc::PublishOutcome,
-    stream_op::StreamRefusal,
-    work_op::{Expiry, WorkOutcome},
-};
-use wiber_state::{MAX_STREAM_SUBJECTS, State};
+use wiber_protocol::{rpc::PublishOutcome, work_op::Expiry};
+
+use crate::{read::fetch::FetchError, rights::Forbidden, write::PublishResult};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ApiError {
@@ -19,7 +15,7 @@ pub struct ApiError {
     pub description: Cow<'static, str>,
 }
 
-const fn fixed(code: u16, err_code: u16, description: &'static str) -> ApiError {
+pub(crate) const fn fixed(code: u16, err_code: u16, description: &'static str) -> ApiError {
     ApiError {
         code,
         err_code,
@@ -61,7 +57,7 @@ impl ApiError {
         }
     }
 
-    pub fn unavailable(reason: &str) -> Self {
+    pub fn unavailable(reason: &(impl std::fmt::Display + ?Sized)) -> Self {
         Self::new(
             503,
             10008,
@@ -73,10 +69,6 @@ impl ApiError {
         Self::new(409, 10003, format!("receipt_expired: {expiry}"))
     }
 
-    pub fn forbidden(reason: String) -> Self {
-        Self::new(403, 10003, reason)
-    }
-
     pub fn invalid_json(error: &dyn std::fmt::Display) -> Self {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
@@ -85,9 +77,9 @@ impl ApiError {
     pub fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
-            PublishResult::NotLeader | PublishResult::Unreachable(_) => {
-                Err(Self::unavailable(&format!("{NO_LEADER}, so nothing was stored")))
-            }
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(Self::unavailable(
+                "this node reaches no leader with a majority, so nothing was stored",
+            )),
             PublishResult::NoRoom => Err(fixed(503, 10077, "a node's disk is full, so nothing was stored")),
             PublishResult::Unknown => Err(Self::UNKNOWN_RESULT),
         }
@@ -112,111 +104,13 @@ pub fn require(condition: bool, (code, err_code): (u16, u16), text: &'static str
     condition.then_some(()).ok_or(fixed(code, err_code, text))
 }
 
-impl From<GrantError> for ApiError {
-    fn from(error: GrantError) -> Self {
-        Self::unavailable(&error.to_string())
-    }
-}
-
 impl From<FetchError> for ApiError {
     fn from(error: FetchError) -> Self {
         Self::new(500, 10051, format!("cannot read the stream: {error}"))
     }
 }
-
-impl Broker {
-    /// Returns the error for a message or a change that the log has refused.
-    pub fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
-        let replica = self.replica();
-        match outcome {
-            PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
-            PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
-            PublishOutcome::TopicBusy => ApiError::OUTDATED,
-            PublishOutcome::OffsetMismatch { end: last } | PublishOutcome::KeyMismatch { offset: last } => {
-                ApiError::new(400, 10071, format!("wrong last sequence: {last}"))
-            }
-            PublishOutcome::DeleteDenied => {
-                fixed(500, 10110, "the stream's topic has the setting deny_delete")
-            }
-            PublishOutcome::TooManyTopics => fixed(
-                400,
-                10027,
-                "maximum number of topics reached: raise limits.max_topics in cluster.yaml",
-            ),
-            PublishOutcome::TooManyTracked => fixed(
-                503,
-                10077,
-                "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
-            ),
-            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
-            PublishOutcome::NeedsFormat2 | PublishOutcome::NeedsFormat3 => ApiError::unavailable(
-                &replica
-                    .map(|replica| {
-                        replica.format_refusal(if outcome == PublishOutcome::NeedsFormat2 {
-                            2
-                        } else {
-                            3
-                        })
-                    })
-                    .unwrap_or_default(),
-            ),
-            PublishOutcome::Stream(refusal) => stream_refusal(
-                refusal,
-                stream,
-                replica.as_ref().map(|replica| replica.state()).as_deref(),
-            ),
-            other => ApiError::new(500, 10051, format!("unexpected result: {other:?}")),
-        }
-    }
-}
-
-fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -> ApiError {
-    let (max_streams, last_id) = (state.map_or(0, State::max_streams), || {
-        Some(&*state?.streams.get(stream)?.last_id)
-    });
-    match refusal {
-        StreamRefusal::Outdated => ApiError::OUTDATED,
-        StreamRefusal::SubjectsOverlap => fixed(400, 10065, "subjects overlap with an existing stream"),
-        StreamRefusal::TooManyStreams => ApiError::new(
-            400,
-            10027,
-            format!(
-                "maximum number of streams reached: {max_streams} streams with {MAX_STREAM_SUBJECTS} subjects in all"
-            ),
-        ),
-        StreamRefusal::TooManyConsumers => ApiError::TOO_MANY_CONSUMERS,
-        StreamRefusal::FiltersOverlap => {
-            fixed(400, 10100, "filtered consumer not unique on workqueue stream")
-        }
-        StreamRefusal::NoSuchMessage => ApiError::NO_SEQUENCE,
-        StreamRefusal::MessageHasNoKey => fixed(
-            500,
-            10057,
-            "a record without a key can only be deleted from the start of its stream",
-        ),
-        StreamRefusal::WideWildcard => fixed(
-            400,
-            10003,
-            "the wildcard of an expectation or a rollup covers more than 1024 subjects",
-        ),
-        StreamRefusal::WorkQueueNeedsKeys => fixed(
-            500,
-            10052,
-            "a work queue cannot take over a topic that has records without a key",
-        ),
-        StreamRefusal::TopicHasOtherLimits => fixed(
-            400,
-            10058,
-            "a topic of this name has records and other limits: give the stream the same limits, or another name",
-        ),
-        StreamRefusal::Sealed => ApiError::SEALED,
-        StreamRefusal::WrongLastId => ApiError::new(
-            400,
-            10070,
-            format!("wrong last msg ID: {}", last_id().unwrap_or_default()),
-        ),
-        StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
-        StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
-        StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
+impl From<Forbidden> for ApiError {
+    fn from(error: Forbidden) -> Self {
+        Self::new(403, 10003, error.to_string())
     }
 }

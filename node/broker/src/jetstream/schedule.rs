@@ -83,7 +83,7 @@ impl Target {
         let may_publish = |subject: &str| {
             rights
                 .check_topic(TopicRight::Publish, subject)
-                .map_err(|error| ApiError::forbidden(error.to_string()))
+                .map_err(ApiError::from)
         };
         if draft.header("Nats-Schedule").is_some() {
             is_enabled()?;

@@ -1,6 +1,6 @@
 //! Turns a NATS message into the record of a stream, and the record's outcome into the publisher's answer.
 
-use std::{borrow::Cow, io::Write as _, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 use crate::{
     clock::Moment,
@@ -84,23 +84,19 @@ pub struct Target {
     pub subjects: Vec<Pattern>,
     transform: Option<Transform>,
     pub republish: Option<Transform>,
-    /// The start of the answer to a stored message.
-    answer_start: String,
+    /// The name in JSON, for the answers to publishers.
+    pub quoted_name: String,
 }
 
 impl Target {
-    pub fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>, domain: Option<&str>) -> Self {
-        let domain = domain
-            .map(|name| format!(r#""domain":"{name}","#))
-            .unwrap_or_default();
-        let answer_start = format!(r#"{{"stream":{},{domain}"seq":"#, json!(*name));
+    pub fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
         Self {
+            quoted_name: json!(*name).to_string(),
             transform: config.transform(),
             republish: config.republisher(),
             name,
             config,
             subjects,
-            answer_start,
         }
     }
 
@@ -339,27 +335,13 @@ impl Target {
     }
 
     pub fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
-        rights
-            .check_topic(right, &self.name)
-            .map_err(|error| ApiError::forbidden(error.to_string()))
+        rights.check_topic(right, &self.name).map_err(ApiError::from)
     }
 
     pub fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
         rights
             .check_in_stream(used, &self.subjects)
-            .map_err(|error| ApiError::forbidden(error.to_string()))
-    }
-
-    /// Writes the answer to a message: its sequence and whether it is a duplicate, or why it was not stored.
-    #[expect(clippy::missing_panics_doc, reason = "a vector takes any bytes")]
-    pub fn write_answer(&self, stored: Result<(u64, bool), &ApiError>, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.answer_start.as_bytes());
-        let written = match stored {
-            Ok((offset, false)) => write!(out, "{offset}}}"),
-            Ok((offset, true)) => write!(out, r#"{offset},"duplicate":true}}"#),
-            Err(error) => write!(out, r#"0,"error":{}}}"#, json!(error)),
-        };
-        written.expect("a vector takes any bytes");
+            .map_err(ApiError::from)
     }
 }
 

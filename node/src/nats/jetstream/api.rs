@@ -268,13 +268,13 @@ impl Api<'_> {
     fn require(&self, right: TopicRight, stream: &str) -> Result<(), ApiError> {
         self.rights
             .check_topic(right, stream)
-            .map_err(|error| ApiError::forbidden(error.to_string()))
+            .map_err(|error| ApiError::new(403, 10003, error.to_string()))
     }
 
     /// Fails if the client's rights limit it to other subjects of the stream.
     fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), ApiError> {
         let checked = self.rights.check_subjects(used, &self.replica.state().streams);
-        checked.map_err(|error| ApiError::forbidden(error.to_string()))
+        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))
     }
 
     /// Fails unless listings show the stream to this client.

@@ -134,7 +134,7 @@ impl Ingress {
             Ok(None) => self.jetstream.answer(reply, 0, &[]),
             Err(error) => {
                 let mut answer = Vec::new();
-                target.write_answer(Err(&error), &mut answer);
+                self.jetstream.write_answer(&target, Err(&error), &mut answer);
                 self.jetstream.answer(reply, 0, &answer);
             }
         }

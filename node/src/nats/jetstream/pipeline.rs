@@ -240,7 +240,7 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
                             .to_string()
                             .into();
                     }
-                    Err(error) => target.write_answer(Err(&error), &mut body),
+                    Err(error) => jetstream.write_answer(target, Err(&error), &mut body),
                 }
             }
             (Answer::Finished(target), _) => {
@@ -248,20 +248,28 @@ fn answer_batch(jetstream: &JetStream, batch: &Batch, result: PublishResult) {
                     .as_ref()
                     .map_err(Clone::clone)
                     .and_then(|outcomes| finish_result(jetstream, target, outcomes[at - 1], outcomes[*at]));
-                target.write_answer(finished.as_ref().map(|offset| (*offset, false)), &mut body);
+                jetstream.write_answer(
+                    target,
+                    finished.as_ref().map(|offset| (*offset, false)),
+                    &mut body,
+                );
             }
             (Answer::Stored(target), Ok(PublishOutcome::Published { offset, .. })) => {
                 count(&counters.publishes);
-                target.write_answer(Ok((offset, false)), &mut body);
+                jetstream.write_answer(target, Ok((offset, false)), &mut body);
             }
             (Answer::Stored(target), Ok(PublishOutcome::Duplicate { offset })) => {
                 count(&counters.duplicates);
-                target.write_answer(Ok((offset, true)), &mut body);
+                jetstream.write_answer(target, Ok((offset, true)), &mut body);
             }
             (Answer::Stored(target), Ok(refusal)) => {
-                target.write_answer(Err(&jetstream.broker.refusal(&target.name, refusal)), &mut body);
+                jetstream.write_answer(
+                    target,
+                    Err(&jetstream.broker.refusal(&target.name, refusal)),
+                    &mut body,
+                );
             }
-            (Answer::Stored(target), Err(error)) => target.write_answer(Err(error), &mut body),
+            (Answer::Stored(target), Err(error)) => jetstream.write_answer(target, Err(error), &mut body),
             (Answer::Acknowledged(_), Ok(PublishOutcome::TopicChanged { .. })) => {}
             // Some clients take any other answer as a confirmation.
             (Answer::Acknowledged(_), Err(_)) => continue,

@@ -88,7 +88,7 @@ impl Api<'_> {
 
     pub(super) fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
         let checked = self.jetstream.check_consumer(self.rights, stream, name);
-        checked.map_err(|error| ApiError::forbidden(error.to_string()))
+        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))
     }
 
     /// Fails unless the client may manage all subjects of a durable consumer.
@@ -131,7 +131,7 @@ impl Api<'_> {
         if config.is_push() {
             self.jetstream
                 .check_destination(self.rights, &config.deliver_subject)
-                .map_err(|error| ApiError::forbidden(error.to_string()))?;
+                .map_err(|error| ApiError::new(403, 10003, error.to_string()))?;
         }
         let name = &match config.name.as_str() {
             "" => Alphanumeric.sample_string(&mut runtime::rng(), 8),
@@ -148,7 +148,7 @@ impl Api<'_> {
         }
         let definition = config.definition(self.jetstream.now_us());
         let checked = (self.rights).check_filters(stream, &definition.filters, &self.replica.state().streams);
-        checked.map_err(|error| ApiError::forbidden(error.to_string()))?;
+        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))?;
         if old.is_some() {
             self.require_consumer(stream, name)?;
         }

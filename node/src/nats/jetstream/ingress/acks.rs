@@ -41,7 +41,7 @@ impl JetStream {
             ));
         };
         self.check_consumer(rights, stream, consumer)
-            .map_err(|error| ApiError::forbidden(error.to_string()))?;
+            .map_err(|error| ApiError::new(403, 10003, error.to_string()))?;
         Ok(self
             .broker
             .stamper()

@@ -1,0 +1,3 @@
+//! What a user does with NATS streams.
+
+mod refusals;

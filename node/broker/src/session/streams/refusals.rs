@@ -1,0 +1,112 @@
+//! Turns the outcomes that refuse a message or a change into the errors of `JetStream`.
+
+use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal, work_op::WorkOutcome};
+use wiber_state::{MAX_STREAM_SUBJECTS, State};
+
+use crate::{
+    broker::{Broker, GrantError},
+    jetstream::error::{ApiError, fixed},
+};
+
+impl From<GrantError> for ApiError {
+    fn from(error: GrantError) -> Self {
+        Self::unavailable(&error)
+    }
+}
+
+impl Broker {
+    /// Returns the error for a message or a change that the log has refused.
+    pub fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
+        let replica = self.replica();
+        match outcome {
+            PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
+            PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
+            PublishOutcome::TopicBusy => ApiError::OUTDATED,
+            PublishOutcome::OffsetMismatch { end: last } | PublishOutcome::KeyMismatch { offset: last } => {
+                ApiError::new(400, 10071, format!("wrong last sequence: {last}"))
+            }
+            PublishOutcome::DeleteDenied => {
+                fixed(500, 10110, "the stream's topic has the setting deny_delete")
+            }
+            PublishOutcome::TooManyTopics => fixed(
+                400,
+                10027,
+                "maximum number of topics reached: raise limits.max_topics in cluster.yaml",
+            ),
+            PublishOutcome::TooManyTracked => fixed(
+                503,
+                10077,
+                "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
+            ),
+            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
+            PublishOutcome::NeedsFormat2 | PublishOutcome::NeedsFormat3 => ApiError::unavailable(
+                &replica
+                    .map(|replica| {
+                        replica.format_refusal(if outcome == PublishOutcome::NeedsFormat2 {
+                            2
+                        } else {
+                            3
+                        })
+                    })
+                    .unwrap_or_default(),
+            ),
+            PublishOutcome::Stream(refusal) => stream_refusal(
+                refusal,
+                stream,
+                replica.as_ref().map(|replica| replica.state()).as_deref(),
+            ),
+            other => ApiError::new(500, 10051, format!("unexpected result: {other:?}")),
+        }
+    }
+}
+
+fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -> ApiError {
+    let (max_streams, last_id) = (state.map_or(0, State::max_streams), || {
+        Some(&*state?.streams.get(stream)?.last_id)
+    });
+    match refusal {
+        StreamRefusal::Outdated => ApiError::OUTDATED,
+        StreamRefusal::SubjectsOverlap => fixed(400, 10065, "subjects overlap with an existing stream"),
+        StreamRefusal::TooManyStreams => ApiError::new(
+            400,
+            10027,
+            format!(
+                "maximum number of streams reached: {max_streams} streams with {MAX_STREAM_SUBJECTS} subjects in all"
+            ),
+        ),
+        StreamRefusal::TooManyConsumers => ApiError::TOO_MANY_CONSUMERS,
+        StreamRefusal::FiltersOverlap => {
+            fixed(400, 10100, "filtered consumer not unique on workqueue stream")
+        }
+        StreamRefusal::NoSuchMessage => ApiError::NO_SEQUENCE,
+        StreamRefusal::MessageHasNoKey => fixed(
+            500,
+            10057,
+            "a record without a key can only be deleted from the start of its stream",
+        ),
+        StreamRefusal::WideWildcard => fixed(
+            400,
+            10003,
+            "the wildcard of an expectation or a rollup covers more than 1024 subjects",
+        ),
+        StreamRefusal::WorkQueueNeedsKeys => fixed(
+            500,
+            10052,
+            "a work queue cannot take over a topic that has records without a key",
+        ),
+        StreamRefusal::TopicHasOtherLimits => fixed(
+            400,
+            10058,
+            "a topic of this name has records and other limits: give the stream the same limits, or another name",
+        ),
+        StreamRefusal::Sealed => ApiError::SEALED,
+        StreamRefusal::WrongLastId => ApiError::new(
+            400,
+            10070,
+            format!("wrong last msg ID: {}", last_id().unwrap_or_default()),
+        ),
+        StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
+        StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
+        StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
+    }
+}
