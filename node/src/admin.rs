@@ -53,19 +53,18 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Broker, report::status::StatusSource};
+use wiber_broker::Session;
 use wiber_net::listening::Listener;
 use wiber_protocol::status::NodeStatus;
 
-use self::events::Events;
+use self::{events::Events, login::Monitor};
 use crate::security::Gate;
 
 #[derive(Clone)]
 struct Admin {
-    source: Arc<dyn StatusSource>,
-    broker: Arc<Broker>,
+    /// A session without rights, for the probes.
+    node: Session,
     events: Arc<Events>,
     gate: Arc<Gate>,
 }
@@ -77,16 +76,14 @@ pub(crate) async fn serve(
     listener: Listener,
     gate: Arc<Gate>,
     host_names: Vec<String>,
-    source: Arc<dyn StatusSource>,
-    broker: Arc<Broker>,
+    node: Session,
     upkeep: Router,
     shutdown: CancellationToken,
 ) {
-    let events = Arc::new(Events::new(Arc::clone(&source), shutdown.clone()));
+    let events = Arc::new(Events::new(shutdown.clone()));
     let router = router(
         Admin {
-            source,
-            broker,
+            node,
             events: Arc::clone(&events),
             gate: Arc::clone(&gate),
         },
@@ -107,6 +104,7 @@ pub(crate) async fn serve_beside(
 ) {
     let check =
         axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service);
+    let documents = documents.layer(axum::middleware::from_fn(login::monitor_unless_probe));
     http::serve(listener, gate, documents.layer(check), shutdown).await;
 }
 
@@ -138,15 +136,12 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
 }
 
 async fn readyz(State(admin): State<Admin>) -> Response {
-    let longest = admin.source.ready_timeout();
-    let reason = match timeout(longest, admin.source.ready()).await {
-        Ok(Ok(())) => return "ready\n".into_response(),
-        Ok(Err(reason)) => reason,
-        Err(_) => format!("the node did not answer within {} s", longest.as_secs()),
-    };
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+    match admin.node.why_not_ready().await {
+        None => "ready\n".into_response(),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    }
 }
 
-async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
-    Json(admin.source.status())
+async fn status(Monitor(report): Monitor) -> Json<NodeStatus> {
+    Json(report.status())
 }

@@ -1,5 +1,5 @@
-//! The ports of a Wiber node, and the program around them. A port parses, checks rights, calls the
-//! [`wiber_broker::Broker`], and formats the answer.
+//! The ports of a Wiber node, and the program around them. A port parses, calls its user's
+//! [`wiber_broker::Session`], and formats the answer.
 
 mod admin;
 mod free_space;

@@ -2,8 +2,7 @@
 //! its commands.
 
 mod connection;
-mod member;
-mod named;
+mod refusals;
 mod register;
 mod responder;
 mod strangers;
@@ -15,7 +14,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Broker, read::render::Renderer};
+use wiber_broker::{Session, read::render::Renderer};
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     listening::Listener,
@@ -27,7 +26,8 @@ pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
 /// What all connections of the port share.
 pub struct Clients {
-    broker: Arc<Broker>,
+    /// A session without rights, for the counters and the trace.
+    node: Session,
     pace: Mutex<subscription::pace::Pace>,
     turns: tokio::sync::Semaphore,
     /// The lines for `SUB`, and those for `SUBSCRIBE`.
@@ -39,13 +39,13 @@ pub struct Clients {
 
 impl Clients {
     /// A subscriber gets a `LAG` line when more than `lag_records` are waiting for it, normally [`LAG_RECORDS`].
-    pub fn new(broker: Arc<Broker>, lag_records: u64) -> Arc<Self> {
+    pub fn new(node: Session, lag_records: u64) -> Arc<Self> {
         let [messages, records] = Renderer::all([
             |committed, out| committed.view().write_msg(out),
             |committed, out| committed.view().write_record(out),
         ]);
         Arc::new(Self {
-            broker,
+            node,
             pace: Mutex::default(),
             register: Mutex::default(),
             turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
@@ -62,7 +62,7 @@ pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, s
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
         wiber_broker::platform::runtime::spawn(async move {
-            let counters = clients.broker.counters().clone();
+            let counters = clients.node.counters().clone();
             wiber_broker::observe::counters::count(&counters.connections_total);
             wiber_broker::observe::counters::count(&counters.connections_open);
             tokio::select! {

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Start,
     platform::{faults::FaultyProbes, probe_socket::ProbeSocket, runtime},
+    rights::Rights,
 };
 use wiber_net::{listening::Listener, ports::Ports};
 
@@ -112,7 +113,7 @@ pub(crate) async fn run(
 
     let (listener, clients) = (
         Listener::of(ports.client, &host)?,
-        Clients::new(broker.clone(), LAG_RECORDS),
+        Clients::new(broker.session(Rights::none()), LAG_RECORDS),
     );
     runtime::spawn(line::serve(
         listener,
@@ -120,14 +121,12 @@ pub(crate) async fn run(
         clients.clone(),
         ended.clone(),
     ));
-    let (listener, status) = (Listener::of(ports.admin, &host)?, broker.status());
     runtime::spawn(admin::serve(
-        listener,
+        Listener::of(ports.admin, &host)?,
         gate(limits.admin),
         host_names,
-        status,
-        broker.clone(),
-        admin::upkeep::routes(broker.clone(), reloader).merge(client_ports::routes(&broker, clients, port)),
+        broker.session(Rights::none()),
+        admin::upkeep::routes(reloader).merge(client_ports::routes(clients, port)),
         ended.clone(),
     ));
     let listener = Listener::of(ports.time_lines, &host)?;

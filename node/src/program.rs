@@ -26,7 +26,6 @@ use wiber_net::{
     ports::{Ports, unreachable_warning},
 };
 use wiber_protocol::config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec};
-use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
@@ -190,7 +189,7 @@ fn prepare(
         log_dir: folder.log_dir(),
         log_options: LogOptions::new(Stamp::default()),
         index_dir: folder.index_dir(),
-        state_limits: StateLimits::default(),
+        state_limits: wiber_broker::StateLimits::default(),
         first_log_format: args.first_log_format,
         lamport,
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),

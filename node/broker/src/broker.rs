@@ -101,10 +101,12 @@ pub struct Broker {
     local: Arc<Local>,
     links: Arc<Links>,
     names: Arc<Names>,
-    replica: ReplicaCell,
+    pub(crate) replica: ReplicaCell,
     formation: Arc<Mutex<Formation>>,
     refused: Arc<Mutex<Option<String>>>,
     board: Arc<StatusBoard>,
+    /// The board, unless a test replaces it.
+    pub(crate) source: Arc<dyn StatusSource>,
     stamper: Arc<Stamper>,
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
@@ -233,7 +235,7 @@ impl Broker {
 
     /// Returns the source of `/status`, `/readyz` and backups.
     pub fn status(&self) -> Arc<dyn StatusSource> {
-        self.board.clone()
+        self.source.clone()
     }
 
     /// Switches on the faults that the machine was prepared for.

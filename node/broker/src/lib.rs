@@ -28,6 +28,8 @@ mod timings;
 mod upkeep;
 pub mod write;
 
+pub use wiber_state::{Committed, Key, Kind, StateLimits};
+
 pub use self::{
     applied::deliveries::Deliveries,
     broker::{
@@ -39,6 +41,6 @@ pub use self::{
         new_cluster,
     },
     replica::{Replica, leader::Leader},
-    session::Session,
+    session::*,
     timings::Timings,
 };

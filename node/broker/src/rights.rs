@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     config::UserEntry,
-    line::{Command, HEADER_REPLY_TO, PublishCommand, WorkCommand, WorkRequest},
     pattern::{MisplacedRest, Pattern},
-    topic_op::TopicOp,
 };
 
 pub use self::subjects::SubjectUse;
@@ -94,21 +92,6 @@ impl Topics {
     }
 }
 
-/// Returns whether a request can make a group skip, repeat or reorder records. Any member may set the timeouts.
-fn needs_manage(request: &WorkRequest) -> bool {
-    match request {
-        WorkRequest::Set { changes, .. } => {
-            changes.keys.is_some() || changes.order.is_some() || changes.on_exhausted.is_some()
-        }
-        WorkRequest::SeekSince(_) | WorkRequest::Settle { .. } => true,
-        WorkRequest::Drain
-        | WorkRequest::Work { .. }
-        | WorkRequest::Pull { .. }
-        | WorkRequest::Answer { .. }
-        | WorkRequest::Finish { .. } => false,
-    }
-}
-
 impl User {
     pub fn new(entry: &UserEntry) -> Result<Self, MisplacedRest> {
         Ok(Self {
@@ -137,67 +120,6 @@ impl User {
             topic: topic.to_owned(),
         })
     }
-
-    fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), Forbidden> {
-        let publish = |topic| self.require(self.publish.contain(topic), "publish", topic);
-        publish(command.topic)?;
-        // Otherwise a request could make its responder publish where the requester must not.
-        let named = command.headers.iter().filter(|(key, _)| key == HEADER_REPLY_TO);
-        named
-            .filter(|(_, topic)| !self.inbox.contain(topic))
-            .try_for_each(|(_, topic)| publish(topic))
-    }
-
-    fn check(&self, command: &Command<'_>) -> Result<(), Forbidden> {
-        let require = |is_granted, right, topic: &str| self.require(is_granted, right, topic);
-        let publish = |topic| require(self.publish.contain(topic), "publish", topic);
-        let read = |topic| {
-            require(
-                self.subscribe.contain(topic) || self.inbox.contain(topic),
-                "subscribe",
-                topic,
-            )
-        };
-        match command {
-            Command::Pub { topic, .. } => publish(topic),
-            Command::Publish(command) => self.check_publish(command),
-            Command::Read(command) => read(command.topic),
-            Command::Origin { topic } if self.subscribe.cover(topic) => Ok(()),
-            Command::Subscribe(command) => {
-                let is_inbox = command.group.is_none() && self.inbox.cover(command.pattern);
-                require(
-                    is_inbox || self.subscribe.cover(command.pattern),
-                    "subscribe",
-                    command.pattern,
-                )
-            }
-            Command::Sub { topic } | Command::History { topic, .. } | Command::Origin { topic } => {
-                read(topic)
-            }
-            Command::Work(work) if needs_manage(&work.request) => {
-                require(self.manage.contain(work.topic), "manage", work.topic)
-            }
-            Command::Work(WorkCommand { topic, .. })
-            | Command::Delayed { topic, .. }
-            | Command::Ack { topic, .. }
-            | Command::Nack { topic, .. } => require(self.subscribe.contain(topic), "subscribe", topic),
-            Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
-                require(self.manage.contain(topic), "manage", topic)
-            }
-            Command::Topic(change) => match change.op {
-                TopicOp::Cancel { .. } => publish(change.topic),
-                _ => require(self.manage.contain(change.topic), "manage", change.topic),
-            },
-            // Listings leave out the topics that the user must not see. Each part of a batch is checked by itself.
-            Command::Topics { .. }
-            | Command::Groups { .. }
-            | Command::Batch { .. }
-            | Command::Nodes
-            | Command::Ping
-            | Command::Unsub { .. }
-            | Command::Quit => Ok(()),
-        }
-    }
 }
 
 impl Rights {
@@ -213,22 +135,35 @@ impl Rights {
         }))
     }
 
-    /// Fails if the command is forbidden.
+    /// Fails if `right` is missing for the topic of this name. A `*` or `>` in the name is no wildcard.
     #[inline]
-    pub fn check(&self, command: &Command<'_>) -> Result<(), Forbidden> {
-        match self {
-            Self::All => Ok(()),
-            Self::Of(user) => user.check(command),
-        }
+    pub(crate) fn check_name(&self, right: TopicRight, topic: &str) -> Result<(), Forbidden> {
+        let Self::Of(user) = self else {
+            return Ok(());
+        };
+        let (topics, name) = user.granted(right);
+        user.require(topics.contain(topic), name, topic)
     }
 
-    /// Like [`Self::check`], for a `PUBLISH`.
-    #[inline]
-    pub fn check_publish(&self, command: &PublishCommand<'_>) -> Result<(), Forbidden> {
-        match self {
-            Self::All => Ok(()),
-            Self::Of(user) => user.check_publish(command),
+    /// Returns whether replies to this user's requests may go to `topic`.
+    pub(crate) fn has_inbox(&self, topic: &str) -> bool {
+        matches!(self, Self::Of(user) if user.inbox.contain(topic))
+    }
+
+    /// Fails if the topic of this name may not be read.
+    pub(crate) fn check_read(&self, topic: &str) -> Result<(), Forbidden> {
+        if self.has_inbox(topic) {
+            return Ok(());
         }
+        self.check_name(TopicRight::Subscribe, topic)
+    }
+
+    /// Fails if a topic that `pattern` matches may not be read.
+    pub(crate) fn check_follow(&self, pattern: &str) -> Result<(), Forbidden> {
+        if matches!(self, Self::Of(user) if user.inbox.cover(pattern)) {
+            return Ok(());
+        }
+        self.check_topic(TopicRight::Subscribe, pattern)
     }
 
     pub fn may_publish(&self, subject: &str) -> bool {

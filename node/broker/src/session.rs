@@ -4,14 +4,35 @@
 //! handle that only such a method returns. So a port cannot forget a check. The methods in this file need no right: they
 //! give a port the budgets and counters that all connections share.
 
+mod access;
+mod controls;
+mod following;
+mod group;
+mod listing;
+mod reading;
+mod report;
 mod streams;
+mod writing;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use wiber_protocol::upkeep::ClusterLimits;
+
+pub use self::{
+    access::AccessError,
+    controls::{BackupError, CleanError, Controls},
+    following::Following,
+    group::{FeedError, GroupError, MemberFeed, MemberNews, Membership, OnSend},
+    reading::{ReadEnd, ReadError, Reading},
+    report::Report,
+    writing::{Finish, Message, Named, Request, Submitted, WriteError, Writer},
+};
 use crate::{
     broker::{Broker, Unavailable},
     budget::{input::MemoryBudget, output::OutputBudget},
     observe::{counters::Counters, trace::Trace},
+    read::own_writes::OwnWrites,
     rights::Rights,
 };
 
@@ -20,6 +41,14 @@ use crate::{
 pub struct Session {
     broker: Arc<Broker>,
     rights: Rights,
+    memory: Arc<Memory>,
+}
+
+/// What a session and its clones remember from one request to the next.
+#[derive(Default)]
+struct Memory {
+    own_writes: OwnWrites,
+    confirmation: Mutex<Option<access::Confirmation>>,
 }
 
 impl Broker {
@@ -28,6 +57,7 @@ impl Broker {
         Session {
             broker: self.clone(),
             rights,
+            memory: Arc::default(),
         }
     }
 }
@@ -69,6 +99,27 @@ impl Session {
     /// Returns the maximum size of a message body.
     pub fn max_message_bytes(&self) -> usize {
         self.broker.max_message_bytes()
+    }
+
+    /// Returns the limits that the log has for the cluster.
+    pub fn limits(&self) -> ClusterLimits {
+        let replica = self.broker.replica.get();
+        replica
+            .map(|replica| replica.state.read().cluster_limits())
+            .unwrap_or_default()
+    }
+
+    pub fn max_groups(&self) -> u64 {
+        let replica = self.broker.replica.get();
+        replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
+    }
+
+    /// Returns why the cluster refuses a request that needs a newer log format.
+    pub fn format_refusal(&self, format: u32) -> String {
+        let replica = self.broker.replica.get();
+        replica
+            .map(|replica| replica.format_refusal(format))
+            .unwrap_or_default()
     }
 
     pub fn counters(&self) -> &Arc<Counters> {

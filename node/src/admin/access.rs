@@ -16,7 +16,7 @@ use wiber_net::names::bare;
 
 pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
     // Probes come under the names of services and load balancers, and their answers are public.
-    let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
+    let is_probe = super::login::is_probe(&request);
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {
         Some(name) if is_probe || is_own(name, &host_names) => next.run(request).await,

@@ -12,10 +12,13 @@ use axum::{
 };
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
-use wiber_broker::rights::Rights;
+use wiber_broker::{Report, rights::Rights};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
-use super::post::large_json_body;
+use super::{
+    login::{Monitor, Operate},
+    post::large_json_body,
+};
 
 const MAX_BODY_BYTES: usize = 128 << 10;
 
@@ -23,7 +26,7 @@ pub(crate) type Refusal = (StatusCode, String);
 
 /// What the other ports do for these routes.
 pub(crate) trait Ports: Send + Sync {
-    fn clients(&self) -> NodeClients;
+    fn clients(&self, report: &Report) -> NodeClients;
     fn tail(&self, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal>;
     fn request(&self, request: NatsRequest, rights: Rights) -> BoxFuture<'_, Result<NatsMessage, Refusal>>;
 }
@@ -32,7 +35,10 @@ type Shared = State<Arc<dyn Ports>>;
 
 pub(crate) fn routes(ports: Arc<dyn Ports>) -> Router {
     Router::new()
-        .route("/clients", get(async |ports: Shared| Json(ports.clients())))
+        .route(
+            "/clients",
+            get(async |ports: Shared, Monitor(report)| Json(ports.clients(&report))),
+        )
         .route("/nats/tail", post(tail))
         .route("/nats/request", post(request))
         .with_state(ports)
@@ -44,6 +50,7 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T,
 }
 
 async fn tail(
+    _: Monitor,
     ports: Shared,
     Extension(rights): Extension<Rights>,
     headers: HeaderMap,
@@ -53,6 +60,7 @@ async fn tail(
 }
 
 async fn request(
+    _: Operate,
     ports: Shared,
     Extension(rights): Extension<Rights>,
     headers: HeaderMap,

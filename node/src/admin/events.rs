@@ -6,7 +6,11 @@
 //!
 //! All nodes create their documents on the same beat of cluster time, so that a reader can compare their log positions.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use async_stream::stream;
 use axum::{
@@ -23,10 +27,10 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-
+use wiber_broker::Report;
 use wiber_protocol::status::Role;
 
-use super::{Admin, StatusSource};
+use super::{Admin, login::Monitor};
 
 /// Maximum number of listeners of `/events`. At this limit, a new listener gets HTTP 503.
 pub(super) const MAX_LISTENERS: usize = 32;
@@ -38,7 +42,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The state that all listeners of `/events` share.
 pub(super) struct Events {
-    source: Arc<dyn StatusSource>,
+    /// The report of the first listener. All listeners may see the same status.
+    report: OnceLock<Report>,
     /// The newest status document, as JSON.
     status: watch::Sender<Arc<str>>,
     listeners: Arc<Semaphore>,
@@ -47,10 +52,10 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(source: Arc<dyn StatusSource>, shutdown: CancellationToken) -> Self {
+    pub(super) fn new(shutdown: CancellationToken) -> Self {
         let status = watch::Sender::new(Arc::from(""));
         Self {
-            source,
+            report: OnceLock::new(),
             status,
             listeners: Arc::new(Semaphore::new(MAX_LISTENERS)),
             new_listener: Notify::new(),
@@ -60,18 +65,22 @@ impl Events {
 
     /// Creates a status document whenever one is due and there are listeners. Runs until the shutdown.
     pub(super) async fn run(&self) {
-        let mut changed = self.source.changed();
+        self.shutdown
+            .run_until_cancelled(self.new_listener.notified())
+            .await;
+        let Some(report) = self.report.get() else { return };
+        let mut changed = report.changed();
         let mut sent_at = Instant::now();
-        let mut sent_state = self.source.role_and_term();
+        let mut sent_state = report.role_and_term();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                () = self.next_reason(&mut changed, sent_at, sent_state) => {}
+                () = self.next_reason(report, &mut changed, sent_at, sent_state) => {}
             }
             sent_at = Instant::now();
-            sent_state = self.source.role_and_term();
+            sent_state = report.role_and_term();
             if self.status.receiver_count() > 0 {
-                self.status.send_replace(self.document());
+                self.status.send_replace(document(report));
             }
         }
     }
@@ -79,6 +88,7 @@ impl Events {
     /// Waits until the next status document is due.
     async fn next_reason(
         &self,
+        report: &Report,
         changed: &mut watch::Receiver<u64>,
         sent_at: Instant,
         sent_state: (Role, u64),
@@ -92,12 +102,12 @@ impl Events {
         {
             return;
         }
-        let until_beat_us = BEAT_US - self.source.cluster_us().rem_euclid(BEAT_US);
+        let until_beat_us = BEAT_US - report.cluster_us().rem_euclid(BEAT_US);
         let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
             // The timer fires up to a millisecond late, and a busy cluster commits several entries in that time. So the
             // first change after the beat ends the wait, too.
-            if Instant::now() >= beat || self.source.role_and_term() != sent_state {
+            if Instant::now() >= beat || report.role_and_term() != sent_state {
                 return;
             }
             tokio::select! {
@@ -106,41 +116,42 @@ impl Events {
             }
         }
     }
+}
 
-    fn document(&self) -> Arc<str> {
-        match serde_json::to_string(&self.source.status()) {
-            Ok(text) => text.into(),
-            Err(e) => {
-                tracing::error!(target: "admin", "cannot encode the status as JSON: {e}");
-                "null".into()
-            }
+fn document(report: &Report) -> Arc<str> {
+    match serde_json::to_string(&report.status()) {
+        Ok(text) => text.into(),
+        Err(e) => {
+            tracing::error!(target: "admin", "cannot encode the status as JSON: {e}");
+            "null".into()
         }
     }
 }
 
-pub(super) async fn handle(State(admin): State<Admin>) -> Response {
+pub(super) async fn handle(State(admin): State<Admin>, Monitor(report): Monitor) -> Response {
     let Ok(permit) = Arc::clone(&admin.events.listeners).try_acquire_owned() else {
         let refusal =
             format!("all {MAX_LISTENERS} places for readers of /events are taken; try again later\n");
         return (StatusCode::SERVICE_UNAVAILABLE, refusal).into_response();
     };
-    Sse::new(listen(admin.events, permit))
+    Sse::new(listen(admin.events, report, permit))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
         .into_response()
 }
 
 fn listen(
     events: Arc<Events>,
+    report: Report,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     // The listener subscribes before its first document is created, so that it misses no change.
     let mut status = events.status.subscribe();
+    events.report.get_or_init(|| report.clone());
     events.new_listener.notify_one();
-    let earlier_roles = events.source.trace().earlier_roles();
-    let mut trace = events.source.trace().subscribe();
+    let (earlier_roles, mut trace) = report.trace();
     stream! {
         let _permit = permit;
-        yield Ok(status_event(&events.document()));
+        yield Ok(status_event(&document(&report)));
         if !earlier_roles.is_empty() {
             match Event::default().event("earlier_roles").json_data(&earlier_roles) {
                 Ok(event) => yield Ok(event),

@@ -1,14 +1,10 @@
 //! `GET /log?index=`: describes the log entries and segments around an index, by default the newest ones.
 
-use axum::{
-    Json,
-    extract::{Query, State},
-    http::StatusCode,
-};
+use axum::{Json, extract::Query, http::StatusCode};
 use serde::Deserialize;
 use wiber_protocol::log_page::LogPage;
 
-use super::Admin;
+use super::login::Monitor;
 
 #[derive(Deserialize)]
 pub(super) struct Wanted {
@@ -16,13 +12,10 @@ pub(super) struct Wanted {
 }
 
 pub(super) async fn handle(
-    State(admin): State<Admin>,
+    Monitor(report): Monitor,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<LogPage>, (StatusCode, String)> {
-    let Some(replica) = admin.broker.replica() else {
-        return Ok(Json(LogPage::default()));
-    };
-    let page = replica.log_page(wanted.index.unwrap_or(u64::MAX)).await;
+    let page = report.log_page(wanted.index.unwrap_or(u64::MAX)).await;
     page.map(Json).map_err(|error| {
         (
             StatusCode::SERVICE_UNAVAILABLE,

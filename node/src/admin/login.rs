@@ -1,31 +1,43 @@
-//! Checks the user of each request (HTTP Basic authentication), and the user's right to the path.
+//! Logs in the user of each request (HTTP Basic authentication). A handler takes what it needs of the user's session as
+//! an argument: [`Monitor`] or [`Operate`].
 
 use axum::{
-    extract::{Request, State},
-    http::{HeaderValue, Method, StatusCode, header, request::Parts},
+    extract::{FromRequestParts, Request, State},
+    http::{HeaderValue, StatusCode, header, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use wiber_broker::rights::ClusterRight;
+use wiber_broker::{Controls, Report, Session, rights::Forbidden};
 use wiber_net::tls::Credentials;
 
 use crate::security::{Caller, Login};
 
-pub(super) async fn check(State(caller): State<Caller>, request: Request, next: Next) -> Response {
-    let (mut head, body) = request.into_parts();
-    let mut response = match authorize(&caller, &head).await {
-        Ok(rights) => {
-            if let Some(rights) = rights {
-                head.extensions.insert(rights);
+/// The reports of the node, if the request's user may monitor it.
+pub(super) struct Monitor(pub Report);
+
+/// The controls of the node, if the request's user may operate the cluster.
+pub(super) struct Operate(pub Controls);
+
+pub(super) fn is_probe(request: &Request) -> bool {
+    matches!(request.uri().path(), "/healthz" | "/readyz")
+}
+
+pub(super) async fn check(State(caller): State<Caller>, mut request: Request, next: Next) -> Response {
+    let sent = request.headers().get(header::AUTHORIZATION);
+    let sent = sent.map(|value| Credentials::from_header(value.as_bytes()));
+    let mut response = if is_probe(&request) {
+        next.run(request).await
+    } else {
+        match caller.rights(sent.map_or(Login::None, Login::Password)).await {
+            Ok(rights) => {
+                request
+                    .extensions_mut()
+                    .insert(caller.session_with(rights.clone()));
+                request.extensions_mut().insert(rights);
+                next.run(request).await
             }
-            next.run(Request::from_parts(head, body)).await
+            Err(reason) => refuse(StatusCode::UNAUTHORIZED, reason),
         }
-        Err((status, reason)) => (
-            status,
-            [(header::WWW_AUTHENTICATE, "Basic realm=\"wiber\"")],
-            format!("{reason}\n"),
-        )
-            .into_response(),
     };
     if !caller.is_authenticated() {
         // The gate ends this connection soon, so a health probe must not use it again.
@@ -36,36 +48,50 @@ pub(super) async fn check(State(caller): State<Caller>, request: Request, next: 
     response
 }
 
-async fn authorize(
-    caller: &Caller,
-    request: &Parts,
-) -> Result<Option<wiber_broker::rights::Rights>, (StatusCode, String)> {
-    let is_read = matches!(request.method, Method::GET | Method::HEAD);
-    let needed = match request.uri.path() {
-        "/healthz" | "/readyz" => return Ok(None),
-        "/status" | "/log" | "/events" | "/metrics" | "/members" | "/topics" | "/groups" | "/group-list"
-        | "/clients" | "/life" | "/varz" | "/connz" | "/jsz"
-            if is_read =>
-        {
-            ClusterRight::Monitor
-        }
-        "/nats/tail" => ClusterRight::Monitor,
-        "/backup" => ClusterRight::Backup,
-        _ => ClusterRight::Operate,
-    };
-    let sent = request
-        .headers
-        .get(header::AUTHORIZATION)
-        .map(HeaderValue::as_bytes);
-    let rights = caller
-        .rights(
-            sent.map(Credentials::from_header)
-                .map_or(Login::None, Login::Password),
-        )
-        .await
-        .map_err(|reason| (StatusCode::UNAUTHORIZED, reason.to_owned()))?;
-    rights
-        .check_cluster(needed)
-        .map_err(|reason| (StatusCode::FORBIDDEN, reason.to_string()))?;
-    Ok(Some(rights))
+/// Puts the [`Report`] into the request's extensions, for the handlers of another port.
+pub(super) async fn monitor_unless_probe(mut request: Request, next: Next) -> Response {
+    match request.extensions().get().map(Session::report) {
+        Some(Err(error)) => return forbidden(&error),
+        Some(Ok(report)) => drop(request.extensions_mut().insert(report)),
+        None => {}
+    }
+    next.run(request).await
+}
+
+pub(super) fn forbidden(error: &Forbidden) -> Response {
+    refuse(StatusCode::FORBIDDEN, &error.to_string())
+}
+
+fn refuse(status: StatusCode, reason: &str) -> Response {
+    let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"wiber\"")];
+    (status, challenge, format!("{reason}\n")).into_response()
+}
+
+fn session(request: &Parts) -> &Session {
+    request
+        .extensions
+        .get()
+        .expect("every request but a probe has logged in")
+}
+
+impl<S: Sync> FromRequestParts<S> for Monitor {
+    type Rejection = Response;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
+        session(request)
+            .report()
+            .map(Self)
+            .map_err(|error| forbidden(&error))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Operate {
+    type Rejection = Response;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
+        session(request)
+            .controls()
+            .map(Self)
+            .map_err(|error| forbidden(&error))
+    }
 }

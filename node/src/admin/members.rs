@@ -8,7 +8,7 @@ use std::{borrow::Cow, time::Duration};
 use axum::{
     Json,
     body::Body,
-    extract::{RawQuery, State},
+    extract::RawQuery,
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -21,7 +21,10 @@ use wiber_protocol::{
     members::{ChangeRequest, Members},
 };
 
-use super::{Admin, post::json_body};
+use super::{
+    login::{Monitor, Operate},
+    post::json_body,
+};
 
 const EXAMPLE: &str = r#"send JSON such as {"action": "add", "id": "n4"}"#;
 const LOCAL: &str = "local";
@@ -61,13 +64,8 @@ fn is_local(query: Option<&str>) -> bool {
     query == Some(LOCAL)
 }
 
-pub(super) async fn get(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    if let Some(leader) = admin
-        .broker
-        .operator()
-        .other_leader()
-        .filter(|_| !is_local(query.as_deref()))
-    {
+pub(super) async fn get(Monitor(report): Monitor, RawQuery(query): RawQuery) -> Response {
+    if let Some(leader) = report.members().1.filter(|_| !is_local(query.as_deref())) {
         let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
         // The leader may run an older version, or no longer lead.
         if let Ok((StatusCode::OK, body)) = answer
@@ -77,11 +75,11 @@ pub(super) async fn get(State(admin): State<Admin>, RawQuery(query): RawQuery) -
             return Json(members).into_response();
         }
     }
-    Json(admin.broker.operator().members()).into_response()
+    Json(report.members().0).into_response()
 }
 
 pub(super) async fn post(
-    State(admin): State<Admin>,
+    Operate(controls): Operate,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Body,
@@ -94,15 +92,13 @@ pub(super) async fn post(
         Ok(request) => request,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error}: {EXAMPLE}")),
     };
-    if let Some(reason) = admin
-        .broker
-        .replica()
-        .and_then(|replica| replica.out_of_service())
-    {
-        let reason = format!("{reason}; ask a member to change the members");
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, &reason);
-    }
-    let operator = admin.broker.operator();
+    let operator = match controls.members() {
+        Ok(operator) => operator,
+        Err(reason) => {
+            let reason = format!("{reason}; ask a member to change the members");
+            return refuse(StatusCode::SERVICE_UNAVAILABLE, &reason);
+        }
+    };
     if is_local(query.as_deref()) {
         let changed = operator.change(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);

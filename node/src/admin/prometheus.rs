@@ -7,11 +7,12 @@ use axum::{
 };
 use wiber_telemetry::metrics::{CONTENT_TYPE, Kind, render_process};
 
-use super::Admin;
+use super::{Admin, login::Monitor};
 use crate::admin::metrics;
 
 pub(super) async fn handle(
     State(admin): State<Admin>,
+    Monitor(report): Monitor,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let (mut all_topics, mut older_names) = (false, true);
@@ -29,13 +30,12 @@ pub(super) async fn handle(
     }
     // Thousands of topics and the files of `/proc` would delay the publishes on this thread.
     let rendered = tokio::task::spawn_blocking(move || {
-        let source = admin.source;
         let status = if all_topics {
-            source.status_with_all_topics()
+            report.status_with_all_topics()
         } else {
-            source.status()
+            report.status()
         };
-        let mut page = metrics::render(&status, source.counters(), source.trace().rpcs_left_out());
+        let mut page = metrics::render(&status, report.counters(), report.rpcs_left_out());
         if older_names {
             metrics::render_older(&mut page, &status);
         }
@@ -44,7 +44,7 @@ pub(super) async fn handle(
         if let Some(expires_s) = admin.gate.access.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }
-        let has_failed = admin.broker.has_warning(crate::reload::WARNING);
+        let has_failed = report.has_warning(crate::reload::WARNING);
         page.single(
             Kind::Gauge,
             "wiber_reload_failed",

@@ -3,15 +3,15 @@
 use axum::{
     Json,
     body::Body,
-    extract::State,
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
 use serde::Deserialize;
 use serde_json::json;
+use wiber_broker::Controls;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
-use super::{Admin, members::refuse, post::json_body};
+use super::{login::Operate, members::refuse, post::json_body};
 
 const EXAMPLE: &str = r#"send JSON such as {"log_format": 3}"#;
 
@@ -21,25 +21,26 @@ struct Request {
     log_format: u32,
 }
 
-pub(super) async fn post(State(admin): State<Admin>, headers: HeaderMap, body: Body) -> Response {
-    match switch(&admin, &headers, body).await {
+pub(super) async fn post(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
+    match switch(&controls, &headers, body).await {
         Ok((before, now)) => Json(json!({ "before": before, "log_format": now })).into_response(),
         Err((status, reason)) => refuse(status, &reason),
     }
 }
 
 /// Returns the format before and after the switch.
-async fn switch(admin: &Admin, headers: &HeaderMap, body: Body) -> Result<(u32, u32), (StatusCode, String)> {
+async fn switch(
+    controls: &Controls,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(u32, u32), (StatusCode, String)> {
     let Request { log_format } = serde_json::from_slice(&json_body(headers, body, EXAMPLE).await?)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}: {EXAMPLE}")))?;
     if !(1..=NEWEST_LOG_FORMAT).contains(&log_format) {
         let reason = format!("this node knows the log formats 1 to {NEWEST_LOG_FORMAT}");
         return Err((StatusCode::BAD_REQUEST, reason));
     }
-    let switched = match admin.broker.replica() {
-        Some(replica) => replica.switch_format(log_format).await,
-        None => None,
-    };
+    let switched = controls.switch_format(log_format).await;
     let reason = "this node does not lead with a majority: ask the leader that /members names";
     let switched = switched.ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))?;
     switched.map_err(|obstacle| {

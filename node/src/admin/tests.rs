@@ -11,11 +11,14 @@ use tokio::{
     time::Instant,
 };
 use wiber_broker::{
+    Broker,
     clock::{ClusterClock, FalseClock, FaultError, Lamport, SystemClock},
     observe::{
         counters::Counters,
         trace::{RING_EVENTS, Trace},
     },
+    report::status::StatusSource,
+    rights::Rights,
 };
 use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::{
@@ -119,17 +122,16 @@ impl Served {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
-        let source = Arc::clone(&node) as Arc<dyn StatusSource>;
+        let broker = Broker::blank(Some(node.clone()));
         let task = tokio::spawn(serve(
             listener.into(),
             Gate::new(
                 crate::security::Access::default(),
-                Broker::blank(),
+                broker.clone(),
                 2 * events::MAX_LISTENERS,
             ),
             vec!["box7".into()],
-            source,
-            Broker::blank(),
+            broker.session(Rights::none()),
             Router::new(),
             shutdown.clone(),
         ));
@@ -490,7 +492,10 @@ async fn a_change_fails_if_the_leader_does_not_answer_on_its_admin_port() {
     drop(listener);
     let add = serde_json::from_str(r#"{"action": "add", "id": "n4"}"#).unwrap();
     let longest = Duration::from_millis(10);
-    let answer = members::change(Broker::blank().operator(), add, longest, || Some(leader.clone())).await;
+    let answer = members::change(Broker::blank(None).operator(), add, longest, || {
+        Some(leader.clone())
+    })
+    .await;
     assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
     let body = axum::body::to_bytes(answer.into_body(), 1_000).await.unwrap();
     let text = String::from_utf8_lossy(&body);

@@ -5,10 +5,6 @@
 
 mod batch;
 mod commands;
-mod message;
-mod subjects;
-mod submitting;
-mod work;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -21,16 +17,12 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{budget::input::MemoryPermit, clock::Moment, rights::Rights};
-use wiber_protocol::{
-    line::{Line, LineSplitter, MAX_LINE_BYTES, Reply},
-    record::Record,
-};
+use wiber_broker::{Message, Session, Writer, budget::input::MemoryPermit};
+use wiber_protocol::line::{Line, LineSplitter, MAX_LINE_BYTES, Reply};
 
 use self::{
     batch::OpenBatch,
     commands::{Next, finish},
-    message::Message,
 };
 use super::{
     Clients,
@@ -58,43 +50,42 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     }
     let address = stream.peer_addr().ok();
     if gate.is_open() {
-        strangers::await_first_byte(&stream, &clients.broker).await;
+        strangers::await_first_byte(&stream, &clients.node).await;
     }
-    if let Some((read, write, rights, caller)) = gate.admit_lines(stream).await {
+    if let Some((read, write, session, caller)) = gate.admit_lines(stream).await {
         tokio::select! {
             biased;
             () = caller.revoked() => {}
-            () = run_with(rights, address, read, write, clients) => {}
+            () = run_with(&session, address, read, write, clients) => {}
         }
     }
 }
 
-/// Serves one client that has all rights.
+/// Serves one client that has logged in.
 ///
-/// The future is boxed for the same reason as that of [`Broker::live`].
-pub fn run(read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
-    Box::pin(run_with(Rights::All, None, read, write, clients))
+/// The future is boxed, so that its code is compiled in this crate and not again in the caller's.
+pub fn run(session: Session, read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
+    Box::pin(async move { run_with(&session, None, read, write, clients).await })
 }
 
 /// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another
 /// node. Clients that connect after that are told the reason.
 async fn run_with(
-    rights: Rights,
+    session: &Session,
     address: Option<SocketAddr>,
     read: Input,
     write: Output,
     clients: Arc<Clients>,
 ) {
-    let broker = clients.broker.clone();
     tokio::select! {
         biased;
-        () = broker.await_end_of_service() => {}
-        () = serve(rights, address, read, write, clients) => {}
+        () = session.await_end_of_service() => {}
+        () = serve(session, address, read, write, clients) => {}
     }
 }
 
 async fn serve(
-    rights: Rights,
+    session: &Session,
     address: Option<SocketAddr>,
     read: Input,
     write: Output,
@@ -103,15 +94,10 @@ async fn serve(
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let input_ended = CancellationToken::new();
     let reader = Reader {
-        clients: clients.clone(),
-        rights: rights.clone(),
-        confirmation: None,
+        session,
+        writer: session.writer(),
         steps,
-        topic: Arc::from(""),
-        waiting: Vec::new(),
-        waiting_bytes: 0,
         turn_bytes: 0,
-        moment: None,
         pending_publish: None,
         batch: None,
         read_bytes: IDLE_READ_BYTES,
@@ -121,7 +107,7 @@ async fn serve(
         write,
         queue,
         clients,
-        rights,
+        session,
         address,
         input_ended.clone()
     ));
@@ -139,20 +125,12 @@ async fn serve(
     responder.await;
 }
 
-struct Reader {
-    clients: Arc<Clients>,
-    rights: Rights,
-    confirmation: Option<subjects::Confirmation>,
+struct Reader<'a> {
+    session: &'a Session,
+    writer: Writer,
     steps: mpsc::Sender<Step>,
-    /// The topic of the last publish. If the next publish has the same topic, it reuses this string.
-    topic: Arc<str>,
-    /// Publishes that were read and not submitted yet.
-    waiting: Vec<Record>,
-    waiting_bytes: usize,
     /// The bytes received since this connection last let other tasks run.
     turn_bytes: usize,
-    /// The publish time of all waiting publishes: the time when the first of them was read.
-    moment: Option<Moment>,
     /// The `PUBLISH` command whose body has not been read yet.
     pending_publish: Option<Message>,
     batch: Option<OpenBatch>,
@@ -162,7 +140,7 @@ struct Reader {
     large_input: Option<(MemoryPermit, Instant)>,
 }
 
-impl Reader {
+impl Reader<'_> {
     /// Reads commands until `QUIT`, the end of the connection, or an error. Returns whether the pending answers should
     /// still be sent before the connection is closed.
     async fn run(mut self, mut input: Input) -> bool {
@@ -175,7 +153,7 @@ impl Reader {
             }
             if is_first && strangers::is_nats_client(lines.buffer()) {
                 return self
-                    .step(Step::Line(strangers::nats_refusal(&self.clients.broker)))
+                    .step(Step::Line(strangers::nats_refusal(self.session)))
                     .await
                     .is_some();
             }
@@ -214,7 +192,7 @@ impl Reader {
         }
         let batch_bytes = self.batch.as_ref().map_or(0, |batch| batch.memory_bytes);
         if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
-            let Some(permit) = self.clients.broker.input().for_large_input().await else {
+            let Some(permit) = self.session.input().for_large_input().await else {
                 return Next::Drop;
             };
             self.large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));

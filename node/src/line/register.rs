@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use parking_lot::Mutex;
-use wiber_broker::{budget::output::Account, rights::Rights};
+use wiber_broker::{Session, budget::output::Account};
 use wiber_protocol::clients::{ConnectedClient, MAX_LISTED_CLIENTS};
 
 use super::Clients;
@@ -31,18 +31,14 @@ impl Clients {
     pub(super) fn list(
         self: &Arc<Self>,
         address: Option<SocketAddr>,
-        rights: &Rights,
+        session: &Session,
         account: Arc<Account>,
     ) -> Listed {
         let facts = Arc::new(Mutex::new(ConnectedClient {
             port: "line".to_owned(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
-            user: if let Rights::Of(user) = rights {
-                Some(user.name.clone())
-            } else {
-                None
-            },
-            since_ms: self.broker.stamper().moment().corrected_us / 1_000,
+            user: session.user().map(str::to_owned),
+            since_ms: session.now_us() / 1_000,
             ..ConnectedClient::default()
         }));
         let register = &mut *self.register.lock();

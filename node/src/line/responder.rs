@@ -1,34 +1,28 @@
 //! Answers the commands of one client in their order, and writes the output of its subscriptions in between.
 
-mod compat;
 mod follow;
 mod groups;
-mod origin;
 mod publishes;
 mod reads;
-mod steps;
-mod subjects;
-mod topics;
-mod work;
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, pin::pin, sync::Arc};
 
-use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle, time::timeout};
+use futures_util::FutureExt as _;
+use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    NOT_LOADED, Replica,
-    budget::output::{Account, Charge, Room},
+    Membership, OnSend, Session, Submitted,
+    budget::output::{Account, Charge},
     platform::pauses::share_thread,
-    read::own_writes::OwnWrites,
-    rights::Rights,
 };
-use wiber_protocol::{clients::MAX_LISTED_SUBSCRIPTIONS, line::Reply};
+use wiber_protocol::{
+    clients::MAX_LISTED_SUBSCRIPTIONS,
+    line::{Command, GroupLine, Reply, TopicDetails, WorkReply},
+    pattern::Pattern,
+};
 
-use self::groups::Membership;
-use super::{Clients, connection, subscription::Form};
+use super::{Clients, connection, refusals, subscription::Form};
 use crate::socket::Output;
-
-pub(super) use self::steps::{PublishStep, Step};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -38,10 +32,24 @@ const PROGRESS_BYTES: usize = 128 << 10;
 const KEPT_OUT_BYTES: usize = 4 << 10;
 /// Maximum number of pages that wait to be written to one client. At this limit, the client's subscriptions pause.
 const PENDING_PAGES: usize = 2;
-/// How long `SUB`, `HISTORY` and `GROUPS` wait for a node that is still starting.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
+
+/// What the responder has to answer next.
+pub(super) enum Step {
+    /// A finished answer.
+    Line(Vec<u8>),
+    Publish(Submitted),
+    /// The line of a valid command that writes nothing through the connection's writer.
+    Command(Box<[u8]>),
+    Quit,
+}
+
+impl Step {
+    pub(super) fn line(reply: Reply<'_>) -> Self {
+        Self::Line(refusals::line(reply))
+    }
+}
 
 /// The error when the connection to the client is lost.
 struct Disconnected;
@@ -58,18 +66,18 @@ pub(super) async fn run(
     write: Output,
     steps: mpsc::Receiver<Step>,
     clients: Arc<Clients>,
-    rights: Rights,
+    session: &Session,
     address: Option<SocketAddr>,
     input_ended: CancellationToken,
 ) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
-    let account = Account::open(clients.broker.output());
+    let account = Account::open(session.output());
     let mut responder = Responder {
-        listed: clients.list(address, &rights, account.clone()),
+        listed: clients.list(address, session, account.clone()),
         write,
         out: Vec::new(),
         clients,
-        rights,
+        session,
         address,
         input_ended,
         pages: Pages {
@@ -78,7 +86,6 @@ pub(super) async fn run(
         },
         subscriptions: BTreeMap::new(),
         last_number: 0,
-        own_writes: OwnWrites::default(),
     };
     let finished = tokio::select! {
         biased;
@@ -90,12 +97,12 @@ pub(super) async fn run(
     }
 }
 
-struct Responder {
+struct Responder<'a> {
     listed: super::register::Listed,
     write: Output,
     out: Vec<u8>,
     clients: Arc<Clients>,
-    rights: Rights,
+    session: &'a Session,
     /// The client's address, if it has one.
     address: Option<SocketAddr>,
     /// Cancelled when the client sends no more commands.
@@ -104,7 +111,6 @@ struct Responder {
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
-    own_writes: OwnWrites,
 }
 
 /// A running subscription. Dropping it stops its task.
@@ -132,26 +138,17 @@ pub(super) struct Delivery {
     pub on_send: Option<OnSend>,
 }
 
-/// Runs when a page of a consumer group goes to the client. From then on, its delivery attempts are spent.
-pub(super) type OnSend = Box<dyn FnOnce() + Send + Sync>;
-
 /// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
 #[derive(Clone)]
 pub(super) struct Pages {
     queue: mpsc::Sender<Queued>,
-    account: Arc<Account>,
+    pub account: Arc<Account>,
 }
 
 /// A page that counts towards the output budget while it waits.
 type Queued = (Delivery, Charge);
 
 impl Pages {
-    /// Waits until the next page may be read. The result must be kept until the page is complete.
-    pub(super) async fn room(&self) -> Room {
-        share_thread().await;
-        self.account.room_for_page().await
-    }
-
     /// Returns `None` if the connection is closed.
     pub(super) async fn send(&self, delivery: Delivery) -> Option<()> {
         let charge = self
@@ -161,7 +158,7 @@ impl Pages {
     }
 }
 
-impl Responder {
+impl Responder<'_> {
     async fn answer_all(
         &mut self,
         mut steps: mpsc::Receiver<Step>,
@@ -178,38 +175,11 @@ impl Responder {
                     continue;
                 }
             };
-            if self.own_writes.has_changes()
-                && step.as_ref().is_some_and(Step::reads_state)
-                && let Some(replica) = self.clients.broker.replica()
-            {
-                self.flush().await?;
-                self.own_writes.await_changes(&replica).await;
-            }
             let before = (self.last_number, self.subscriptions.len());
-            match step.map(|step| self.unless_forbidden(step)) {
-                Some(Step::Publish(publish)) => self.publish(publish, &mut deliveries).await?,
+            match step {
+                Some(Step::Publish(submitted)) => self.publish(submitted, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
-                Some(Step::Sub { topic }) => self.sub(topic).await?,
-                Some(Step::Subscribe(mut subscribe)) => match subscribe.member.take() {
-                    Some(member) => self.subscribe_group(subscribe, member).await?,
-                    None => self.subscribe(subscribe).await?,
-                },
-                Some(Step::Unsub { pattern }) => self.unsub(&pattern),
-                Some(Step::History { topic, count }) => self.history(&topic, count).await?,
-                Some(Step::Read(read)) => self.read(read).await?,
-                Some(Step::Nack { topic, group, offset }) => self.nack(&topic, &group, offset).await,
-                Some(Step::Groups { pattern }) => self.groups(pattern.as_deref()).await?,
-                Some(Step::Topics {
-                    pattern,
-                    after,
-                    limit,
-                }) => {
-                    self.topics(pattern.as_deref(), after.as_deref(), limit).await?;
-                }
-                Some(Step::Work(key, request)) => Box::pin(self.work(key, *request, &mut deliveries)).await?,
-                Some(Step::Delayed { topic, after, limit }) => self.delayed(&topic, &after, limit).await?,
-                Some(Step::Nodes) => self.nodes(),
-                Some(Step::Origin { topic }) => self.origin(&topic),
+                Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await;
@@ -227,6 +197,98 @@ impl Responder {
         }
     }
 
+    async fn answer(
+        &mut self,
+        line: &[u8],
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<(), Disconnected> {
+        let session = self.session;
+        let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
+        match Command::parse(line).expect("the reader has parsed the line") {
+            Command::Ping => Reply::Pong.write(&mut self.out),
+            Command::Sub { topic } => self.sub(topic).await?,
+            Command::Subscribe(subscribe) => match subscribe.group {
+                Some(member) => self.subscribe_group(&subscribe, member).await?,
+                None => self.subscribe(&subscribe).await?,
+            },
+            Command::Unsub { pattern } => self.unsub(pattern),
+            Command::History { topic, count } => self.history(topic, count).await?,
+            Command::Read(read) => self.read(&read).await?,
+            Command::Nack { topic, group, offset } => self.nack(topic, group, offset).await,
+            Command::Work(work) => Box::pin(self.work(work, deliveries)).await?,
+            Command::Groups { pattern } => {
+                let (pattern, end) = (parsed(pattern), |count| Reply::GroupsEnd { count });
+                self.list(session.groups(pattern.as_ref()), GroupLine::write, end)
+                    .await?;
+            }
+            Command::Topics {
+                pattern,
+                after,
+                limit,
+            } => {
+                let (pattern, end) = (parsed(pattern), |count| Reply::TopicsEnd { count });
+                let topics = session.topics(pattern.as_ref(), after, limit);
+                self.list(topics, TopicDetails::write, end).await?;
+            }
+            Command::Delayed { topic, after, limit } => {
+                match self
+                    .wait(session.delayed(topic, after.unwrap_or_default(), limit))
+                    .await?
+                {
+                    Ok(records) => WorkReply::DelayedRecords(records).write(&mut self.out),
+                    Err(error) => refusals::access(error, &mut self.out),
+                }
+            }
+            Command::Origin { topic } => match self.wait(session.origin(topic)).await? {
+                Ok(origin) => origin.write(&mut self.out),
+                Err(error) => refusals::access(error, &mut self.out),
+            },
+            Command::Nodes => match session.nodes() {
+                Ok(nodes) => nodes.write(&mut self.out),
+                Err(error) => refusals::access(error, &mut self.out),
+            },
+            Command::Pub { .. }
+            | Command::Publish(_)
+            | Command::Batch { .. }
+            | Command::Topic(_)
+            | Command::Ack { .. }
+            | Command::DeleteGroup { .. }
+            | Command::SeekGroup { .. }
+            | Command::Quit => unreachable!("the reader handles this command"),
+        }
+        Ok(())
+    }
+
+    /// Runs a request. If it has to wait, the answers to earlier commands are sent meanwhile.
+    async fn wait<T>(&mut self, request: impl Future<Output = T>) -> Result<T, Disconnected> {
+        let mut request = pin!(request);
+        if let Some(done) = request.as_mut().now_or_never() {
+            return Ok(done);
+        }
+        let (done, flushed) = futures_util::future::join(request, self.flush()).await;
+        flushed.map(|()| done)
+    }
+
+    /// Like [`Self::wait`], for a long wait: the client also receives the records of its subscriptions.
+    async fn wait_delivering<T>(
+        &mut self,
+        request: impl Future<Output = T>,
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<T, Disconnected> {
+        let mut request = pin!(request);
+        loop {
+            if let Some(done) = request.as_mut().now_or_never() {
+                return Ok(done);
+            }
+            self.flush().await?;
+            tokio::select! {
+                biased;
+                done = &mut request => return Ok(done),
+                Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
+            }
+        }
+    }
+
     /// Adds a page to the output, unless its subscription has ended or was replaced.
     fn deliver(&mut self, (delivery, _charge): Queued) -> Result<(), Disconnected> {
         let is_current = self
@@ -234,7 +296,6 @@ impl Responder {
             .get(&delivery.key)
             .is_some_and(|active| active.number == delivery.number);
         if is_current {
-            self.check_running(&delivery.key.0)?;
             let page = delivery.page.as_ref().ok_or(Disconnected)?;
             self.out.extend_from_slice(page);
             self.listed.facts.lock().received += memchr::memchr_iter(b'\n', page).count() as u64;
@@ -290,47 +351,6 @@ impl Responder {
             }
         }
         Ok(())
-    }
-
-    async fn await_caught_up(&mut self, replica: &Replica) -> Result<(), Disconnected> {
-        if !replica.is_caught_up() {
-            self.flush().await?;
-            replica.await_caught_up().await;
-        }
-        Ok(())
-    }
-
-    /// Returns the replica. If this node does not serve clients now, answers `ERR unavailable` and returns `None`.
-    fn replica(&mut self) -> Option<Arc<Replica>> {
-        let serving = self.clients.broker.serving();
-        serving
-            .map_err(|reason| {
-                Reply::Unavailable {
-                    reason: &reason.to_string(),
-                }
-                .write(&mut self.out)
-            })
-            .ok()
-    }
-
-    /// Returns the replica. Waits up to [`START_TIMEOUT`] for a node that is still starting. If it is not ready by
-    /// then, answers `ERR unavailable` and returns `None`.
-    async fn replica_in_time(&mut self) -> Result<Option<Arc<Replica>>, Disconnected> {
-        if self.clients.broker.replica().is_none() {
-            self.flush().await?;
-            // `replica` reports a node that is still starting.
-            drop(timeout(START_TIMEOUT, self.clients.broker.loaded()).await);
-        }
-        Ok(self.replica())
-    }
-
-    /// Answers `NODES` from the membership that this node knows.
-    fn nodes(&mut self) {
-        match self.replica().map(|replica| replica.nodes()) {
-            Some(Some(nodes)) => nodes.write(&mut self.out),
-            Some(None) => Reply::Unavailable { reason: NOT_LOADED }.write(&mut self.out),
-            None => {}
-        }
     }
 
     /// Answers `UNSUB`: ends the subscriptions to `pattern`, whether they were started with `SUB` or with `SUBSCRIBE`.

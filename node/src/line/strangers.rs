@@ -10,14 +10,14 @@ use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
 };
-use wiber_broker::Broker;
+use wiber_broker::Session;
 use wiber_net::accept::LogInterval;
 
 /// NATS clients wait for about this long. A health check closes at once.
 const PATIENCE: std::ops::Range<Duration> = Duration::from_millis(400)..Duration::from_secs(30);
 
-fn hint(broker: &Broker) -> String {
-    let way_out = broker.nats_address().map_or_else(
+fn hint(session: &Session) -> String {
+    let way_out = session.nats_address().map_or_else(
         || "give the node a `nats` port in cluster.yaml".to_owned(),
         |address| format!("connect to nats://{address}"),
     );
@@ -31,18 +31,18 @@ pub(super) fn is_nats_client(start: &[u8]) -> bool {
     })
 }
 
-pub(super) fn nats_refusal(broker: &Broker) -> Vec<u8> {
-    format!("-ERR '{}'\r\n", hint(broker)).into_bytes()
+pub(super) fn nats_refusal(session: &Session) -> Vec<u8> {
+    format!("-ERR '{}'\r\n", hint(session)).into_bytes()
 }
 
 /// Waits a while for the client to speak, and logs the hint if it leaves instead.
-pub(super) async fn await_first_byte(socket: &TcpStream, broker: &Broker) {
+pub(super) async fn await_first_byte(socket: &TcpStream, session: &Session) {
     static LOGGED: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
     let (began, address) = (Instant::now(), socket.peer_addr());
     if let (Ok(Ok(0)), Ok(address)) = (timeout(PATIENCE.end, socket.peek(&mut [0])).await, address)
         && PATIENCE.contains(&began.elapsed())
         && LOGGED.lock().has_passed(Instant::now())
     {
-        tracing::info!(target: "net", "{address} waited for a greeting and left, as a NATS client would: {}", hint(broker));
+        tracing::info!(target: "net", "{address} waited for a greeting and left, as a NATS client would: {}", hint(session));
     }
 }

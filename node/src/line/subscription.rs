@@ -1,4 +1,4 @@
-//! Sends the records of a topic or pattern to a client, page by page.
+//! Sends the records of a topic, a pattern or a group to a client, page by page.
 //!
 //! A subscription waits while its client's queue of pages is full. So a client that reads slowly delays only its own
 //! subscriptions.
@@ -11,6 +11,8 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_broker::{
+    FeedError, Following, MemberFeed, MemberNews, OnSend, ReadError,
+    delivery::MembershipEnd,
     observe::counters::count_many,
     read::{
         cursor::{Cursor, Next},
@@ -26,6 +28,7 @@ use wiber_protocol::{
 use self::lag::Lag;
 use super::{
     Clients,
+    refusals::line,
     responder::{Delivery, Pages},
 };
 
@@ -53,7 +56,7 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next
     /// records. With `order`, holds each record back for so long, to sort the records by publish time.
-    pub(super) async fn run(self, cursor: Cursor, order: Option<Duration>) {
+    pub(super) async fn run(self, cursor: Following, order: Option<Duration>) {
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
             None => self.run_in_log_order(cursor).await,
@@ -62,7 +65,7 @@ impl Subscription {
         };
     }
 
-    async fn run_in_log_order(&self, mut cursor: Cursor) -> Option<()> {
+    async fn run_in_log_order(&self, mut cursor: Following) -> Option<()> {
         let renderer = match self.key.1 {
             Form::Msg => &self.clients.messages,
             Form::Record => &self.clients.records,
@@ -75,23 +78,17 @@ impl Subscription {
                 self.await_turn().await;
             }
             cursor.mark_unchanged();
-            let room = self.deliveries.room().await;
-            let page = cursor.page(renderer).await;
-            drop(room);
-            let page = match page {
+            let page = match cursor.page(renderer, &self.deliveries.account).await {
                 Ok(page) => page,
-                Err(FetchError::Incomplete) => continue,
+                Err(ReadError::Fetch(FetchError::Incomplete)) => continue,
                 Err(error) => return self.end(error, &cursor.place()).await,
             };
             let Some(page) = page else {
                 if is_in_table {
-                    let mut line = Vec::new();
-                    Reply::Live { topic: &self.key.0 }.write(&mut line);
-                    self.deliver(Some(line.into()), false).await?;
+                    self.tell(Reply::Live { topic: &self.key.0 }, false).await?;
                     continue;
                 }
                 cursor.changed().await?;
-
                 continue;
             };
             let mut lines = page.lines;
@@ -114,6 +111,48 @@ impl Subscription {
         }
     }
 
+    /// Delivers the jobs of a member of `group`, until the membership ends, the connection is closed or the log cannot be
+    /// read. A member whose client has stopped reading gets no further jobs.
+    pub(super) async fn run_member(self, group: String, mut feed: MemberFeed) -> Option<()> {
+        let (topic, group) = (&self.key.0, &group);
+        let end = loop {
+            match feed.next(&self.deliveries.account).await {
+                Ok(MemberNews::Jobs(lines, on_send)) => {
+                    self.send(Some(lines.into()), false, Some(on_send)).await?
+                }
+                Ok(MemberNews::Skipped(first, last)) => {
+                    self.tell(
+                        Reply::Skipped {
+                            topic,
+                            group,
+                            first,
+                            last,
+                        },
+                        false,
+                    )
+                    .await?;
+                }
+                Err(FeedError::Read(error)) => {
+                    return self.close(&error, &format!("the group {group}")).await;
+                }
+                Err(FeedError::Ended(end)) => break end,
+            }
+        };
+        let ended = |reason| {
+            line(Reply::Ended {
+                pattern: topic,
+                reason,
+            })
+        };
+        let line = match end {
+            MembershipEnd::NotLeader => ended(Ended::NotLeader),
+            MembershipEnd::NoSuchGroup => ended(Ended::NoSuchGroup),
+            // `Ended` is exhaustive, and only members of `WORK` get this line.
+            MembershipEnd::TimedOut => format!("ENDED {topic} timed_out\n").into_bytes(),
+        };
+        self.deliver(Some(line.into()), true).await
+    }
+
     /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.
     fn lag_line(&self, lag: &mut Lag, cursor: &Cursor, page: usize) -> Option<Vec<u8>> {
         let now = Instant::now();
@@ -125,36 +164,48 @@ impl Subscription {
     }
 
     /// Ends the subscription and tells the client the reason.
-    async fn end(&self, error: FetchError, place: &str) -> Option<()> {
-        match error {
-            FetchError::OutOfRange { start, end } => {
-                // The next records are deleted. The client must choose a new start.
-                let reply = match self.key.1 {
-                    Form::Msg => Reply::OffsetOutOfRange { start, end },
-                    Form::Record => Reply::Ended {
-                        pattern: &self.key.0,
-                        reason: Ended::OffsetOutOfRange { start, end },
-                    },
-                };
-                let mut line = Vec::new();
-                reply.write(&mut line);
-                self.deliver(Some(line.into()), true).await
-            }
-            FetchError::Io(_) | FetchError::Incomplete => {
-                tracing::error!(target: "storage", "subscription ended: cannot read after {place}: {error}");
-                self.deliver(None, true).await
-            }
+    async fn end(&self, error: ReadError, place: &str) -> Option<()> {
+        let ReadError::Fetch(FetchError::OutOfRange { start, end }) = error else {
+            return self.close(&error, place).await;
+        };
+        // The next records are deleted. The client must choose a new start.
+        let reply = match self.key.1 {
+            Form::Msg => Reply::OffsetOutOfRange { start, end },
+            Form::Record => Reply::Ended {
+                pattern: &self.key.0,
+                reason: Ended::OffsetOutOfRange { start, end },
+            },
+        };
+        self.tell(reply, true).await
+    }
+
+    /// Closes the connection. The client learns the reason when it subscribes again.
+    async fn close(&self, error: &ReadError, place: &str) -> Option<()> {
+        let pattern = &self.key.0;
+        if let ReadError::Access(error) = error {
+            tracing::info!(target: "publish", "closed a connection that is subscribed to {pattern}: {error}");
+        } else {
+            tracing::error!(target: "storage", "subscription ended: cannot read {pattern} at {place}: {error}");
         }
+        self.deliver(None, true).await
+    }
+
+    async fn tell(&self, reply: Reply<'_>, last: bool) -> Option<()> {
+        self.deliver(Some(line(reply).into()), last).await
+    }
+
+    async fn deliver(&self, page: Option<Arc<Vec<u8>>>, last: bool) -> Option<()> {
+        self.send(page, last, None).await
     }
 
     /// Sends lines to the responder of the connection. Returns `None` if the connection is closed.
-    async fn deliver(&self, page: Option<Arc<Vec<u8>>>, last: bool) -> Option<()> {
+    async fn send(&self, page: Option<Arc<Vec<u8>>>, last: bool, on_send: Option<OnSend>) -> Option<()> {
         let delivery = Delivery {
             key: self.key.clone(),
             number: self.number,
             page,
             last,
-            on_send: None,
+            on_send,
         };
         self.deliveries.send(delivery).await
     }
@@ -177,16 +228,14 @@ impl Subscription {
     /// Counts and traces the delivery of `count` records. The subscription has now passed the entries from
     /// `first_index` to `last`.
     fn note(&self, count: usize, first_index: u64, last: LogId, fill: impl FnOnce(&mut TraceEvent)) {
-        count_many(&self.clients.broker.counters().delivered, count);
-        self.clients.broker.trace().entries(
-            EventKind::Deliver,
-            last.term,
-            first_index..=last.index,
-            |event| {
+        count_many(&self.clients.node.counters().delivered, count);
+        self.clients
+            .node
+            .trace()
+            .entries(EventKind::Deliver, last.term, first_index..=last.index, |event| {
                 event.topic = Some(self.key.0.clone());
                 event.records = u32::try_from(count).ok();
                 fill(event);
-            },
-        );
+            });
     }
 }

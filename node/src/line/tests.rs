@@ -7,7 +7,7 @@ use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex},
     time::timeout,
 };
-use wiber_broker::budget::input::LARGE_INPUTS;
+use wiber_broker::{Broker, budget::input::LARGE_INPUTS, rights::Rights};
 
 use super::*;
 
@@ -15,7 +15,7 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn clients() -> Arc<Clients> {
-    Clients::new(Broker::blank(), LAG_RECORDS)
+    Clients::new(Broker::blank(None).session(Rights::All), LAG_RECORDS)
 }
 
 /// Connects a client over two pipes with the given buffer sizes. Returns the client's writer and reader.
@@ -23,6 +23,7 @@ fn connect(clients: &Arc<Clients>, sent_bytes: usize, answered_bytes: usize) -> 
     let (writer, node_reader) = duplex(sent_bytes);
     let (node_writer, reader) = duplex(answered_bytes);
     tokio::spawn(serve_client(
+        clients.node.clone(),
         Box::new(node_reader),
         Box::new(node_writer),
         clients.clone(),
@@ -87,7 +88,7 @@ async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used
         writer.write_all(&start).await.expect("the node reads it");
         connections.push((writer, reader));
     }
-    let is_free = || clients.broker.input().for_large_input().now_or_never().is_some();
+    let is_free = || clients.node.input().for_large_input().now_or_never().is_some();
     // A task that has used up its turn would get no permit either.
     tokio::task::yield_now().await;
     assert!(!is_free());

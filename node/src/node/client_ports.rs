@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use wiber_broker::{Broker, rights::Rights};
+use wiber_broker::{Report, rights::Rights};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
 use crate::{
@@ -13,29 +13,20 @@ use crate::{
 };
 
 struct ClientPorts {
-    broker: Arc<Broker>,
     line: Arc<Clients>,
     nats: Arc<nats::Port>,
 }
 
-pub(super) fn routes(broker: &Arc<Broker>, line: Arc<Clients>, nats: Arc<nats::Port>) -> axum::Router {
-    clients::routes(Arc::new(ClientPorts {
-        broker: broker.clone(),
-        line,
-        nats,
-    }))
+pub(super) fn routes(line: Arc<Clients>, nats: Arc<nats::Port>) -> axum::Router {
+    clients::routes(Arc::new(ClientPorts { line, nats }))
 }
 
 impl Ports for ClientPorts {
-    fn clients(&self) -> NodeClients {
-        let (line, nats, stamper) = (
-            self.line.connected(),
-            self.nats.connected(),
-            self.broker.stamper(),
-        );
+    fn clients(&self, report: &Report) -> NodeClients {
+        let (line, nats) = (self.line.connected(), self.nats.connected());
         NodeClients {
-            node: stamper.node().to_owned(),
-            at_ms: stamper.moment().corrected_us / 1_000,
+            node: report.node().to_owned(),
+            at_ms: report.session().now_us() / 1_000,
             count: (line.0 + nats.0) as u64,
             clients: [line.1, nats.1].concat(),
         }

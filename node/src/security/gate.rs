@@ -121,6 +121,10 @@ impl Caller {
         Ok(self.gate.broker.session(self.rights(login).await?))
     }
 
+    pub(crate) fn session_with(&self, rights: Rights) -> Session {
+        self.gate.broker.session(rights)
+    }
+
     /// Returns why the caller is refused without a password. `None` if it needs none.
     fn refusal(&self, rules: &Rules) -> Option<&'static str> {
         if rules.trusts(self.address, self.gate.access.is_nats) {
@@ -243,11 +247,11 @@ impl Gate {
     pub(crate) async fn admit_lines(
         self: &Arc<Self>,
         socket: TcpStream,
-    ) -> Option<(Input, Output, Rights, Caller)> {
+    ) -> Option<(Input, Output, Session, Caller)> {
         if self.is_open() {
             let caller = self.caller(socket.peer_addr().ok()?.ip());
             let (input, output) = Stream::Plain(socket).into_split();
-            return Some((input, output, caller.rights(Login::None).await.ok()?, caller));
+            return Some((input, output, caller.session(Login::None).await.ok()?, caller));
         }
         // A client that needs no login may be idle before its first command.
         if self.trusts(socket.peer_addr().ok()?.ip()) {
@@ -310,7 +314,7 @@ impl Gate {
 }
 
 /// Answers the `AUTH` line if the connection begins with one. Returns `None` if the client is refused or gone.
-async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Rights, Caller)> {
+async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Session, Caller)> {
     let mut start = Vec::new();
     let may_be_auth = |start: &[u8]| AUTH.starts_with(start) || start.starts_with(AUTH);
     while may_be_auth(&start) && !start.ends_with(b"\n") && start.len() < MAX_AUTH_BYTES {
@@ -319,15 +323,15 @@ async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Ri
     let line = start.starts_with(AUTH).then(|| std::mem::take(&mut start));
     let parse = |line: &[u8]| Credentials::from_line(line.strip_suffix(b"\n")?);
     match caller
-        .rights(line.as_deref().map(parse).map_or(Login::None, Login::Password))
+        .session(line.as_deref().map(parse).map_or(Login::None, Login::Password))
         .await
     {
-        Ok(rights) => {
+        Ok(session) => {
             if line.is_some() {
                 send(&mut stream, b"OK authenticated\n").await.ok()?;
             }
             let (input, output) = stream.into_split();
-            Some((Box::new(Cursor::new(start).chain(input)), output, rights, caller))
+            Some((Box::new(Cursor::new(start).chain(input)), output, session, caller))
         }
         Err(reason) => {
             send(&mut stream, format!("ERR {reason}\n").as_bytes())

@@ -15,20 +15,21 @@ use super::{Broker, Start};
 use crate::{
     clock::{ClusterClock, Lamport, SystemClock},
     platform::machine::Machine,
+    report::status::StatusSource,
     timings::Timings,
 };
 
 impl Broker {
-    /// Returns the broker of the node n1, which has no cluster and never runs.
+    /// Returns the broker of the node n1, which has no cluster and never runs. Its reports come from `source`, if given.
     ///
     /// # Panics
     /// Never: its disk is in memory.
-    pub fn blank() -> Arc<Self> {
+    pub fn blank(source: Option<Arc<dyn StatusSource>>) -> Arc<Self> {
         let disk = Arc::new(MemoryDisk::new());
         let (files, root) = (DiskFiles(disk.clone()), Path::new("/"));
         let identity = Identity::load_or_create(&root.join("identity"), "n1", &mut rand::rng(), &files);
         let lamport = Lamport::open_threadless(&root.join("lamport"), files);
-        Arc::new(Self::new(Start {
+        let mut broker = Self::new(Start {
             commit: "blank",
             machine: Machine {
                 disk,
@@ -60,6 +61,8 @@ impl Broker {
             lamport: Arc::new(lamport.expect("an empty disk")),
             clock: ClusterClock::alone(Arc::new(SystemClock::new())),
             run_seed: 1,
-        }))
+        });
+        broker.source = source.unwrap_or(broker.source);
+        Arc::new(broker)
     }
 }

@@ -168,6 +168,7 @@ impl Broker {
             replica,
             formation,
             refused,
+            source: board.clone(),
             board,
             operator,
             stop_links,

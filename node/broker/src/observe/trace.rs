@@ -30,7 +30,7 @@ use wiber_protocol::event::{EventKind, RpcKind, RpcMessage, TraceEvent};
 
 pub use self::followed::record_lamports;
 use self::permits::Permits;
-pub(crate) use self::subscription::TraceSubscription;
+pub use self::subscription::TraceSubscription;
 use crate::clock::{ClusterClock, Lamport};
 
 /// Maximum number of past events that the node keeps. A new subscriber gets them first. A subscriber that falls further
@@ -148,7 +148,7 @@ impl Trace {
     }
 
     /// Subscribes to the trace: first the events in the ring, then every new event.
-    pub fn subscribe(&self) -> TraceSubscription {
+    pub(crate) fn subscribe(&self) -> TraceSubscription {
         let ring = self.0.ring.lock();
         let live = self.0.live.subscribe();
         TraceSubscription::new(self.clone(), ring.iter().cloned().collect(), live)
@@ -170,7 +170,7 @@ impl Trace {
     }
 
     /// Returns the role events that have left the ring, oldest first. They tell a new reader why the leader leads.
-    pub fn earlier_roles(&self) -> Vec<TraceEvent> {
+    pub(crate) fn earlier_roles(&self) -> Vec<TraceEvent> {
         let earlier = self.0.earlier_roles.lock();
         earlier.iter().map(|event| TraceEvent::clone(event)).collect()
     }

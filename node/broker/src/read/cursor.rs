@@ -94,7 +94,7 @@ impl Cursor {
     }
 
     /// Returns the next records and moves past them. Returns no records at the end.
-    pub async fn records(&mut self) -> Result<Vec<Committed>, FetchError> {
+    pub(crate) async fn records(&mut self) -> Result<Vec<Committed>, FetchError> {
         match &mut self.of {
             Followed::Topic(cursor) => cursor.records(&self.replica).await,
             Followed::Pattern(cursor) => cursor.records(&self.replica).await,
@@ -102,7 +102,7 @@ impl Cursor {
     }
 
     /// Returns the next lines and moves past them. Returns `None` at the end. That includes the end of a table, once.
-    pub async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+    pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
             Followed::Topic(cursor) => cursor.page(&self.replica, renderer).await,
             Followed::Pattern(cursor) => cursor.page(&self.replica, renderer).await,

@@ -3,6 +3,7 @@
 //! A message is identified by its Lamport time, because the offsets of a topic can begin at 1 again. Other results do not
 //! tell their place in the log. After them, the next read asks the leader for its read index.
 
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use wiber_protocol::rpc::PublishOutcome;
 
@@ -13,25 +14,16 @@ const MAX_TOPICS: usize = 64;
 
 /// The writes that a connection made through the leader of this node.
 #[derive(Default)]
-pub struct OwnWrites {
+pub struct OwnWrites(Mutex<Writes>);
+
+#[derive(Default)]
+struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
     needs_read_index: bool,
 }
 
-impl OwnWrites {
-    pub fn remember(&mut self, topic: &str, outcome: PublishOutcome) {
-        match outcome {
-            PublishOutcome::Published { lamport, .. } => self.remember_message(topic, lamport),
-            PublishOutcome::Duplicate { .. }
-            | PublishOutcome::Delayed
-            | PublishOutcome::TopicChanged { .. } => {
-                self.needs_read_index = true;
-            }
-            _ => {}
-        }
-    }
-
+impl Writes {
     fn remember_message(&mut self, topic: &str, lamport: u64) {
         if let Some((_, newest)) = self.messages.iter_mut().find(|(known, _)| known == topic) {
             *newest = lamport;
@@ -42,23 +34,41 @@ impl OwnWrites {
         }
         self.messages.push((topic.to_owned(), lamport));
     }
+}
 
-    /// Returns whether the next local read must call [`Self::await_changes`].
-    pub fn has_changes(&self) -> bool {
-        self.needs_read_index
+impl OwnWrites {
+    /// Notes the topic and the outcome of each write.
+    pub(crate) fn remember<'a>(&self, written: impl Iterator<Item = (&'a str, &'a PublishOutcome)>) {
+        let mut writes = self.0.lock();
+        for (topic, outcome) in written {
+            match *outcome {
+                PublishOutcome::Published { lamport, .. } => writes.remember_message(topic, lamport),
+                PublishOutcome::Duplicate { .. }
+                | PublishOutcome::Delayed
+                | PublishOutcome::TopicChanged { .. } => {
+                    writes.needs_read_index = true;
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Waits until this node has applied the writes whose place in the log is unknown.
-    pub async fn await_changes(&mut self, replica: &Replica) {
-        self.needs_read_index = false;
-        // Local reads must work without a leader, too.
-        drop(replica.await_read_index().await);
+    pub(crate) async fn await_changes(&self, replica: &Replica) {
+        if std::mem::take(&mut self.0.lock().needs_read_index) {
+            // Local reads must work without a leader, too.
+            drop(replica.await_read_index().await);
+        }
     }
 
     /// Waits until this node has applied the messages to the requested topics.
-    pub async fn await_messages(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
-        let requested = self.messages.iter().filter(|(topic, _)| is_requested(topic));
-        if let Some(lamport) = requested.map(|(_, lamport)| *lamport).max() {
+    pub(crate) async fn await_messages(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
+        let newest = {
+            let writes = self.0.lock();
+            let requested = writes.messages.iter().filter(|(topic, _)| is_requested(topic));
+            requested.map(|(_, lamport)| *lamport).max()
+        };
+        if let Some(lamport) = newest {
             drop(timeout(replica.timings.read_index, replica.await_lamport(lamport)).await);
         }
     }

@@ -5,8 +5,7 @@ mod faults;
 mod source;
 mod topics;
 
-pub(crate) use self::source::BackupParts;
-pub use self::source::StatusSource;
+pub use self::source::{BackupParts, StatusSource};
 
 use std::{
     future::Future,

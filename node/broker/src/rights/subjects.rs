@@ -3,11 +3,7 @@
 //! A right for a stream's topic grants all its subjects, unless the same right also names some of these subjects and not
 //! all of them. Then the user is *limited* to the named ones. On the client port, the subject of a record is its key.
 
-use wiber_protocol::{
-    line::{Command, HEADER_REPLY_TO, PublishCommand, WorkCommand},
-    pattern::Pattern,
-    topic_op::TopicOp,
-};
+use wiber_protocol::pattern::Pattern;
 use wiber_state::Streams;
 
 use super::{Forbidden, Rights, TopicRight};
@@ -50,48 +46,6 @@ impl<'a> SubjectUse<'a> {
             right: TopicRight::Manage,
             ..Self::read(topic, key)
         }
-    }
-
-    /// Returns the uses by a `PUBLISH`: its own message, and the reply that it requests.
-    pub fn of_publish(command: &'a PublishCommand<'_>) -> impl Iterator<Item = Self> + Send {
-        let reply_to = command.headers.iter().find(|(key, _)| key == HEADER_REPLY_TO);
-        let own = Self::publish(command.topic, command.options.key.as_deref());
-        std::iter::once(own).chain(reply_to.map(|(_, topic)| Self::publish(topic, None)))
-    }
-
-    /// Returns the use by any other command that writes to the log. Reads are checked when they are answered.
-    pub fn of_change(command: &'a Command<'_>) -> Option<Self> {
-        Some(match command {
-            Command::Pub { topic, .. } => Self::publish(topic, None),
-            Command::Topic(change) => match &change.op {
-                TopicOp::Cancel { .. } => Self::publish(change.topic, Some(ALL_SUBJECTS)),
-                TopicOp::Purge { key, .. } => Self::manage(change.topic, key.as_deref()),
-                TopicOp::Create { .. } | TopicOp::Set(_) | TopicOp::Delete => {
-                    Self::manage(change.topic, None)
-                }
-            },
-            Command::Work(work) if super::needs_manage(&work.request) => Self::manage(work.topic, None),
-            Command::Ack { topic, .. }
-            | Command::Delayed { topic, .. }
-            | Command::Work(WorkCommand { topic, .. }) => Self::read(topic, None),
-            Command::DeleteGroup { topic, .. } | Command::SeekGroup { topic, .. } => {
-                Self::manage(topic, None)
-            }
-            Command::Publish(_)
-            | Command::Batch { .. }
-            | Command::Sub { .. }
-            | Command::Subscribe(_)
-            | Command::Unsub { .. }
-            | Command::History { .. }
-            | Command::Read(_)
-            | Command::Nack { .. }
-            | Command::Topics { .. }
-            | Command::Groups { .. }
-            | Command::Origin { .. }
-            | Command::Nodes
-            | Command::Ping
-            | Command::Quit => return None,
-        })
     }
 
     /// Returns whether the request can reach the records of more than the stream named `topic`: through a wildcard, or

@@ -20,6 +20,7 @@ use wiber_broker::{
         runtime::{self, Process},
         transport::{Connecting, Connection, Transport},
     },
+    rights::Rights,
 };
 use wiber_node::{
     line::{self, Clients},
@@ -164,7 +165,7 @@ impl Network {
             tokio::select! {
                 biased;
                 () = ended.cancelled() => {}
-                () = line::serve_client(Box::new(read), Box::new(write), listening.clients) => {}
+                () = line::serve_client(listening.broker.session(Rights::All), Box::new(read), Box::new(write), listening.clients) => {}
             }
         });
         Some(near)

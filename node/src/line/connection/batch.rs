@@ -5,9 +5,10 @@
 //! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
 //! circle.
 
+use wiber_broker::{Finish, Message};
 use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply};
 
-use super::{super::responder::Step, Reader, commands::error_line, message::Message, work::Finish};
+use super::{super::responder::Step, Reader, commands::error_line};
 
 /// A message, or the answer line that refuses it.
 pub(super) type Part = Result<Message, Vec<u8>>;
@@ -32,7 +33,7 @@ impl OpenBatch {
     }
 
     fn admit(&mut self, message: Message) -> Result<Message, LineError> {
-        if message.options.delay.is_some() {
+        if message.is_delayed() {
             return Err(LineError::DELAY_IN_BATCH);
         }
         let content_bytes = self.content_bytes + message.content_bytes();
@@ -48,7 +49,7 @@ impl OpenBatch {
     }
 }
 
-impl Reader {
+impl Reader<'_> {
     pub(super) async fn open_batch(
         &mut self,
         count: usize,
@@ -76,7 +77,7 @@ impl Reader {
                 }
             }
             (None, Ok(message)) => {
-                self.publish_message(message, false, None);
+                self.writer.publish(message);
                 self.submit_if_full().await
             }
             (None, Err(answer)) => self.step(Step::Line(answer)).await,
@@ -99,18 +100,13 @@ impl Reader {
             Err(_) => None,
         };
         if is_valid {
-            if let Some(Finish { key, receipt, .. }) = &finish {
-                self.publish(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
-            }
-            for (number, message) in (1..).zip(batch.parts.into_iter().flatten()) {
-                let default_id = finish.as_ref().map(|finish| format!("{}.{number}", finish.text));
-                self.publish_message(message, number < batch.count, default_id);
-            }
+            let messages = batch.parts.into_iter().flatten().collect();
+            self.writer.publish_all(finish.as_ref(), messages);
             return self.submit().await;
         }
         for part in batch.parts {
             let answer = part.map_or_else(Step::Line, |message| {
-                let id = message.id.as_deref().unwrap_or("-");
+                let id = message.id().unwrap_or("-");
                 Step::line(Reply::BatchRefused { id })
             });
             self.step(answer).await?;

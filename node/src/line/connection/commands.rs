@@ -1,15 +1,21 @@
-//! Handles a client's commands. Submits messages to the leader, and passes all other commands to the responder, which
-//! sends the answers.
+//! Gives a client's publishes and changes to the session's writer, and all other commands to the responder.
 
 use bytes::Bytes;
+use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, Line, LineError, LineSplitter, PublishCommand, TopicCommand, looks_like_http,
+        Command, CommandError, Line, LineError, LineSplitter, TopicCommand, WorkCommand, WorkRequest,
+        looks_like_http,
     },
+    topic_op::TopicOp,
 };
 
-use super::{super::responder::Step, Reader, message::Message};
+use super::{PENDING_STEPS, Reader};
+use crate::line::{refusals, responder::Step};
+
+/// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
+const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
 pub(super) enum Next {
@@ -20,7 +26,7 @@ pub(super) enum Next {
     Drop,
 }
 
-impl Reader {
+impl Reader<'_> {
     pub(super) async fn line(&mut self, line: Line, is_first: bool, lines: &mut LineSplitter) -> Next {
         let Line::Text(text) = line else {
             // Close the connection if its first line is too long. The line may belong to an HTTP request from a web
@@ -28,14 +34,27 @@ impl Reader {
             if is_first || self.batch.is_some() {
                 return self.give_up(LineError::TOO_LONG).await;
             }
-            return more(self.refuse(LineError::TOO_LONG).await);
+            return more(self.step(Step::Line(error_line(LineError::TOO_LONG))).await);
         };
         if is_first && looks_like_http(&text) {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
-        let command = match Command::parse(&text) {
-            Ok(Command::Publish(publish)) => return self.expect_publish(publish, lines).await,
+        match Command::parse(&text) {
+            Ok(Command::Publish(publish)) => {
+                let body_bytes = publish.body_bytes;
+                match self.writer.message(publish).await {
+                    Ok(message) => {
+                        lines.expect_body(message.body_bytes());
+                        self.pending_publish = Some(message);
+                        Next::More
+                    }
+                    Err(error) => {
+                        lines.skip_body(body_bytes);
+                        more(self.take_publish(Err(refusals::write(error))).await)
+                    }
+                }
+            }
             Err(CommandError::Publish(wrong)) => {
                 // The body of the invalid `PUBLISH` must not be read as commands. If its length is unknown, close the
                 // connection.
@@ -43,35 +62,30 @@ impl Reader {
                     return self.give_up(wrong.error).await;
                 };
                 lines.skip_body(bytes);
-                return more(self.take_publish(Err(error_line(wrong.error))).await);
+                more(self.take_publish(Err(error_line(wrong.error))).await)
             }
             // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
-            _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
-            Err(CommandError::Batch(error)) => return self.give_up(error).await,
-            Err(CommandError::Line(error)) => return more(self.refuse(error).await),
-            Ok(Command::Work(work)) => return more(Box::pin(self.work(work)).await),
-            Ok(command) => command,
-        };
-        if let Err(refusal) = self.check_command(&command).await {
-            return more(self.step(Step::Line(refusal)).await);
+            _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Batch(error)) => self.give_up(error).await,
+            Err(CommandError::Line(error)) => more(self.step(Step::Line(error_line(error))).await),
+            Ok(Command::Quit) => finish(self.step(Step::Quit).await),
+            Ok(command) => more(self.command(command, &text).await),
         }
-        match command {
+    }
+
+    /// Handles the command of the line `text`. Returns `None` if the connection has ended.
+    async fn command(&mut self, command: Command<'_>, text: &Bytes) -> Option<()> {
+        let written = match command {
             Command::Pub {
                 topic,
                 id,
-                text: message,
+                text: body,
             } => {
-                if message.len() > self.clients.broker.max_message_bytes() {
-                    return more(self.refuse_large().await);
-                }
-                let body = LineSplitter::body_in(&text, message.as_bytes());
-                self.publish(topic, |stamper, moment, topic| {
-                    stamper.record(moment, topic, id, body)
-                });
-                more(self.submit_if_full().await)
+                let body = LineSplitter::body_in(text, body.as_bytes());
+                self.writer.publish_text(topic, id, body).await
             }
-            Command::Batch { count } => more(self.open_batch(count, None).await),
-            Command::Topic(change) => self.change_topic(change).await,
+            Command::Batch { count } => return self.open_batch(count, None).await,
+            Command::Topic(change) => Box::pin(self.change_topic(&change)).await?,
             Command::Ack {
                 topic,
                 group,
@@ -93,32 +107,31 @@ impl Reader {
                 self.change_group(topic, group, GroupAction::Seek { next_offset })
                     .await
             }
-            Command::Quit => finish(self.step(Step::Quit).await),
-            command => match Step::of(&command) {
-                Some(step) => more(self.step(step).await),
-                // This cannot happen: every command without a step is handled above.
-                None => Next::Drop,
+            Command::Work(WorkCommand {
+                topic,
+                group,
+                request,
+            }) => match request {
+                // The messages of a refused finish must not be stored one by one.
+                WorkRequest::Finish { receipt, count } => {
+                    let finish = self.writer.finish(Key::group(topic, group), receipt).await;
+                    return self
+                        .open_batch(count, Some(finish.map_err(refusals::write)))
+                        .await;
+                }
+                WorkRequest::Answer { receipt, verdict } => {
+                    self.writer
+                        .answer(&Key::group(topic, group), &receipt, verdict)
+                        .await
+                }
+                _ => return self.ask(text).await,
             },
-        }
-    }
-
-    /// Prepares to receive the body of a `PUBLISH` command. A body that is forbidden or too large is skipped.
-    async fn expect_publish(&mut self, publish: PublishCommand<'_>, lines: &mut LineSplitter) -> Next {
-        let max_bytes = self.clients.broker.max_message_bytes();
-        let refusal = match (
-            self.check_publish(&publish).await,
-            usize::try_from(publish.body_bytes),
-        ) {
-            (Ok(()), Ok(bytes)) if bytes <= max_bytes => {
-                lines.expect_body(bytes);
-                self.pending_publish = Some(Message::new(publish));
-                return Next::More;
-            }
-            (Ok(()), _) => error_line(LineError::TooLarge { max_bytes }),
-            (Err(refusal), _) => refusal,
+            _ => return self.ask(text).await,
         };
-        lines.skip_body(publish.body_bytes);
-        more(self.take_publish(Err(refusal)).await)
+        match written {
+            Ok(()) => self.submit_if_full().await,
+            Err(error) => self.step(Step::Line(refusals::write(error))).await,
+        }
     }
 
     pub(super) async fn body(&mut self, body: Bytes) -> Next {
@@ -126,35 +139,70 @@ impl Reader {
             // This cannot happen: the splitter returns a body only after a `PUBLISH` command.
             return Next::Drop;
         };
-        message.body = body;
+        message.set_body(body);
         more(self.take_publish(Ok(message)).await)
     }
 
-    async fn change_topic(&mut self, change: TopicCommand<'_>) -> Next {
-        self.publish(change.topic, |stamper, moment, topic| {
-            stamper.topic_op(moment, topic, change.id, change.op)
-        });
-        more(self.submit_if_full().await)
+    async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Option<Result<(), WriteError>> {
+        Some(match (self.writer.change_topic(change).await, &change.op) {
+            (
+                Err(WriteError::Access(AccessError::Forbidden(Forbidden::Subjects { .. }))),
+                TopicOp::Cancel { id },
+            ) => {
+                // This connection may have published the record a moment ago.
+                self.await_answers().await?;
+                self.writer.cancel_own(change, id).await
+            }
+            (written, _) => written,
+        })
     }
 
-    async fn change_group(&mut self, topic: &str, group: &str, action: GroupAction) -> Next {
-        let op = GroupOp {
-            group: group.to_owned(),
-            action,
-        };
-        self.publish(topic, |stamper, moment, topic| {
-            stamper.group_op(moment, topic, op)
-        });
-        more(self.submit_if_full().await)
+    async fn change_group(
+        &mut self,
+        topic: &str,
+        group: &str,
+        action: GroupAction,
+    ) -> Result<(), WriteError> {
+        let group = group.to_owned();
+        self.writer.change_group(topic, GroupOp { group, action }).await
     }
 
-    async fn refuse_large(&mut self) -> Option<()> {
-        let max_bytes = self.clients.broker.max_message_bytes();
-        self.refuse(LineError::TooLarge { max_bytes }).await
+    /// Passes a command to the responder.
+    async fn ask(&mut self, text: &[u8]) -> Option<()> {
+        if text.len() > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        self.step(Step::Command(text.into())).await
     }
 
-    async fn refuse(&mut self, error: LineError) -> Option<()> {
-        self.step(Step::Line(error_line(error))).await
+    /// Waits until the responder has answered all earlier commands. It has when it has taken an empty step.
+    async fn await_answers(&mut self) -> Option<()> {
+        self.step(Step::Line(Vec::new())).await?;
+        self.steps.reserve_many(PENDING_STEPS).await.ok().map(drop)
+    }
+
+    pub(super) async fn submit_if_full(&mut self) -> Option<()> {
+        if self.writer.is_full() {
+            self.submit().await?;
+        }
+        Some(())
+    }
+
+    /// Submits the collected records, then gives the next command's `step` to the responder.
+    pub(super) async fn step(&mut self, step: Step) -> Option<()> {
+        self.submit().await?;
+        self.steps.send(step).await.ok()
+    }
+
+    /// Submits the collected records. The responder answers the client when the results are known.
+    pub(super) async fn submit(&mut self) -> Option<()> {
+        if !self.writer.is_empty() {
+            // If the client does not read its answers, the responder's queue fills up, and the node stops reading from
+            // the client.
+            let place = self.steps.reserve().await.ok()?;
+            place.send(Step::Publish(self.writer.submit().await?));
+        }
+        Some(())
     }
 
     async fn give_up(&mut self, error: LineError) -> Next {
@@ -171,21 +219,13 @@ impl Reader {
 }
 
 pub(super) fn error_line(error: LineError) -> Vec<u8> {
-    let mut line = Vec::new();
-    error.write(&mut line);
-    line
+    refusals::written(|out| error.write(out))
 }
 
 pub(super) fn finish(sent: Option<()>) -> Next {
-    match sent {
-        Some(()) => Next::Finish,
-        None => Next::Drop,
-    }
+    sent.map_or(Next::Drop, |()| Next::Finish)
 }
 
 fn more(sent: Option<()>) -> Next {
-    match sent {
-        Some(()) => Next::More,
-        None => Next::Drop,
-    }
+    sent.map_or(Next::Drop, |()| Next::More)
 }

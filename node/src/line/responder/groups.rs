@@ -1,58 +1,130 @@
-//! Answers the commands for consumer groups: joining a group, returning a record for redelivery (`NACK`), and listing
-//! the groups.
+//! Answers the commands for consumer groups that are not submitted like publishes.
 
+use std::time::Duration;
+
+use tokio::{sync::mpsc, time::timeout};
 use wiber_broker::{
-    GroupRefusal, Joined, Joining,
-    delivery::{
-        self,
-        compat::{self, MemberLimits, NewGroup},
-    },
-    platform::{pauses::share_thread, runtime},
+    GroupError, Joining, Key, Kind, Membership,
+    delivery::compat::{MemberLimits, NewGroup},
+    platform::runtime,
 };
-use wiber_protocol::{
-    line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT, Reply, WorkRefusal},
-    pattern::Pattern,
-    rpc::PublishOutcome,
-    work_op::WorkOutcome,
+use wiber_protocol::line::{
+    self, DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT, Reply, SubscribeCommand, WorkCommand, WorkReply, WorkRequest,
 };
-use wiber_state::Key;
 
-use super::{
-    Disconnected, FLUSH_BYTES, Responder, Subscribed,
-    steps::{MemberStep, SubscribeStep},
-};
-use crate::line::{member::Member, subscription::Form};
+use super::{Disconnected, Queued, Responder, Subscribed};
+use crate::line::{refusals, subscription::Form};
 
-const FULL: &str = "the group has the maximum number of members";
-const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
-const HOLD_NEEDS_ORDER: &str =
-    "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
+impl Responder<'_> {
+    pub(super) async fn work(
+        &mut self,
+        WorkCommand {
+            topic,
+            group,
+            request,
+        }: WorkCommand<'_>,
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<(), Disconnected> {
+        self.flush().await?;
+        let (session, mut key) = (self.session, Key::group(topic, group));
+        let answered = match request {
+            WorkRequest::Work { max_in_flight } => {
+                let joining = Joining {
+                    key,
+                    start: None,
+                    settings: NewGroup::default(),
+                    limits: MemberLimits::from(usize::try_from(max_in_flight).unwrap_or(1)),
+                    extends: true,
+                    address: self.address,
+                };
+                return self.join(joining).await;
+            }
+            WorkRequest::Pull { max, wait_ms } => self.pull(&key, max, wait_ms, deliveries).await?,
+            WorkRequest::Set { start, changes } => {
+                let config = session.set_group(&key, start, changes).await;
+                config.map(|config| WorkReply::GroupSet(config).write(&mut self.out))
+            }
+            WorkRequest::Drain => {
+                let membership = self.membership(topic, group);
+                let drains = membership.map(|found| found.is_some_and(|membership| membership.drain()));
+                drains.map(|drains| WorkReply::Draining(drains).write(&mut self.out))
+            }
+            WorkRequest::SeekSince(us) => {
+                let moved = session.seek_group(&key, us).await;
+                moved.map(|next_offset| {
+                    Reply::GroupMoved {
+                        topic,
+                        group,
+                        next_offset,
+                    }
+                    .write(&mut self.out)
+                })
+            }
+            WorkRequest::Settle {
+                redrives,
+                letters,
+                within,
+                is_nats,
+            } => {
+                if is_nats {
+                    key.kind = Kind::Nats;
+                }
+                let reply = if redrives {
+                    WorkReply::Redriven
+                } else {
+                    WorkReply::Dropped
+                };
+                let settled = session.settle(&key, redrives, letters, within).await;
+                settled.map(|settled| reply(settled).write(&mut self.out))
+            }
+            WorkRequest::Answer { .. } | WorkRequest::Finish { .. } => {
+                unreachable!("the reader submits answers")
+            }
+        };
+        answered.unwrap_or_else(|error| refusals::group(error, &key, session, &mut self.out));
+        Ok(())
+    }
 
-/// A membership in a group. Dropping it leaves the group.
-pub(super) enum Membership {
-    Member(delivery::Membership),
-    Coordinated(compat::Membership),
-}
+    /// Answers `PULL`. The wait also ends with the client's input, because the client may be gone.
+    async fn pull(
+        &mut self,
+        key: &Key,
+        max: u64,
+        wait_ms: u64,
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<Result<(), GroupError>, Disconnected> {
+        let input_ended = self.input_ended.clone();
+        let waited = timeout(Duration::from_millis(wait_ms), input_ended.cancelled());
+        let give_up = async {
+            if wait_ms > 0 {
+                drop(waited.await);
+            }
+        };
+        let jobs = self.wait_delivering(self.session.pull(key, max, give_up), deliveries);
+        Ok(jobs.await?.map(|jobs| {
+            for job in &jobs {
+                job.write(&key.name, &mut self.out);
+            }
+            WorkReply::Pulled(jobs.len() as u64).write(&mut self.out);
+        }))
+    }
 
-impl Responder {
     /// Answers `SUBSCRIBE --group`.
     pub(super) async fn subscribe_group(
         &mut self,
-        step: SubscribeStep,
-        member: MemberStep,
+        command: &SubscribeCommand<'_>,
+        member: line::Membership<'_>,
     ) -> Result<(), Disconnected> {
+        let max_in_flight = member.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT);
         let joining = Joining {
-            key: Key::group(step.pattern, member.group),
-            start: Some(step.start),
+            key: Key::group(command.pattern, member.group),
+            start: Some(command.start),
             settings: NewGroup {
                 ack_timeout: member.ack_timeout,
                 max_deliveries: member.max_deliveries,
             },
             limits: MemberLimits {
-                max_in_flight: member
-                    .max_in_flight
-                    .unwrap_or(DEFAULT_IN_FLIGHT)
-                    .min(MAX_IN_FLIGHT) as usize,
+                max_in_flight: max_in_flight.min(MAX_IN_FLIGHT) as usize,
                 limit: member.limit.unwrap_or(u64::MAX),
             },
             extends: false,
@@ -62,134 +134,40 @@ impl Responder {
     }
 
     /// Joins a group. The membership replaces an earlier subscription of the connection to the same topic.
-    pub(super) async fn join(&mut self, joining: Joining) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica() else {
-            return Ok(());
-        };
+    async fn join(&mut self, joining: Joining) -> Result<(), Disconnected> {
         let name = joining.key.clone();
         let (topic, group, key) = (&*name.topic, &*name.name, (name.topic.to_string(), Form::Record));
         if !self.can_subscribe(&key) {
             return Ok(());
         }
         self.flush().await?;
-        let joined = match Box::pin(
-            self.clients
-                .broker
-                .groups()
-                .join(&replica, joining, &self.own_writes),
-        )
-        .await
-        {
-            Ok(joined) => joined,
-            Err(refusal) => {
-                self.refuse_group(&name, refusal);
-                return Ok(());
+        match Box::pin(self.session.join(joining)).await {
+            Ok((membership, feed)) => {
+                Reply::Joined { topic, group }.write(&mut self.out);
+                let subscription = self.next_subscription(key.clone());
+                let subscribed = Subscribed {
+                    number: subscription.number,
+                    task: runtime::spawn(subscription.run_member(group.to_owned(), feed)).abort_handle(),
+                    membership: Some((group.to_owned(), membership)),
+                };
+                // This drops an earlier subscription to the same topic. If that subscription was a member of a group,
+                // its unacknowledged records are redelivered.
+                self.subscriptions.insert(key, subscribed);
             }
-        };
-        Reply::Joined { topic, group }.write(&mut self.out);
-        self.last_number += 1;
-        let number = self.last_number;
-        let writer = Member {
-            replica,
-            clients: self.clients.clone(),
-            key: key.clone(),
-            group: group.to_owned(),
-            number,
-            deliveries: self.pages.clone(),
-        };
-        let (task, membership) = match joined {
-            Joined::Member(membership, feed) => {
-                (runtime::spawn(writer.run(feed)), Membership::Member(membership))
-            }
-            Joined::Coordinated(membership, handle) => (
-                runtime::spawn(writer.run_coordinated(handle)),
-                Membership::Coordinated(membership),
-            ),
-        };
-        let subscribed = Subscribed {
-            number,
-            task: task.abort_handle(),
-            membership: Some((group.to_owned(), membership)),
-        };
-        // This drops an earlier subscription to the same topic. If that subscription was a member of a group, its
-        // unacknowledged records are redelivered.
-        self.subscriptions.insert(key, subscribed);
+            Err(error) => refusals::group(error, &name, self.session, &mut self.out),
+        }
         Ok(())
-    }
-
-    pub(super) fn refuse_group(&mut self, key: &Key, refusal: GroupRefusal) {
-        let mut no_letter = |offset, cause: &str| {
-            let cause = format_args!("offset {offset} of {} {cause}", key.dead_topic());
-            WorkRefusal::NoDeadLetter.write(cause, &mut self.out);
-        };
-        let reply = match refusal {
-            GroupRefusal::NoDeadLetter(offset) => {
-                return no_letter(offset, "has no dead letter of this group");
-            }
-            GroupRefusal::OutdatedLetter(offset) => {
-                return no_letter(
-                    offset,
-                    "comes from a deleted topic of the same name: publish it again, or drop it",
-                );
-            }
-            GroupRefusal::Start(error) => return self.refuse_start(&key.topic, error),
-            GroupRefusal::Refused(outcome) => return self.refuse_change(&key.topic, &key.name, outcome),
-            GroupRefusal::Elsewhere(ref leader) => Reply::Redirect {
-                host: &leader.host,
-                port: leader.port,
-            },
-            GroupRefusal::Unconfirmed(error) => Reply::Unavailable {
-                reason: &error.to_string(),
-            },
-            GroupRefusal::NotLeader => Reply::NotLeader,
-            GroupRefusal::NoRoom => Reply::Unavailable { reason: DISK_FULL },
-            GroupRefusal::Unknown => Reply::TimeoutWaitingCommit,
-        };
-        reply.write(&mut self.out);
-    }
-
-    /// Answers a change of a group that the log has refused.
-    pub(super) fn refuse_change(&mut self, topic: &str, group: &str, outcome: PublishOutcome) {
-        let (replica, out) = (self.clients.broker.replica(), &mut self.out);
-        match outcome {
-            PublishOutcome::NoSuchGroup => Reply::NoSuchGroup { topic, group }.write(out),
-            PublishOutcome::TooManyGroups => {
-                let max = replica.map_or(0, |replica| replica.state().max_groups() as u64);
-                Reply::TooManyGroups { max }.write(out);
-            }
-            PublishOutcome::NeedsFormat3 => {
-                WorkRefusal::NeedsUpgrade.write(replica.map(|replica| replica.format_refusal(3)).unwrap_or_default(), out);
-            }
-            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
-            PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out),
-            PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
-            PublishOutcome::Work(WorkOutcome::TooManyMarks) => WorkRefusal::TooManyMarks.write(
-                "the group has marked 65536 separate ranges of dead letters: purge the oldest from the dead-letter topic", out),
-            // A change of a group has no other refusals.
-            _ => Reply::TimeoutWaitingCommit.write(out),
-        }
-    }
-
-    /// Asks for no further records. Returns whether this connection has such a member.
-    pub(super) fn drain(&self, key: &Key) -> bool {
-        let subscribed = self.subscriptions.get(&(key.topic.to_string(), Form::Record));
-        match subscribed.and_then(|subscribed| subscribed.membership.as_ref()) {
-            Some((of, Membership::Member(membership))) if **of == *key.name => {
-                membership.drain();
-                true
-            }
-            _ => false,
-        }
     }
 
     /// Answers `NACK` by offset: gives back a record that this connection holds, so that it is delivered again. After its
     /// last attempt, it becomes a dead letter instead.
     pub(super) async fn nack(&mut self, topic: &str, group: &str, offset: u64) {
-        let subscribed = self.subscriptions.get_mut(&(topic.to_owned(), Form::Record));
-        let was_held = match subscribed.and_then(|subscribed| subscribed.membership.as_mut()) {
-            Some((of, Membership::Member(membership))) if of == group => membership.nack(offset),
-            Some((of, Membership::Coordinated(membership))) if of == group => membership.nack(offset).await,
-            _ => false,
+        let was_held = match self.membership(topic, group) {
+            Ok(Some(membership)) => membership.nack(offset).await,
+            Ok(None) => false,
+            Err(error) => {
+                return refusals::group(error, &Key::group(topic, group), self.session, &mut self.out);
+            }
         };
         let reply = if was_held {
             Reply::Nacked { topic, group, offset }
@@ -199,29 +177,13 @@ impl Responder {
         reply.write(&mut self.out);
     }
 
-    /// Answers `GROUPS` from the state of this node. Only the leader reports the number of members.
-    pub(super) async fn groups(&mut self, pattern: Option<&str>) -> Result<(), Disconnected> {
-        let Some(replica) = self.replica_in_time().await? else {
-            return Ok(());
-        };
-        self.await_caught_up(&replica).await?;
-        let pattern = pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        let mut lines = self
-            .clients
-            .broker
-            .groups()
-            .lines(&replica, pattern.as_ref())
-            .await;
-        lines.retain(|line| self.rights.lists(&line.topic));
-        for line in &lines {
-            line.write(&mut self.out);
-            if self.out.len() >= FLUSH_BYTES {
-                self.flush().await?;
-                share_thread().await;
-            }
-        }
-        let count = lines.len() as u64;
-        Reply::GroupsEnd { count }.write(&mut self.out);
-        Ok(())
+    /// Returns this connection's membership in a group.
+    fn membership(&mut self, topic: &str, group: &str) -> Result<Option<&mut Membership>, GroupError> {
+        self.session.check_member(topic)?;
+        let subscribed = self.subscriptions.get_mut(&(topic.to_owned(), Form::Record));
+        let membership = subscribed.and_then(|subscribed| subscribed.membership.as_mut());
+        Ok(membership
+            .filter(|(of, _)| of == group)
+            .map(|(_, membership)| membership))
     }
 }

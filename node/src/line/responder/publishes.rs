@@ -2,17 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
-use wiber_broker::{
-    observe::{
-        counters::{count, count_many},
-        trace::record_lamports,
-    },
-    write::PublishResult,
-};
+use wiber_broker::{Named, Request, Submitted, Unavailable, write::PublishResult};
 use wiber_protocol::{
-    event::EventKind,
     group_op::{GroupAction, GroupOp},
     line::{LineError, Reply, WorkRefusal, WorkReply},
     rpc::PublishOutcome,
@@ -20,71 +12,41 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
 };
 
-use super::{
-    super::named::{Named, Request},
-    Disconnected, PublishStep, Queued, Responder,
-};
+use super::{Disconnected, Queued, Responder};
+use crate::line::refusals;
 
 const TOPIC_BUSY: &str =
     "the topic is being deleted or has just had its last message, or too many purges are running: try again";
 
-impl Responder {
+impl Responder<'_> {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the
     /// client still receives the records of its subscriptions.
     pub(super) async fn publish(
         &mut self,
-        step: PublishStep,
+        submitted: Submitted,
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
-        let PublishStep {
-            named,
-            pending,
-            is_followed,
-        } = step;
+        let (named, result) = self
+            .wait_delivering(self.session.result(submitted), deliveries)
+            .await?;
         self.listed.facts.lock().sent += named.len() as u64;
-        let mut waiting = std::pin::pin!(pending.result());
-        let (result, elapsed) = loop {
-            if let Some(result) = waiting.as_mut().now_or_never() {
-                break result;
-            }
-            // Send the answers to earlier commands now, because this commit may take long.
-            self.flush().await?;
-            tokio::select! {
-                biased;
-                result = &mut waiting => break result,
-                Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
-            }
-        };
-        // Refusals are left out: they are fast, and would make an outage look like low latency.
-        if matches!(
-            result,
-            PublishResult::Committed(_) | PublishResult::Forwarded(_) | PublishResult::Unknown
-        ) {
-            let times = &self.clients.broker.counters().publish_times;
-            times.record_many(elapsed, named.len() as u64);
-        }
-        self.answer_publishes(&named, result, is_followed);
+        self.answer_publishes(&named, result);
         Ok(())
     }
 
-    fn answer_publishes(&mut self, named: &Named, result: PublishResult, is_followed: bool) {
-        let counters = self.clients.broker.counters().clone();
+    fn answer_publishes(&mut self, named: &Named, result: PublishResult) {
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
-            PublishResult::Forwarded(outcomes) => {
-                count_many(&counters.forwarded, named.len());
-                (outcomes, true)
-            }
+            PublishResult::Forwarded(outcomes) => (outcomes, true),
             PublishResult::NoRoom => {
                 let reason = "the leader's disk is full, or those of its followers: nothing was published";
                 return self.for_each(named, |_| Reply::Unavailable { reason });
             }
             PublishResult::NotLeader => {
-                let replica = self.clients.broker.replica();
-                let reason = replica.and_then(|replica| replica.out_of_service());
-                return self.for_each(named, |_| match &reason {
-                    Some(reason) => Reply::Unavailable { reason },
-                    None => Reply::NotLeader,
+                let serving = self.session.check_serving();
+                return self.for_each(named, |_| match &serving {
+                    Err(Unavailable::OutOfService(reason)) => Reply::Unavailable { reason },
+                    _ => Reply::NotLeader,
                 });
             }
             PublishResult::Unreachable(member) => {
@@ -93,10 +55,7 @@ impl Responder {
                     port: member.port,
                 });
             }
-            PublishResult::Unknown => {
-                count_many(&counters.timeouts, named.len());
-                return self.for_each(named, |_| Reply::TimeoutWaitingCommit);
-            }
+            PublishResult::Unknown => return self.for_each(named, |_| Reply::TimeoutWaitingCommit),
         };
         let mut records = named.requests().zip(named.iter()).zip(outcomes.iter().copied());
         while let Some(((request, (topic, id)), outcome)) = records.next() {
@@ -115,34 +74,12 @@ impl Responder {
                             ) => {
                                 self.answer_publish(request, to, id, of_message, forwarded);
                             }
-                            _ => self.refuse_change(topic, group, outcome),
+                            _ => refusals::group_change(outcome, (topic, group), self.session, &mut self.out),
                         }
                     }
                 }
                 _ => self.answer_publish(request, topic, id, outcome, forwarded),
             }
-        }
-        // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
-        if is_followed || self.clients.broker.trace().allow_local(EventKind::Deliver) {
-            self.clients.broker.trace().local(EventKind::Deliver, 0, |event| {
-                event.records = u32::try_from(named.len()).ok();
-                event.record_lamports = record_lamports(&outcomes);
-                let stored = named
-                    .iter()
-                    .zip(&outcomes)
-                    .filter_map(|((topic, _), outcome)| match outcome {
-                        PublishOutcome::Published { offset, .. } => Some((topic, *offset)),
-                        _ => None,
-                    });
-                (event.topic, event.offset) = stored
-                    .last()
-                    .map(|(topic, offset)| (topic.to_owned(), offset))
-                    .unzip();
-                event.detail = named
-                    .iter()
-                    .next()
-                    .map(|(topic, id)| format!("answered {topic} {id}"));
-            });
         }
     }
 
@@ -151,7 +88,7 @@ impl Responder {
         let (PublishOutcome::Work(WorkOutcome::Done(timeout_ms)), Some((Receipt { offset, .. }, verdict))) =
             (outcome, op.answer())
         else {
-            return self.refuse_change(topic, group, outcome);
+            return refusals::group_change(outcome, (topic, group), self.session, out);
         };
         match verdict {
             Verdict::Ack => Reply::Acked { topic, group, offset }.write(out),
@@ -169,48 +106,21 @@ impl Responder {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        let counters = self.clients.broker.counters();
-        let is_new_verb = request.is_some();
-        if forwarded {
-            self.own_writes.remember(topic, outcome);
-        }
-        let replica = || self.clients.broker.replica();
-        let limits = || {
-            replica()
-                .map(|replica| replica.state().cluster_limits())
-                .unwrap_or_default()
-        };
+        let (is_new_verb, limits) = (request.is_some(), || self.session.limits());
         let reason;
         let reply = match outcome {
-            PublishOutcome::Published { offset, lamport } => {
-                count(&counters.publishes);
-                if forwarded && !is_new_verb {
-                    Reply::Redirected { id }
-                } else {
-                    Reply::Published {
-                        id,
-                        offset: Some(offset),
-                        logical_time: Some(lamport),
-                    }
-                }
-            }
-            PublishOutcome::Delayed => {
-                count(&counters.publishes);
-                Reply::Delayed { id }
-            }
-            PublishOutcome::Duplicate { offset: 0 } => {
-                count(&counters.duplicates);
-                Reply::Delayed { id }
-            }
+            PublishOutcome::Published { .. } if forwarded && !is_new_verb => Reply::Redirected { id },
+            PublishOutcome::Published { offset, lamport } => Reply::Published {
+                id,
+                offset: Some(offset),
+                logical_time: Some(lamport),
+            },
+            PublishOutcome::Delayed | PublishOutcome::Duplicate { offset: 0 } => Reply::Delayed { id },
             PublishOutcome::Duplicate { offset } => {
-                count(&counters.duplicates);
                 let offset = is_new_verb.then_some(offset);
                 Reply::Duplicate { id, offset }
             }
-            PublishOutcome::Conflict => {
-                count(&counters.conflicts);
-                Reply::IdConflict { id }
-            }
+            PublishOutcome::Conflict => Reply::IdConflict { id },
             PublishOutcome::Expired => Reply::IdExpired { id },
             PublishOutcome::OffsetMismatch { end } => Reply::OffsetMismatch { end },
             PublishOutcome::KeyMismatch { offset } => Reply::KeyMismatch { offset },
@@ -224,9 +134,7 @@ impl Responder {
                 max: limits().delayed_records,
             },
             PublishOutcome::NeedsFormat2 => {
-                reason = replica()
-                    .map(|replica| replica.format_refusal(2))
-                    .unwrap_or_default();
+                reason = self.session.format_refusal(2);
                 Reply::Unavailable { reason: &reason }
             }
             PublishOutcome::TopicChanged { removed } => topic_reply(topic, request, removed),

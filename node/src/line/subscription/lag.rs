@@ -5,6 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_protocol::line::Reply;
 
+use crate::line::refusals::line;
+
 /// By default, a subscriber gets a `LAG` line when it is more than this number of records behind.
 pub const LAG_RECORDS: u64 = 4_096;
 /// Minimum time between two checks of a subscriber's lag, and therefore between two `LAG` lines.
@@ -35,12 +37,7 @@ impl Lag {
     /// Returns a `LAG` line if the current lag, `records`, is above the limit. `now` is the time of this check.
     pub(super) fn check(&mut self, now: Instant, pattern: &str, records: u64) -> Option<Vec<u8>> {
         self.last_check = Some(now);
-        if records <= self.limit {
-            return None;
-        }
-        let mut line = Vec::new();
-        Reply::Lag { pattern, records }.write(&mut line);
-        Some(line)
+        (records > self.limit).then(|| line(Reply::Lag { pattern, records }))
     }
 }
 

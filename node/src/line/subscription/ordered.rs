@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use wiber_broker::{
+    Committed, Following, ReadError,
     budget::input::OrderPermit,
     read::{
         cursor::{Cursor, Next, PAGE_BYTES},
@@ -16,7 +17,6 @@ use wiber_protocol::{
     line::HandedOut,
     reorder::{Origin, Released, Reorder, ReorderLimits},
 };
-use wiber_state::Committed;
 
 use super::{Subscription, lag::Lag};
 
@@ -84,22 +84,19 @@ impl Buffer {
 impl Subscription {
     /// Like [`Subscription::run_in_log_order`], but holds each record back for up to `hold` and sorts the records by publish
     /// time.
-    pub(super) async fn run_ordered(&self, mut cursor: Cursor, hold: Duration) -> Option<()> {
+    pub(super) async fn run_ordered(&self, mut cursor: Following, hold: Duration) -> Option<()> {
         let mut ordered = Ordered {
             context: self,
             start: Instant::now(),
-            buffer: Buffer::new(hold, self.clients.broker.input().for_order()),
+            buffer: Buffer::new(hold, self.clients.node.input().for_order()),
         };
         let mut counted_in = None;
         let mut lag = Lag::new(self.clients.lag_records);
         loop {
             cursor.mark_unchanged();
-            let room = self.deliveries.room().await;
-            let records = cursor.records().await;
-            drop(room);
-            let records = match records {
+            let records = match cursor.records(&self.deliveries.account).await {
                 Ok(records) => records,
-                Err(FetchError::Incomplete) => {
+                Err(ReadError::Fetch(FetchError::Incomplete)) => {
                     let now_us = ordered.now_us();
                     ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
                     continue;

@@ -50,4 +50,4 @@ pub trait StatusSource: Send + Sync + 'static {
 }
 
 /// The parts of a backup file, in order.
-pub(crate) type BackupParts = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
+pub type BackupParts = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;

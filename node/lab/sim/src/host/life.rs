@@ -15,6 +15,7 @@ use wiber_broker::{
         machine::Machine,
         runtime::{self, Process},
     },
+    rights::Rights,
 };
 use wiber_folder::{
     atomic_file::DiskFiles,
@@ -121,7 +122,7 @@ impl Host {
             Listening {
                 process: running.process.clone(),
                 broker: broker.clone(),
-                clients: Clients::new(broker.clone(), LAG_RECORDS),
+                clients: Clients::new(broker.session(Rights::none()), LAG_RECORDS),
                 nats: self.start_nats(&broker, &ended),
                 ended: ended.clone(),
             },

@@ -2,30 +2,26 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use wiber_broker::{
-    Replica,
+use wiber_state::{Filter, Query, Start, selection_steps};
+
+use super::ReadEnd;
+use crate::{
     budget::output::{Account, Charge},
     read::{
         fetch::{FetchError, PAGE_BYTES},
         render::WriteRecord,
     },
+    replica::Replica,
 };
-use wiber_state::{Filter, Query, Start, selection_steps};
-
-use super::ReadEnd;
 
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
 const BACK_STEP: u64 = 1_024;
 
 /// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
-pub(in crate::line::responder) async fn start_of_last(
-    replica: &Replica,
-    topic: &str,
-    mut count: u64,
-) -> Start {
+pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
     while count > selection_steps() {
-        match replica.state().topics.get(topic) {
+        match replica.state.read().topics.get(topic) {
             Some(topic) if count < topic.records() => {
                 before = topic.offset_back(before, selection_steps(), Filter::All);
             }
@@ -38,13 +34,13 @@ pub(in crate::line::responder) async fn start_of_last(
 }
 
 /// Reads backwards until it reaches `max_bytes`, the query's limit or the topic's start. Returns the lines, oldest first.
-pub(super) async fn newest_pages(
+pub(super) async fn pages(
     replica: &Replica,
     account: &Arc<Account>,
     query: Query<'_>,
     max_bytes: usize,
     write: WriteRecord,
-) -> Result<(Vec<(Vec<u8>, Charge)>, ReadEnd), FetchError> {
+) -> Result<(VecDeque<(Vec<u8>, Charge)>, ReadEnd), FetchError> {
     // Most answers are short. A long one reserves all its memory at once, because reads that wait for more while they
     // hold some would block each other.
     let mut kept_bytes = 0;

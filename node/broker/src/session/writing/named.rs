@@ -8,7 +8,7 @@ use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp, work_
 use wiber_state::Command;
 
 #[derive(Debug, Default)]
-pub(super) struct Named {
+pub struct Named {
     /// Consecutive records with the same topic share one item: the topic, and the index after the last of these
     /// records.
     topics: Vec<(Arc<str>, usize)>,
@@ -21,7 +21,7 @@ pub(super) struct Named {
 
 /// A client's request, if it was not a `PUB`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Request {
+pub enum Request {
     Publish,
     Group(GroupOp),
     /// An answer by receipt.
@@ -81,12 +81,13 @@ impl Named {
         named
     }
 
-    pub(super) fn len(&self) -> usize {
+    #[expect(clippy::len_without_is_empty, reason = "a submission has records")]
+    pub fn len(&self) -> usize {
         self.ends.len()
     }
 
     /// Returns the client's request for each record, in order. `None` means `PUB`.
-    pub(super) fn requests(&self) -> impl Iterator<Item = Option<&Request>> {
+    pub fn requests(&self) -> impl Iterator<Item = Option<&Request>> {
         let mut special = self.special.iter().peekable();
         (0..self.len()).map(move |at| {
             special
@@ -96,7 +97,7 @@ impl Named {
     }
 
     /// Returns the topic and the id of each record, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         let ids = starts.zip(&self.ends).map(|(start, end)| &self.ids[start..*end]);
         let mut runs = self.topics.iter();

@@ -1,0 +1,108 @@
+//! The checks with which the session's methods begin: the user's rights, and whether this node is current enough.
+//!
+//! A user may be limited to some subjects of a stream. A node that has a stream's records also has its definition, so a
+//! read is checked against this node's state. For a change, the node first confirms that it is current. Only users whose
+//! rights could name subjects pay for that, with one read index a second.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, timeout};
+
+use super::Session;
+use crate::{
+    broker::Unavailable,
+    read::ReadIndexError,
+    replica::Replica,
+    rights::{Forbidden, SubjectUse},
+};
+
+/// A confirmation that this node is current holds for this long.
+const CONFIRMED_FOR: Duration = Duration::from_secs(1);
+/// A failed confirmation holds for this long, so that pipelined requests do not each wait for the timeout.
+const FAILED_FOR: Duration = Duration::from_millis(100);
+/// How long the older requests wait for a node that is still starting.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether this node was current, and until when a session relies on that.
+pub(super) type Confirmation = (Result<(), ReadIndexError>, Instant);
+
+/// Why a session has refused a request before it did anything.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// The rights depend on the current streams, and this node knows no leader that could confirm them.
+    #[error("no leader is known")]
+    NotLeader,
+}
+
+impl From<ReadIndexError> for AccessError {
+    fn from(error: ReadIndexError) -> Self {
+        Self::Unavailable(error.into())
+    }
+}
+
+impl Session {
+    /// Checks the right for a change, for its topic and for its subjects.
+    pub(super) async fn authorize(&self, used: SubjectUse<'_>) -> Result<(), AccessError> {
+        self.rights.check_name(used.right, used.topic)?;
+        if self.rights.depends_on_streams(used) {
+            let replica = Box::pin(self.confirmed_replica()).await?;
+            self.rights.check_subjects(used, &replica.state.read().streams)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the subjects of a read: one key of `topic`, or all records. The caller checks the right for the topic.
+    pub(super) fn check_keys(&self, topic: &str, key: Option<&str>) -> Result<(), Forbidden> {
+        let used = SubjectUse::read(topic, key);
+        if self.rights.depends_on_streams(used)
+            && let Some(replica) = self.broker.replica.get()
+        {
+            self.rights.check_subjects(used, &replica.state.read().streams)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the replica if it was current a moment ago.
+    pub(super) async fn confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
+        let replica = self.broker.serving().map_err(|_| AccessError::NotLeader)?;
+        let known = self.memory.confirmation.lock().clone();
+        let confirmed = match known {
+            Some((confirmed, until)) if Instant::now() < until => confirmed,
+            _ => {
+                let confirmed = replica.await_read_index().await;
+                let lasts = confirmed.as_ref().map_or(FAILED_FOR, |()| CONFIRMED_FOR);
+                *self.memory.confirmation.lock() = Some((confirmed.clone(), Instant::now() + lasts));
+                confirmed
+            }
+        };
+        match confirmed {
+            Ok(()) => Ok(replica),
+            Err(ReadIndexError::NoLeader) => Err(AccessError::NotLeader),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the replica once it has applied everything that was committed before the call.
+    pub(super) async fn strong_replica(&self) -> Result<Arc<Replica>, AccessError> {
+        let replica = self.broker.serving()?;
+        replica.await_read_index().await?;
+        Ok(replica)
+    }
+
+    /// Returns the replica once it has applied this session's changes of topics.
+    pub(super) async fn local_replica(&self) -> Result<Arc<Replica>, AccessError> {
+        let replica = self.broker.serving()?;
+        self.memory.own_writes.await_changes(&replica).await;
+        Ok(replica)
+    }
+
+    /// Waits a while for a node that is still starting.
+    pub(super) async fn await_start(&self) {
+        // The caller then finds that the node does not serve.
+        drop(timeout(START_TIMEOUT, self.broker.loaded()).await);
+    }
+}

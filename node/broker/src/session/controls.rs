@@ -1,0 +1,130 @@
+//! What a user with the right `manage` for all topics does to the cluster: members, faults, format, cleaning, backups.
+
+use wiber_protocol::status::{ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFault};
+
+use super::Session;
+use crate::{
+    broker::Unavailable,
+    clock::FaultError,
+    cluster::membership::operator::Operator,
+    report::status::BackupParts,
+    rights::{ClusterRight, Forbidden},
+};
+
+/// The copies of one round of cleaning, and the file that it ends in.
+const ROUND_BYTES: u64 = 128 << 20;
+
+/// The controls of a node, for a user who may operate the cluster.
+pub struct Controls(Session);
+
+/// Why a backup does not begin.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Why deleted records do not leave the disks now.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanError {
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error("nothing was done, because the copies need {mib} MiB of free disk space")]
+    NoSpace { mib: u64 },
+    #[error("this needs log format 3, but {0}")]
+    OldFormat(String),
+    #[error("{0}")]
+    NotNow(&'static str),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+impl Session {
+    pub fn controls(&self) -> Result<Controls, Forbidden> {
+        self.rights.check_cluster(ClusterRight::Operate)?;
+        Ok(Controls(self.clone()))
+    }
+
+    /// Begins a backup, which contains all messages.
+    pub async fn backup(&self) -> Result<BackupParts, BackupError> {
+        self.rights.check_cluster(ClusterRight::Backup)?;
+        self.broker
+            .source
+            .backup()
+            .await
+            .map_err(BackupError::Unavailable)
+    }
+}
+
+impl Controls {
+    /// Returns the functions that change the members. Fails with the reason if this node is out of service.
+    pub fn members(&self) -> Result<&Operator, Unavailable> {
+        match self.0.check_serving() {
+            Err(out @ Unavailable::OutOfService(_)) => Err(out),
+            _ => Ok(self.0.broker.operator()),
+        }
+    }
+
+    /// Switches faults on, if `key` is the one with which this process was started.
+    pub fn allow_faults(&self, key: &str) -> Result<(), FaultError> {
+        // Hashes are compared in constant time.
+        let is_right =
+            |own: String| !own.is_empty() && blake3::hash(own.as_bytes()) == blake3::hash(key.as_bytes());
+        if !std::env::var(FAULTS_KEY_VARIABLE).is_ok_and(is_right) {
+            return Err(FaultError::NotAllowed);
+        }
+        self.0.broker.allow_faults();
+        Ok(())
+    }
+
+    pub fn inject_clock(&self, fault: ClockFault) -> Result<InjectedFault, FaultError> {
+        self.0.broker.source.inject_clock(fault)
+    }
+
+    /// Injects or heals a fault of a link or of the disk. Returns the faults that are then in effect.
+    pub fn set_fault(&self, fault: Fault) -> Result<Vec<Fault>, FaultError> {
+        self.0.broker.source.set_fault(fault)
+    }
+
+    /// Ends all injected faults. Returns those that are then in effect.
+    pub fn heal_faults(&self) -> Result<Vec<Fault>, FaultError> {
+        let (status, mut left) = (self.0.broker.source.status(), Vec::new());
+        for fault in status.faults.ok_or(FaultError::NotAllowed)?.injected {
+            left = self.set_fault(fault.healed())?;
+        }
+        if status.clock.injected.is_some() {
+            self.inject_clock(ClockFault {
+                skew_ms: Some(0.0),
+                drift_ppm: Some(0.0),
+            })?;
+        }
+        Ok(left)
+    }
+
+    /// Switches the log to a newer format. Returns the format before and after, or `None` unless this node leads.
+    pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
+        self.0.broker.replica.get()?.switch_format(wanted).await
+    }
+
+    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::cleaned_before`] has reached the
+    /// returned index on every member.
+    pub async fn clean(&self) -> Result<u64, CleanError> {
+        let (replica, storage) = (self.0.broker.serving()?, self.0.broker.source.status().storage);
+        let needed = storage.bytes.min(ROUND_BYTES);
+        if storage.is_full || storage.disk.is_some_and(|disk| disk.free_bytes < needed) {
+            let mib = needed.div_ceil(1 << 20);
+            return Err(CleanError::NoSpace { mib });
+        }
+        if let Some(Err(obstacle)) = replica.switch_format(3).await {
+            return Err(CleanError::OldFormat(obstacle));
+        }
+        replica.erase().await.map_err(CleanError::NotNow)
+    }
+
+    /// Returns the index of the first entry of which this node's files may have something.
+    pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
+        Ok(self.0.broker.serving()?.erased_before().await?)
+    }
+}

@@ -1,0 +1,102 @@
+//! Follows a topic or a pattern for a user.
+
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
+
+use wiber_protocol::line::{SubscribeCommand, SubscribeStart};
+use wiber_state::Committed;
+
+use super::{ReadError, Session};
+use crate::{
+    budget::output::Account,
+    platform::pauses::share_thread,
+    read::{
+        cursor::{Cursor, Page},
+        render::Renderer,
+    },
+};
+
+/// A subscription that the user may have. It fails when a stream is defined that forbids it.
+pub struct Following {
+    session: Session,
+    pattern: String,
+    cursor: Cursor,
+}
+
+impl Session {
+    /// Starts a subscription. The session's earlier writes do not count as new records.
+    pub async fn follow(&self, request: &SubscribeCommand<'_>) -> Result<Following, ReadError> {
+        let (pattern, own) = (request.pattern, &self.memory.own_writes);
+        self.rights.check_follow(pattern)?;
+        let replica = self.local_replica().await?;
+        self.check_keys(pattern, None)?;
+        let cursor = match request.start {
+            SubscribeStart::From(offset) if request.table => {
+                replica.follow_table(pattern, Some(offset), own).await
+            }
+            _ if request.table => replica.follow_table(pattern, None, own).await,
+            start => replica.follow(pattern, start, request.kept, own).await,
+        };
+        Ok(self.following(pattern, cursor?))
+    }
+
+    /// Follows the new records of one topic, for clients that expect no refusal. On a node that is behind, they may get
+    /// older records.
+    pub async fn follow_anyway(&self, topic: &str) -> Result<Following, ReadError> {
+        self.rights.check_read(topic)?;
+        self.await_start().await;
+        let replica = self.local_replica().await?;
+        self.check_keys(topic, None)?;
+        Ok(self.following(topic, replica.follow_anyway(topic, &self.memory.own_writes).await))
+    }
+
+    fn following(&self, pattern: &str, cursor: Cursor) -> Following {
+        Following {
+            session: self.clone(),
+            pattern: pattern.to_owned(),
+            cursor,
+        }
+    }
+}
+
+impl Following {
+    /// Waits for room in the output budget, and returns the next lines. Returns `None` at the end. That includes the end
+    /// of a table, once.
+    pub async fn page(
+        &mut self,
+        renderer: &Renderer,
+        account: &Arc<Account>,
+    ) -> Result<Option<Page>, ReadError> {
+        share_thread().await;
+        let _room = account.room_for_page().await;
+        let page = self.cursor.page(renderer).await?;
+        self.session.check_keys(&self.pattern, None)?;
+        Ok(page)
+    }
+
+    /// Like [`Self::page`], but returns the records. There are none at the end.
+    pub async fn records(&mut self, account: &Arc<Account>) -> Result<Vec<Committed>, ReadError> {
+        share_thread().await;
+        let _room = account.room_for_page().await;
+        let records = self.cursor.records().await?;
+        self.session.check_keys(&self.pattern, None)?;
+        Ok(records)
+    }
+}
+
+/// The public methods of a cursor tell its position, and return no records.
+impl Deref for Following {
+    type Target = Cursor;
+
+    fn deref(&self) -> &Cursor {
+        &self.cursor
+    }
+}
+
+impl DerefMut for Following {
+    fn deref_mut(&mut self) -> &mut Cursor {
+        &mut self.cursor
+    }
+}

@@ -1,0 +1,165 @@
+//! What a user asks of a consumer group and waits for. Answers to jobs go through a [`Writer`](super::Writer).
+
+mod compat;
+mod feed;
+
+use std::{ops::Range, sync::Arc};
+
+use wiber_protocol::{
+    line::SubscribeStart,
+    work::{GroupChanges, GroupConfig, Letters, Settled},
+};
+use wiber_state::Key;
+
+pub use self::feed::{FeedError, MemberFeed, MemberNews, OnSend};
+use super::{AccessError, Session};
+use crate::{
+    broker::{GroupRefusal, Joined, Joining},
+    delivery::{self, Job, Pulled},
+    observe::counters::count_many,
+    replica::Replica,
+    rights::{SubjectUse, TopicRight},
+};
+
+/// Why a request about a group has failed.
+pub enum GroupError {
+    Access(AccessError),
+    Refused(GroupRefusal),
+}
+
+impl From<AccessError> for GroupError {
+    fn from(error: AccessError) -> Self {
+        Self::Access(error)
+    }
+}
+
+impl From<GroupRefusal> for GroupError {
+    fn from(refusal: GroupRefusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// A membership in a group. Dropping it leaves the group.
+pub struct Membership(Side);
+
+enum Side {
+    Member(delivery::Membership),
+    /// The log has a format before 3.
+    Coordinated(delivery::compat::Membership),
+}
+
+impl Membership {
+    /// Asks for no further records. Returns `false` if the log's format does not allow that.
+    pub fn drain(&self) -> bool {
+        let Side::Member(membership) = &self.0 else {
+            return false;
+        };
+        membership.drain();
+        true
+    }
+
+    /// Gives back a record by its offset. Returns `false` if the member does not hold it.
+    pub async fn nack(&mut self, offset: u64) -> bool {
+        match &mut self.0 {
+            Side::Member(membership) => membership.nack(offset),
+            Side::Coordinated(membership) => membership.nack(offset).await,
+        }
+    }
+}
+
+impl Session {
+    /// Creates a group at `start`, or changes its settings.
+    pub async fn set_group(
+        &self,
+        key: &Key,
+        start: SubscribeStart,
+        changes: GroupChanges,
+    ) -> Result<GroupConfig, GroupError> {
+        // Any member may set the timeouts.
+        let needs_manage =
+            changes.keys.is_some() || changes.order.is_some() || changes.on_exhausted.is_some();
+        let (replica, own) = (
+            self.replica_for(key, needs_manage).await?,
+            &self.memory.own_writes,
+        );
+        Ok(self
+            .broker
+            .groups()
+            .set(&replica, key, start, changes, own)
+            .await?)
+    }
+
+    /// Moves a group to the first record at or after a cluster time, and returns its offset.
+    pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupError> {
+        let replica = self.replica_for(key, true).await?;
+        Ok(self
+            .broker
+            .groups()
+            .seek_since(&replica, key, corrected_us)
+            .await?)
+    }
+
+    /// Redrives or drops those of `letters` whose offsets are `within` a range.
+    pub async fn settle(
+        &self,
+        key: &Key,
+        redrives: bool,
+        letters: Letters,
+        within: Range<u64>,
+    ) -> Result<Settled, GroupError> {
+        let (replica, groups) = (self.replica_for(key, true).await?, self.broker.groups());
+        Ok(groups
+            .settle(&replica, key.clone(), redrives, letters, within)
+            .await?)
+    }
+
+    /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
+    pub async fn pull(
+        &self,
+        key: &Key,
+        max: u64,
+        give_up: impl Future<Output = ()>,
+    ) -> Result<Vec<Job>, GroupError> {
+        let replica = self.replica_for(key, false).await?;
+        let pulled = self.broker.groups().pull(&replica, key, max, give_up).await?;
+        self.check_keys(&key.topic, None).map_err(AccessError::from)?;
+        let jobs = pulled.map(Pulled::into_jobs).unwrap_or_default();
+        count_many(&self.counters().delivered, jobs.len());
+        Ok(jobs)
+    }
+
+    /// Joins a group. With a start, creates the group or changes its timeouts first.
+    pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupError> {
+        let (key, own) = (joining.key.clone(), &self.memory.own_writes);
+        let replica = self.replica_for(&key, false).await?;
+        let (side, source) = match self.broker.groups().join(&replica, joining, own).await? {
+            Joined::Member(membership, feed) => (Side::Member(membership), feed::Source::Member(feed)),
+            Joined::Coordinated(membership, handle) => (
+                Side::Coordinated(membership),
+                feed::Source::Coordinated(compat::Assignments::new(replica, handle)),
+            ),
+        };
+        let feed = MemberFeed {
+            session: self.clone(),
+            key,
+            source,
+        };
+        Ok((Membership(side), feed))
+    }
+
+    /// Fails if the user may not be a member of this topic's groups.
+    pub fn check_member(&self, topic: &str) -> Result<(), AccessError> {
+        Ok(self.rights.check_name(TopicRight::Subscribe, topic)?)
+    }
+
+    /// A request needs the right `manage` if it can make the group skip, repeat or reorder records.
+    async fn replica_for(&self, key: &Key, needs_manage: bool) -> Result<Arc<Replica>, AccessError> {
+        let used = if needs_manage {
+            SubjectUse::manage
+        } else {
+            SubjectUse::read
+        };
+        self.authorize(used(&key.topic, None)).await?;
+        Ok(self.broker.serving()?)
+    }
+}

@@ -1,0 +1,113 @@
+//! Reads the jobs of a group's member, one small page at a time.
+
+use std::sync::Arc;
+
+use wiber_protocol::event::EventKind;
+use wiber_state::{Committed, Key};
+
+use super::compat::Assignments;
+use crate::{
+    budget::output::Account,
+    delivery::{Feed, MembershipEnd, News},
+    observe::counters::count_many,
+    platform::pauses::share_thread,
+    read::fetch::FetchError,
+    session::{ReadError, Session},
+};
+
+/// Maximum size of a page, in bytes of record bodies.
+pub(super) const PAGE_BYTES: usize = 256 << 10;
+
+/// Must run when a page goes to the client. From then on, its delivery attempts are spent.
+pub type OnSend = Box<dyn FnOnce() + Send + Sync>;
+
+/// What a member has to be sent.
+pub enum MemberNews {
+    /// The first and last offset of records that were deleted before their delivery.
+    Skipped(u64, u64),
+    /// The `RECORD` lines of some jobs.
+    Jobs(Vec<u8>, OnSend),
+}
+
+/// Why a member gets no further jobs.
+pub enum FeedError {
+    Ended(MembershipEnd),
+    Read(ReadError),
+}
+
+/// The side of a membership that receives the jobs.
+pub struct MemberFeed {
+    pub(super) session: Session,
+    pub(super) key: Key,
+    pub(super) source: Source,
+}
+
+pub(super) enum Source {
+    Member(Feed),
+    Coordinated(Assignments),
+}
+
+/// The records of a page, their lines, and the note that they were sent.
+pub(super) type JobPage = (Vec<Committed>, Vec<u8>, OnSend);
+
+impl MemberFeed {
+    /// Waits until there is something to send, and room for it in the output budget.
+    pub async fn next(&mut self, account: &Arc<Account>) -> Result<MemberNews, FeedError> {
+        loop {
+            let news = match &mut self.source {
+                Source::Member(feed) => feed.news().await,
+                Source::Coordinated(assignments) => assignments.news().await,
+            };
+            if let News::Skipped(first, last) = news.map_err(FeedError::Ended)? {
+                return Ok(MemberNews::Skipped(first, last));
+            }
+            share_thread().await;
+            let _room = account.room_for_page().await;
+            let (records, lines, on_send) = match self.read().await {
+                Ok(page) => page,
+                Err(FetchError::Incomplete) => continue,
+                Err(error) => return Err(FeedError::Read(error.into())),
+            };
+            let allowed = self.session.check_keys(&self.key.topic, None);
+            allowed.map_err(|error| FeedError::Read(error.into()))?;
+            if let Some((first, last)) = records.first().zip(records.last()) {
+                self.note(first, last, records.len());
+                return Ok(MemberNews::Jobs(lines, on_send));
+            }
+        }
+    }
+
+    async fn read(&mut self) -> Result<JobPage, FetchError> {
+        let feed = match &mut self.source {
+            Source::Member(feed) => feed,
+            Source::Coordinated(assignments) => return assignments.read(&self.key).await,
+        };
+        let (jobs, sending) = feed.read(PAGE_BYTES).await.inspect_err(|error| {
+            if !matches!(error, FetchError::Incomplete) {
+                feed.dismiss();
+            }
+        })?;
+        let mut lines = Vec::new();
+        for job in &jobs {
+            job.write(&self.key.name, &mut lines);
+        }
+        let records = jobs.into_iter().map(|job| job.committed).collect();
+        Ok((records, lines, Box::new(move || sending.confirm())))
+    }
+
+    fn note(&self, first: &Committed, last: &Committed, count: usize) {
+        let (Key { topic, name, .. }, trace) = (&self.key, self.session.trace());
+        count_many(&self.session.counters().delivered, count);
+        let is_followed = trace.follows(&(first.log_id.index..=last.log_id.index));
+        if trace.allow_step(EventKind::Deliver, is_followed) {
+            trace.local(EventKind::Deliver, last.log_id.term, |event| {
+                event.log_index = Some(last.log_id.index);
+                event.topic = Some(topic.to_string());
+                event.offset = Some(last.offset);
+                event.record_lamports = Some([first.lamport, last.lamport]);
+                event.records = u32::try_from(count).ok();
+                event.detail = Some(format!("{topic} to {name} up to offset {}", last.offset));
+            });
+        }
+    }
+}

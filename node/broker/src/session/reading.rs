@@ -1,0 +1,220 @@
+//! Reads the records of a topic page by page, so that a long answer is never in memory as a whole.
+
+mod newest;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use wiber_protocol::line::{Consistency, ReadCommand, ReadSelect, ReadStart};
+use wiber_state::{Filter, Query, Selection, Start};
+
+use super::{AccessError, Session};
+use crate::{
+    budget::output::{Account, Charge},
+    platform::pauses::share_thread,
+    read::{
+        fetch::{FetchError, PAGE_BYTES},
+        render::WriteRecord,
+        start::StartError,
+    },
+    replica::Replica,
+    rights::Forbidden,
+};
+
+/// Why a read or a subscription has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    /// The client wants to continue after this Lamport time.
+    #[error("{}", StartError::Behind(*.0))]
+    Behind(u64),
+}
+
+impl From<Forbidden> for ReadError {
+    fn from(error: Forbidden) -> Self {
+        Self::Access(error.into())
+    }
+}
+
+impl From<StartError> for ReadError {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Fetch(error) => Self::Fetch(error),
+            StartError::Behind(lamport) => Self::Behind(lamport),
+        }
+    }
+}
+
+/// The topic's positions when the first record of a read was selected, and where the next read continues.
+#[derive(Clone, Copy)]
+pub struct ReadEnd {
+    pub high_watermark: u64,
+    pub log_start_offset: u64,
+    pub next_offset: u64,
+}
+
+impl From<&Selection> for ReadEnd {
+    fn from(unread: &Selection) -> Self {
+        Self {
+            high_watermark: unread.high_watermark,
+            log_start_offset: unread.log_start_offset,
+            next_offset: unread.next_offset(),
+        }
+    }
+}
+
+/// A read that the user may make. Its pages count towards the output budget.
+pub struct Reading<'a> {
+    replica: Arc<Replica>,
+    account: Arc<Account>,
+    write: WriteRecord,
+    query: Query<'a>,
+    left_bytes: usize,
+    unread: Selection,
+    /// `None` before the first record.
+    shown: Option<ReadEnd>,
+    /// The remaining pages of a read that went backwards from the end of the topic.
+    newest: Option<(VecDeque<(Vec<u8>, Charge)>, ReadEnd)>,
+}
+
+impl Session {
+    /// Begins a read. `write` formats each record, and the read stops before their lines exceed `read.max_bytes`. It has
+    /// at least one record, if there is one.
+    pub async fn read<'a>(
+        &self,
+        read: &'a ReadCommand<'_>,
+        write: WriteRecord,
+        account: Arc<Account>,
+    ) -> Result<Reading<'a>, ReadError> {
+        let topic = read.topic;
+        let (filter, key) = match &read.select {
+            ReadSelect::All => (Filter::All, None),
+            ReadSelect::Value(key) => (Filter::Value(key), Some(key.as_str())),
+            ReadSelect::Versions(key) => (Filter::Key(key), Some(key.as_str())),
+            ReadSelect::Table => (Filter::Table { tombstones: false }, None),
+            ReadSelect::TableFrom => (Filter::Table { tombstones: true }, None),
+        };
+        let replica = self.replica_to_read(topic, key, read.consistency).await?;
+        let mut query = Query {
+            limit: read.limit,
+            filter,
+            ..Query::new(topic, Start::AtLeast(1))
+        };
+        let mut newest = None;
+        match read.start {
+            _ if matches!(read.select, ReadSelect::Value(_) | ReadSelect::Table) => {}
+            ReadStart::Last(count) => {
+                query.limit = count;
+                newest = Some(newest::pages(&replica, &account, query, read.max_bytes, write).await?);
+            }
+            ReadStart::Since(us) => query.start = Start::AtLeast(replica.first_since(topic, us).await?),
+            ReadStart::From(offset) => query.start = Start::At(offset),
+        }
+        Ok(Reading {
+            left_bytes: read.max_bytes,
+            newest,
+            ..Reading::new(replica, account, write, query)
+        })
+    }
+
+    /// Begins a local read of the last `count` records, however large they are.
+    pub async fn history<'a>(
+        &self,
+        topic: &'a str,
+        count: u64,
+        write: WriteRecord,
+        account: Arc<Account>,
+    ) -> Result<Reading<'a>, ReadError> {
+        self.rights.check_read(topic)?;
+        self.await_start().await;
+        let replica = self.replica_to_read(topic, None, Consistency::Local).await?;
+        let query = Query {
+            limit: count,
+            ..Query::new(topic, newest::start_of_last(&replica, topic, count).await)
+        };
+        Ok(Reading::new(replica, account, write, query))
+    }
+
+    async fn replica_to_read(
+        &self,
+        topic: &str,
+        key: Option<&str>,
+        consistency: Consistency,
+    ) -> Result<Arc<Replica>, AccessError> {
+        self.rights.check_read(topic)?;
+        let replica = match consistency {
+            Consistency::Strong => self.strong_replica().await?,
+            Consistency::Local => {
+                let replica = self.local_replica().await?;
+                replica.await_caught_up().await;
+                let own = &self.memory.own_writes;
+                own.await_messages(&replica, |written| written == topic).await;
+                replica
+            }
+        };
+        self.check_keys(topic, key)?;
+        Ok(replica)
+    }
+}
+
+impl<'a> Reading<'a> {
+    fn new(replica: Arc<Replica>, account: Arc<Account>, write: WriteRecord, query: Query<'a>) -> Self {
+        Self {
+            replica,
+            account,
+            write,
+            query,
+            left_bytes: usize::MAX,
+            unread: Selection::default(),
+            shown: None,
+            newest: None,
+        }
+    }
+
+    /// Appends the next page to `out`. Returns the end of the read with its last page.
+    pub async fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, FetchError> {
+        if let Some((pages, end)) = &mut self.newest {
+            if let Some((page, _charge)) = pages.pop_front() {
+                out.extend_from_slice(&page);
+            }
+            return Ok(pages.is_empty().then_some(*end));
+        }
+        let (query, page_bytes) = (&mut self.query, self.left_bytes.min(PAGE_BYTES));
+        let _room = self.account.room_for_answer(0).await;
+        let (page, unread) = match std::mem::take(&mut self.unread) {
+            unread if unread.is_empty() => self.replica.query(query, page_bytes).await?,
+            unread => {
+                self.replica
+                    .read_selected(query.topic, unread, page_bytes)
+                    .await?
+            }
+        };
+        // The answer describes the topic at the moment when its first record was selected, and has no later records.
+        let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
+        for committed in &page {
+            share_thread().await;
+            let before = out.len();
+            (self.write)(committed, out);
+            let line_bytes = out.len() - before;
+            if line_bytes > self.left_bytes && self.shown.is_some() {
+                out.truncate(before);
+                end.next_offset = committed.offset;
+                return Ok(Some(end));
+            }
+            self.left_bytes = self.left_bytes.saturating_sub(line_bytes);
+            (self.shown, query.end) = (Some(end), end.high_watermark + 1);
+        }
+        end.next_offset = unread.next_offset();
+        query.continue_after(page.len(), &unread);
+        if !page.is_empty() {
+            self.unread = unread;
+        }
+        // A second selection would lack the keys that were replaced since the first one.
+        let ends_table =
+            matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();
+        let is_last = ends_table || self.left_bytes == 0 || query.limit == 0;
+        Ok((is_last || end.next_offset > end.high_watermark).then_some(end))
+    }
+}

@@ -1,0 +1,149 @@
+//! What a user with the right `monitor` sees of a node: names, ids, counts and addresses, but nothing of a message.
+
+use std::io;
+
+use tokio::sync::watch;
+use wiber_protocol::{
+    config::NodeSpec,
+    event::TraceEvent,
+    group_report::{GroupList, TopicGroups},
+    life::Life,
+    log_page::LogPage,
+    members::Members,
+    overview::{Overview, OverviewQuery},
+    status::{NodeStatus, Role},
+};
+
+use super::{AccessError, Session};
+use crate::{
+    broker::Unavailable,
+    observe::{counters::Counters, trace::TraceSubscription},
+    rights::{ClusterRight, Forbidden},
+};
+
+/// The reports of a node, for a user who may monitor it.
+#[derive(Clone)]
+pub struct Report(Session);
+
+impl Session {
+    pub fn report(&self) -> Result<Report, Forbidden> {
+        self.rights.check_cluster(ClusterRight::Monitor)?;
+        Ok(Report(self.clone()))
+    }
+
+    /// Returns why this node is not ready for clients, which everybody may know. `None` if a majority answers and the
+    /// disk takes writes.
+    pub async fn why_not_ready(&self) -> Option<String> {
+        let longest = self.broker.source.ready_timeout();
+        let ready = tokio::time::timeout(longest, self.broker.source.ready()).await;
+        let late = |_| Some(format!("the node did not answer within {} s", longest.as_secs()));
+        ready.map_or_else(late, Result::err)
+    }
+}
+
+impl Report {
+    pub fn session(&self) -> &Session {
+        &self.0
+    }
+
+    /// Returns the node's name.
+    pub fn node(&self) -> &str {
+        self.0.broker.stamper().node()
+    }
+
+    pub fn status(&self) -> NodeStatus {
+        self.0.broker.source.status()
+    }
+
+    /// Returns the status with up to 10,000 topics and every consumer group.
+    pub fn status_with_all_topics(&self) -> NodeStatus {
+        self.0.broker.source.status_with_all_topics()
+    }
+
+    /// Returns the role and the term, faster than [`Self::status`].
+    pub fn role_and_term(&self) -> (Role, u64) {
+        self.0.broker.source.role_and_term()
+    }
+
+    /// Returns a receiver that counts the changes of the status.
+    pub fn changed(&self) -> watch::Receiver<u64> {
+        self.0.broker.source.changed()
+    }
+
+    pub fn cluster_us(&self) -> i64 {
+        self.0.broker.source.cluster_us()
+    }
+
+    pub fn counters(&self) -> &Counters {
+        self.0.broker.source.counters()
+    }
+
+    /// Returns the older changes of the node's role, and the trace from its newest past events on.
+    pub fn trace(&self) -> (Vec<TraceEvent>, TraceSubscription) {
+        let trace = self.0.broker.source.trace();
+        (trace.earlier_roles(), trace.subscribe())
+    }
+
+    pub fn rpcs_left_out(&self) -> u64 {
+        self.0.broker.source.trace().rpcs_left_out()
+    }
+
+    pub fn has_warning(&self, name: &str) -> bool {
+        self.0.broker.has_warning(name)
+    }
+
+    /// Returns the members as this node knows them, and the leader if that is another node.
+    pub fn members(&self) -> (Members, Option<NodeSpec>) {
+        let operator = self.0.broker.operator();
+        (operator.members(), operator.other_leader())
+    }
+
+    /// Describes the log entries and segments around an index.
+    pub async fn log_page(&self, index: u64) -> io::Result<LogPage> {
+        match self.0.broker.replica.get() {
+            Some(replica) => replica.log_page(index).await,
+            None => Ok(LogPage::default()),
+        }
+    }
+
+    /// Ranks and searches all topics.
+    pub async fn overview(&self, query: OverviewQuery) -> Result<Overview, Unavailable> {
+        let broker = &self.0.broker;
+        Ok(broker.overview(&*broker.serving()?, query).await)
+    }
+
+    /// Lists the groups whose name or topic contains `filter`.
+    pub async fn group_list(&self, filter: &str) -> Result<GroupList, Unavailable> {
+        let broker = &self.0.broker;
+        Ok(broker.group_list(&*broker.serving()?, filter).await)
+    }
+
+    /// Describes the groups of a topic, or only `group` with its members and events. A key is part of a message, so only
+    /// a user who may read the topic learns which keys are parked or locked.
+    pub async fn topic_groups(&self, topic: &str, group: Option<&str>) -> Result<TopicGroups, Unavailable> {
+        let broker = &self.0.broker;
+        let mut report = broker.topic_groups(&*broker.serving()?, topic, group).await;
+        if self.check_reader(topic).is_err() {
+            for group in &mut report.groups {
+                group.locked.clear();
+                for parked in &mut group.parked {
+                    parked.key.clear();
+                }
+            }
+        }
+        Ok(report)
+    }
+
+    /// Tells what the groups have done with one message. The errors of workers may quote the message, so the user must
+    /// be allowed to read it.
+    pub async fn life(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
+        let life = self.0.broker.serving()?.life(topic, offset).await;
+        self.check_reader(topic)?;
+        Ok(life)
+    }
+
+    fn check_reader(&self, topic: &str) -> Result<(), Forbidden> {
+        self.0.rights.check_read(topic)?;
+        self.0.check_keys(topic, None)
+    }
+}

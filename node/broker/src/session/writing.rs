@@ -1,0 +1,335 @@
+//! Collects a user's publishes and changes, and submits them to the leader together.
+
+mod named;
+mod submitted;
+
+use std::{io, sync::Arc};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    event::EventKind,
+    group_op::{GroupAction, GroupOp},
+    line::{HEADER_REPLY_TO, PublishCommand, PublishOptions, TopicCommand},
+    record::{Extras, Record},
+    topic_op::TopicOp,
+    work_op::{Receipt, Verdict, WorkAction},
+};
+use wiber_state::Key;
+
+pub use self::{
+    named::{Named, Request},
+    submitted::Submitted,
+};
+use super::{AccessError, Session};
+use crate::{
+    broker::{Route, Write},
+    clock::Moment,
+    rights::{SubjectUse, TopicRight},
+    write::Stamper,
+};
+
+/// A writer is full at this number of records or bytes.
+const SUBMISSION_RECORDS: usize = 512;
+const SUBMISSION_BYTES: usize = 256 << 10;
+
+/// Why a [`Writer`] has not taken a message or a change.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error("a message has at most {max_bytes} bytes")]
+    TooLarge { max_bytes: usize },
+    #[error("the receipt is of another group or cluster")]
+    ForeignReceipt,
+    #[error("no delayed message has the id {0}")]
+    NotDelayed(String),
+    #[error("cannot read the delayed record: {0}")]
+    Unreadable(#[from] io::Error),
+}
+
+/// A message that the user may publish. It is checked before its body arrives, so a refused body takes no memory.
+pub struct Message {
+    topic: String,
+    id: Option<String>,
+    headers: Vec<(String, String)>,
+    expect: Option<u64>,
+    options: PublishOptions,
+    body_bytes: usize,
+    body: Bytes,
+}
+
+/// The acknowledgement of a job, which the user may store together with messages.
+pub struct Finish {
+    key: Key,
+    receipt: Receipt,
+    /// The receipt's text. A message without an id gets it with a number, so that a repeat has the same ids.
+    text: String,
+}
+
+/// The records that a user has written and not submitted yet. They keep their order.
+pub struct Writer {
+    session: Session,
+    /// The topic of the last record. The next record reuses this string if it has the same topic.
+    topic: Arc<str>,
+    records: Vec<Record>,
+    bytes: usize,
+    /// The publish time of all records: the time of the first one.
+    moment: Option<Moment>,
+}
+
+impl Message {
+    pub fn id(&self) -> Option<&str> {
+        self.id.as_deref()
+    }
+
+    pub fn is_delayed(&self) -> bool {
+        self.options.delay.is_some()
+    }
+
+    /// Returns the announced size of the body.
+    pub fn body_bytes(&self) -> usize {
+        self.body_bytes
+    }
+
+    /// # Panics
+    /// If the body does not have the announced size.
+    pub fn set_body(&mut self, body: Bytes) {
+        assert_eq!(body.len(), self.body_bytes, "the announced size was checked");
+        self.body = body;
+    }
+
+    /// Returns the size of the body, id, key and headers.
+    pub fn content_bytes(&self) -> usize {
+        let headers = self.headers.iter().flat_map(|(key, value)| [key, value]);
+        let texts = headers.chain(&self.id).chain(&self.options.key);
+        self.body.len() + texts.map(String::len).sum::<usize>()
+    }
+
+    /// Returns the approximate size of the message's allocations.
+    pub fn heap_bytes(&self) -> usize {
+        self.content_bytes() + self.topic.len() + size_of_val(self.headers.as_slice())
+    }
+}
+
+impl Session {
+    pub fn writer(&self) -> Writer {
+        Writer {
+            session: self.clone(),
+            topic: Arc::from(""),
+            records: Vec::new(),
+            bytes: 0,
+            moment: None,
+        }
+    }
+}
+
+impl Writer {
+    /// Checks a message, for [`Self::publish`] or [`Self::publish_all`].
+    pub async fn message(&self, command: PublishCommand<'_>) -> Result<Message, WriteError> {
+        let session = &self.session;
+        let key = command.options.key.as_deref();
+        session.authorize(SubjectUse::publish(command.topic, key)).await?;
+        // Otherwise a request could make its responder publish where the requester must not.
+        for (name, topic) in &command.headers {
+            if name == HEADER_REPLY_TO && !session.rights.has_inbox(topic) {
+                session.authorize(SubjectUse::publish(topic, None)).await?;
+            }
+        }
+        Ok(Message {
+            body_bytes: self.check_size(command.body_bytes.try_into().unwrap_or(usize::MAX))?,
+            topic: command.topic.to_owned(),
+            id: command.id.map(str::to_owned),
+            headers: command.headers,
+            expect: command.expect,
+            options: command.options,
+            body: Bytes::new(),
+        })
+    }
+
+    /// Checks the acknowledgement of a job, for [`Self::publish_all`].
+    pub async fn finish(&self, key: Key, receipt: String) -> Result<Finish, WriteError> {
+        Ok(Finish {
+            receipt: self.receipt(&key, &receipt).await?,
+            text: receipt,
+            key,
+        })
+    }
+
+    pub fn publish(&mut self, message: Message) {
+        self.add_message(message, false, None);
+    }
+
+    /// Adds messages that are stored all together or not at all, and with them the acknowledgement `finish`.
+    ///
+    /// # Panics
+    /// If there is no message.
+    pub fn publish_all(&mut self, finish: Option<&Finish>, messages: Vec<Message>) {
+        let count = messages.len();
+        assert!(count > 0, "a batch has a message");
+        if let Some(Finish { key, receipt, .. }) = finish {
+            self.add(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
+        }
+        for (number, message) in (1..).zip(messages) {
+            let default_id = finish.map(|finish| format!("{}.{number}", finish.text));
+            self.add_message(message, number < count, default_id);
+        }
+    }
+
+    /// Adds a line of text, without headers or options.
+    pub async fn publish_text(
+        &mut self,
+        topic: &str,
+        id: Option<&str>,
+        text: Bytes,
+    ) -> Result<(), WriteError> {
+        self.session.authorize(SubjectUse::publish(topic, None)).await?;
+        self.check_size(text.len())?;
+        self.add(topic, |stamper, moment, topic| {
+            stamper.record(moment, topic, id, text)
+        });
+        Ok(())
+    }
+
+    /// Adds a change of a topic. A user who is limited to subjects cancels with [`Self::cancel_own`] instead.
+    pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
+        let used = match &change.op {
+            TopicOp::Cancel { .. } => SubjectUse::publish(change.topic, Some(">")),
+            TopicOp::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
+            _ => SubjectUse::manage(change.topic, None),
+        };
+        self.session.authorize(used).await?;
+        self.add_change(change.topic, change.id, change.op.clone());
+        Ok(())
+    }
+
+    /// Cancels the delayed message `id` if the user may publish its subject. The message must be committed by now. An
+    /// unknown id is refused, because another user's message may get it before the cancellation is applied.
+    pub async fn cancel_own(&mut self, change: &TopicCommand<'_>, id: &str) -> Result<(), WriteError> {
+        let (session, topic, id) = (&self.session, change.topic, id.to_owned());
+        let allowed = session.rights.check_name(TopicRight::Publish, topic);
+        allowed.map_err(AccessError::from)?;
+        (session.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
+        let replica = session.confirmed_replica().await?;
+        let Some(record) = replica.delayed_record(topic, &id).await? else {
+            return Err(WriteError::NotDelayed(id));
+        };
+        let key = record.extras().key.as_deref();
+        session.authorize(SubjectUse::publish(topic, key)).await?;
+        self.add_change(topic, change.id, TopicOp::Cancel { id });
+        Ok(())
+    }
+
+    /// Adds an acknowledgement by offset, or the move or deletion of a group.
+    pub async fn change_group(&mut self, topic: &str, op: GroupOp) -> Result<(), WriteError> {
+        let used = match op.action {
+            GroupAction::Ack { .. } => SubjectUse::read(topic, None),
+            _ => SubjectUse::manage(topic, None),
+        };
+        self.session.authorize(used).await?;
+        self.add(topic, |stamper, moment, topic| {
+            stamper.group_op(moment, topic, op)
+        });
+        Ok(())
+    }
+
+    /// Adds a worker's answer to a job.
+    pub async fn answer(&mut self, key: &Key, receipt: &str, verdict: Verdict) -> Result<(), WriteError> {
+        let receipt = self.receipt(key, receipt).await?;
+        let action = WorkAction::Answer { receipt, verdict };
+        self.add(&key.topic, |stamper, _, _| stamper.work_op(key, action));
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Returns whether the records should be submitted before more are added.
+    pub fn is_full(&self) -> bool {
+        self.records.len() >= SUBMISSION_RECORDS || self.bytes >= SUBMISSION_BYTES
+    }
+
+    /// Waits for room in the budget for all clients' input, and queues the records for the leader that this node knows.
+    /// They share one log entry. Returns `None` if the node stops.
+    pub async fn submit(&mut self) -> Option<Submitted> {
+        let broker = &self.session.broker;
+        let memory = Some(
+            broker
+                .input()
+                .for_publishes(std::mem::take(&mut self.bytes))
+                .await?,
+        );
+        self.moment = None;
+        let records = std::mem::take(&mut self.records);
+        let (named, is_followed) = (Named::of(&records), broker.trace().follow_submission());
+        let write = Write {
+            records,
+            memory,
+            is_followed,
+            is_patient: false,
+        };
+        let pending = broker.submit(write, Route::Known).await;
+        Some(Submitted {
+            named,
+            pending,
+            is_followed,
+        })
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<usize, WriteError> {
+        let max_bytes = self.session.max_message_bytes();
+        (bytes <= max_bytes)
+            .then_some(bytes)
+            .ok_or(WriteError::TooLarge { max_bytes })
+    }
+
+    async fn receipt(&self, key: &Key, text: &str) -> Result<Receipt, WriteError> {
+        self.session.authorize(SubjectUse::read(&key.topic, None)).await?;
+        let replica = self.session.broker.serving().map_err(AccessError::from)?;
+        let receipt = replica.receipts(&key.topic, &key.name).parse(text);
+        receipt.ok_or(WriteError::ForeignReceipt)
+    }
+
+    fn add_change(&mut self, topic: &str, id: Option<&str>, op: TopicOp) {
+        self.add(topic, |stamper, moment, topic| {
+            stamper.topic_op(moment, topic, id, op)
+        });
+    }
+
+    /// `with_next` ties the message to the following one. `default_id` replaces a generated id.
+    fn add_message(&mut self, message: Message, with_next: bool, default_id: Option<String>) {
+        let extras = Extras {
+            with_next,
+            ..message.options.into()
+        };
+        self.add(&message.topic, |stamper, moment, topic| {
+            let stamped = stamper.record(moment, topic, message.id.as_deref(), message.body);
+            Record {
+                id: default_id.filter(|_| message.id.is_none()).unwrap_or(stamped.id),
+                headers: message.headers,
+                expect: message.expect,
+                binary_safe: true,
+                extras: extras.boxed(),
+                ..stamped
+            }
+        });
+    }
+
+    fn add(&mut self, topic: &str, make: impl FnOnce(&Stamper, &Moment, Arc<str>) -> Record) {
+        if *self.topic != *topic {
+            self.topic = topic.into();
+        }
+        let (stamper, trace) = (self.session.broker.stamper(), self.session.trace());
+        let moment = self.moment.get_or_insert_with(|| stamper.moment());
+        let record = make(stamper, moment, Arc::clone(&self.topic));
+        if trace.allow_local(EventKind::Publish) {
+            trace.local(EventKind::Publish, 0, |event| {
+                event.records = Some(1);
+                event.topic = Some(topic.to_owned());
+                event.detail = Some(format!("{} {}", record.topic, record.id));
+            });
+        }
+        self.bytes += record.size_bytes();
+        self.records.push(record);
+    }
+}

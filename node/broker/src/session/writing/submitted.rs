@@ -1,0 +1,74 @@
+//! Waits for the result of a writer's records, and notes it in the counters, the trace and the session.
+
+use wiber_protocol::{event::EventKind, rpc::PublishOutcome};
+
+use super::{Named, Session};
+use crate::{
+    broker::Pending,
+    observe::{
+        counters::{count, count_many},
+        trace::record_lamports,
+    },
+    write::PublishResult,
+};
+
+/// Records that were submitted together. If it is dropped, records that are still in a queue are not stored.
+pub struct Submitted {
+    pub(super) named: Named,
+    pub(super) pending: Pending,
+    pub(super) is_followed: bool,
+}
+
+impl Session {
+    /// Waits for the result of submitted records. The session's later reads see them.
+    pub async fn result(&self, submitted: Submitted) -> (Named, PublishResult) {
+        let (named, counters) = (submitted.named, self.counters());
+        let (result, elapsed) = submitted.pending.result().await;
+        match &result {
+            PublishResult::Committed(outcomes) => self.note(&named, outcomes, submitted.is_followed),
+            PublishResult::Forwarded(outcomes) => {
+                count_many(&counters.forwarded, named.len());
+                let topics = named.iter().map(|(topic, _)| topic);
+                self.memory.own_writes.remember(topics.zip(outcomes));
+                self.note(&named, outcomes, submitted.is_followed);
+            }
+            PublishResult::Unknown => count_many(&counters.timeouts, named.len()),
+            // Refusals are fast, and would make an outage look like low latency.
+            _ => return (named, result),
+        }
+        counters.publish_times.record_many(elapsed, named.len() as u64);
+        (named, result)
+    }
+
+    fn note(&self, named: &Named, outcomes: &[PublishOutcome], is_followed: bool) {
+        let (counters, trace) = (self.counters(), self.trace());
+        for outcome in outcomes {
+            match outcome {
+                PublishOutcome::Published { .. } | PublishOutcome::Delayed => count(&counters.publishes),
+                PublishOutcome::Duplicate { .. } => count(&counters.duplicates),
+                PublishOutcome::Conflict => count(&counters.conflicts),
+                _ => {}
+            }
+        }
+        // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
+        if is_followed || trace.allow_local(EventKind::Deliver) {
+            trace.local(EventKind::Deliver, 0, |event| {
+                event.records = u32::try_from(named.len()).ok();
+                event.record_lamports = record_lamports(outcomes);
+                let stored = named
+                    .iter()
+                    .zip(outcomes)
+                    .filter_map(|((topic, _), outcome)| match outcome {
+                        PublishOutcome::Published { offset, .. } => Some((topic, *offset)),
+                        _ => None,
+                    });
+                let last = stored.last().map(|(topic, offset)| (topic.to_owned(), offset));
+                (event.topic, event.offset) = last.unzip();
+                event.detail = named
+                    .iter()
+                    .next()
+                    .map(|(topic, id)| format!("answered {topic} {id}"));
+            });
+        }
+    }
+}

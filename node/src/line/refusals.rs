@@ -1,0 +1,127 @@
+//! Words the errors of the session as `ERR` lines.
+
+use wiber_broker::{
+    AccessError, GroupError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError,
+};
+use wiber_protocol::{
+    line::{LineError, Reply, WorkRefusal},
+    rpc::PublishOutcome,
+    work_op::{Expiry, WorkOutcome},
+};
+
+const FULL: &str = "the group has the maximum number of members";
+const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
+const HOLD_NEEDS_ORDER: &str =
+    "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
+const TOO_MANY_MARKS: &str =
+    "the group has marked 65536 separate ranges of dead letters: purge the oldest from the dead-letter topic";
+
+pub(super) fn line(reply: Reply<'_>) -> Vec<u8> {
+    written(|out| reply.write(out))
+}
+
+pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut line = Vec::new();
+    write(&mut line);
+    line
+}
+
+fn access_reply<'a>(error: &AccessError, text: &'a str) -> Reply<'a> {
+    match error {
+        AccessError::Forbidden(_) => Reply::Refused { text },
+        AccessError::Unavailable(_) => Reply::Unavailable { reason: text },
+        AccessError::NotLeader => Reply::NotLeader,
+    }
+}
+
+pub(super) fn access(error: impl Into<AccessError>, out: &mut Vec<u8>) {
+    let error = error.into();
+    access_reply(&error, &error.to_string()).write(out);
+}
+
+/// Calls `write` with the answer to a read of `topic` that has failed.
+pub(super) fn read(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)) {
+    let text = error.to_string();
+    match *error {
+        ReadError::Access(ref error) => write(access_reply(error, &text)),
+        ReadError::Fetch(FetchError::OutOfRange { start, end }) => {
+            write(Reply::OffsetOutOfRange { start, end })
+        }
+        ReadError::Fetch(FetchError::Incomplete) | ReadError::Behind(_) => {
+            write(Reply::Unavailable { reason: &text })
+        }
+        ReadError::Fetch(FetchError::Io(_)) => {
+            tracing::error!(target: "storage", "cannot read {topic}: {text}");
+            let text = &format!("cannot_read {text}");
+            write(Reply::Refused { text });
+        }
+    }
+}
+
+pub(super) fn write(error: WriteError) -> Vec<u8> {
+    written(|out| match error {
+        WriteError::Access(error) => access(error, out),
+        WriteError::TooLarge { max_bytes } => LineError::TooLarge { max_bytes }.write(out),
+        WriteError::ForeignReceipt => WorkRefusal::ReceiptExpired.write(Expiry::Foreign, out),
+        WriteError::NotDelayed(id) => Reply::NotDelayed { id: &id }.write(out),
+        WriteError::Unreadable(_) => {
+            let reason = &error.to_string();
+            Reply::Unavailable { reason }.write(out);
+        }
+    })
+}
+
+pub(super) fn group(error: GroupError, key: &Key, session: &Session, out: &mut Vec<u8>) {
+    let refusal = match error {
+        GroupError::Access(error) => return access(error, out),
+        GroupError::Refused(refusal) => refusal,
+    };
+    let mut no_letter = |offset, cause: &str| {
+        let cause = format_args!("offset {offset} of {} {cause}", key.dead_topic());
+        WorkRefusal::NoDeadLetter.write(cause, out);
+    };
+    match refusal {
+        GroupRefusal::NoDeadLetter(offset) => no_letter(offset, "has no dead letter of this group"),
+        GroupRefusal::OutdatedLetter(offset) => no_letter(
+            offset,
+            "comes from a deleted topic of the same name: publish it again, or drop it",
+        ),
+        GroupRefusal::Start(error) => read(&error.into(), &key.topic, |reply| reply.write(out)),
+        GroupRefusal::Refused(outcome) => group_change(outcome, (&key.topic, &key.name), session, out),
+        GroupRefusal::Elsewhere(leader) => {
+            let (host, port) = (&leader.host, leader.port);
+            Reply::Redirect { host, port }.write(out);
+        }
+        GroupRefusal::Unconfirmed(error) => access(error, out),
+        GroupRefusal::NotLeader => Reply::NotLeader.write(out),
+        GroupRefusal::NoRoom => Reply::Unavailable { reason: DISK_FULL }.write(out),
+        GroupRefusal::Unknown => Reply::TimeoutWaitingCommit.write(out),
+    }
+}
+
+/// Answers a change of a group that the log has refused.
+pub(super) fn group_change(
+    outcome: PublishOutcome,
+    (topic, group): (&str, &str),
+    session: &Session,
+    out: &mut Vec<u8>,
+) {
+    match outcome {
+        PublishOutcome::NoSuchGroup => Reply::NoSuchGroup { topic, group }.write(out),
+        PublishOutcome::TooManyGroups => {
+            let max = session.max_groups();
+            Reply::TooManyGroups { max }.write(out);
+        }
+        PublishOutcome::NeedsFormat3 => WorkRefusal::NeedsUpgrade.write(session.format_refusal(3), out),
+        PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
+        PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => {
+            WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out)
+        }
+        PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
+        PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
+            WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out)
+        }
+        // A change of a group has no other refusals.
+        _ => Reply::TimeoutWaitingCommit.write(out),
+    }
+}
