@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    Consumer, Key, extent::TopicEnd, forgotten::Forgotten, journal::Changes, old_groups::Groups,
-    streams::Streams, sweeps::Sweeps,
+    Consumer, Forgotten, Key, extent::TopicEnd, journal::Changes, old_groups::Groups, streams::Streams,
+    sweeps::Sweeps,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{

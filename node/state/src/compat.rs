@@ -7,10 +7,8 @@
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    entry::Cut,
     record::Record,
     rpc::PublishOutcome,
-    topic_op::CONVERSATION_PREFIX,
     upkeep::ClusterLimits,
 };
 
@@ -23,12 +21,6 @@ use super::{
     weight::weight,
 };
 
-/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
-/// leader appends further entries until nothing is overdue.
-const EXPIRIES_PER_ENTRY: usize = 2_048;
-
-/// The same before log format 3.
-const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 const EARLIER_MAX_CONSUMERS: usize = 1_000;
 const EARLIER_MAX_STREAMS: usize = 1_000;
 
@@ -44,47 +36,20 @@ pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
 impl State {
     /// Returns whether the log may contain forms that the first release cannot read.
     pub fn is_format_2(&self) -> bool {
-        self.format_2.is_some()
+        self.format.at_least(2)
     }
 
     pub fn log_format(&self) -> u32 {
-        match (self.is_format_3, self.is_format_2()) {
-            (true, _) => 3,
-            (false, true) => 2,
-            (false, false) => 1,
-        }
+        self.format.number
     }
 
     pub fn cluster_limits(&self) -> ClusterLimits {
-        self.format_2.unwrap_or(ClusterLimits::FORMAT_1)
-    }
-
-    /// Applies a retention entry of log format 1, which deletes the records and their log entries in one step. In format
-    /// 2 the entry is outdated: its range may contain records of topics with settings by now.
-    pub(super) fn apply_cut(&mut self, cut: Cut) {
-        if !self.is_format_2() {
-            self.advance_clock(cut.clock_ms);
-            if self.expire(cut.last_index) {
-                self.cut_log(cut.last_index, None);
-            }
-        }
-    }
-
-    pub(super) fn expiries_per_entry(&self) -> usize {
-        if self.is_format_3 {
-            EXPIRIES_PER_ENTRY
-        } else {
-            EARLIER_EXPIRIES_PER_ENTRY
-        }
-    }
-
-    pub(super) fn format_refusal(&self, record: &Record) -> Option<PublishOutcome> {
-        format_refusal(record, self.log_format())
+        self.format.limits
     }
 
     /// Returns the maximum number of NATS consumers, which in log format 3 includes the groups.
     pub fn max_consumers(&self) -> usize {
-        if self.is_format_3 {
+        if self.format.at_least(3) {
             MAX_CONSUMERS
         } else {
             EARLIER_MAX_CONSUMERS
@@ -92,7 +57,7 @@ impl State {
     }
 
     pub fn max_streams(&self) -> usize {
-        if self.is_format_3 {
+        if self.format.at_least(3) {
             crate::streams::MAX_STREAMS
         } else {
             EARLIER_MAX_STREAMS
@@ -101,42 +66,10 @@ impl State {
 
     /// Returns the maximum number of groups.
     pub fn max_groups(&self) -> usize {
-        if self.is_format_3 {
+        if self.format.at_least(3) {
             MAX_CONSUMERS
         } else {
             MAX_GROUPS
-        }
-    }
-
-    /// Returns what identifies a topic that begins at `log_index`. In format 1, no topic begins twice.
-    pub(super) fn created_index(&self, log_index: u64) -> u64 {
-        if self.is_format_2() { log_index } else { 0 }
-    }
-
-    /// Returns whether the topic has settings from its start, so that the cluster's `retention` spares it.
-    pub(super) fn is_conversation(&self, name: &str) -> bool {
-        self.is_format_2() && name.starts_with(CONVERSATION_PREFIX)
-    }
-
-    /// Returns how much of an entry counts for the cluster's `retention`, if `of_topics` bytes of it belong to topics without
-    /// settings. In format 1, every entry counts whole.
-    pub(super) fn retained_bytes(&self, entry_bytes: u64, of_topics: u64) -> u64 {
-        if self.is_format_2() {
-            of_topics
-        } else {
-            entry_bytes
-        }
-    }
-
-    /// Returns the one time that format 1 gives all records of a sealed segment.
-    pub(super) fn segment_clock_ms(&self) -> Option<u64> {
-        (!self.is_format_2()).then_some(self.clock_ms)
-    }
-
-    /// Fills in what the files of the first release lack. In format 1, the log is cleaned exactly as far as it is expired.
-    pub(super) fn complete_restored(&mut self) {
-        if !self.is_format_2() {
-            self.chunks.uncleaned = self.ages.expired_index().map_or(0, |index| index + 1);
         }
     }
 }

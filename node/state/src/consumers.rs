@@ -12,15 +12,17 @@ mod changes;
 mod consumer;
 mod dispatch;
 mod filters;
-mod finish;
+
 mod form;
 mod history;
 mod holders;
 mod letters;
 mod locks;
+mod losses;
 mod nats;
 mod plan;
 mod report;
+mod requests;
 mod resting;
 mod selector;
 mod setup;
@@ -39,8 +41,8 @@ use wiber_protocol::group_op::{nats_consumer, nats_group};
 #[cfg(test)]
 pub(crate) use self::turns::Turns;
 pub(crate) use self::{
+    changes::Env,
     consumer::Source,
-    finish::Finish,
     form::{put_changes, read_changes},
 };
 pub use self::{
@@ -160,11 +162,13 @@ pub struct Consumers {
     summary: Summary,
     /// The number of NATS consumers of each stream.
     of_streams: BTreeMap<Arc<str>, usize>,
-    nats_count: usize,
-    pub(crate) filters: filters::Filters,
+
+    filters: filters::Filters,
     resting: resting::Resting,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
+    /// The topics whose consumers the current entry has changed.
+    touched: Vec<Arc<str>>,
 }
 
 impl Facts {
@@ -259,10 +263,6 @@ impl Consumers {
         self.all.is_empty()
     }
 
-    pub fn nats_count(&self) -> usize {
-        self.nats_count
-    }
-
     /// Returns the number of NATS consumers of a stream.
     pub fn count_in(&self, stream: &str) -> usize {
         self.of_streams.get(stream).copied().unwrap_or(0)
@@ -316,7 +316,7 @@ impl Consumers {
     }
 
     /// Returns how many more records may wait for an acknowledgement in the cluster.
-    fn pending_room(&self) -> u64 {
+    pub(crate) fn pending_room(&self) -> u64 {
         MAX_PENDING.saturating_sub(self.summary.pending)
     }
 
@@ -337,7 +337,15 @@ impl Consumers {
         self.all.whole()
     }
 
-    pub(crate) fn take_woken(&mut self) -> Vec<u64> {
+    pub(crate) fn touch(&mut self, topic: &Arc<str>) {
+        if self.touched.last() != Some(topic) {
+            self.touched.push(topic.clone());
+        }
+    }
+
+    /// Ends an entry. Adds the touched topics to `topics`, and returns the tokens of the members that have news.
+    pub(crate) fn end_entry(&mut self, topics: &mut Vec<Arc<str>>) -> Vec<u64> {
+        topics.append(&mut self.touched);
         std::mem::take(&mut self.woken)
     }
 
@@ -384,7 +392,7 @@ impl Consumers {
     }
 
     /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
-    fn edit<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
+    fn refile<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
         let count = self.all.len();
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
@@ -417,10 +425,8 @@ impl Consumers {
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);
             if adds {
-                self.nats_count += 1;
                 self.filters.add(key, &consumer.definition.filters);
             } else {
-                self.nats_count -= 1;
                 self.filters.remove(key, &consumer.definition.filters);
             }
         }

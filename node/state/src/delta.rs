@@ -20,8 +20,8 @@ use super::{
     Age, Ages, ChunkPlace, Consumer, Due, Key, LeaderTask, LeaderTaskName, LeaderTasks, Topic, Waiting,
     consumers,
     delayed::Name,
+    ids::{LongId, LongIds},
     journal::{Changes, Journaled},
-    streams::{LongId, LongIds},
     topic::Since,
     topics::put_topic,
 };

@@ -88,3 +88,12 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
             .collect()
     }
 }
+
+/// Two maps are equal if their contents are, whatever has changed last.
+impl<K: PartialEq, V: PartialEq> PartialEq for Journaled<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.map == other.map
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for Journaled<K, V> {}

@@ -1,50 +1,46 @@
 //! The replicated state: the result of applying all log entries in order. It is the same on every node, because
 //! applying an entry uses no clock and no random numbers.
 //!
-//! The records stay in the log. The state has only an index of them (`index_segment.rs`).
+//! The records stay in the log. The state has only an index of them (`index.rs`).
+//!
+//! [`State`] is made of parts. A part owns its fields, and its methods take what they need of other parts as parameters.
+//! Only three modules see the whole: `apply.rs` changes it, `read.rs` answers questions that span several parts, and
+//! `saving.rs` saves and restores it.
 
-mod admission;
 mod ages;
+mod apply;
+mod by_prefix;
 mod checkpoint;
 mod chunks;
 mod command;
 mod committed;
 mod compat;
 mod consumers;
-mod dedup;
 mod delayed;
 mod delta;
 mod extent;
 mod filter;
-mod find;
-mod forgotten;
-mod index_segment;
-mod jobs;
+mod ids;
+mod index;
 mod journal;
-mod listing;
-mod matching;
 pub mod mutant;
+mod now;
 mod old_groups;
-mod places;
-mod recent;
-mod records;
-mod selection;
+mod read;
+mod saving;
 mod snapshot;
 mod streams;
-mod survey;
 mod sweeps;
 mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
-mod topic_changes;
 mod topics;
 mod upkeep;
 mod weight;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
-use crate::mutant::Mutant;
 use wiber_protocol::{
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
@@ -52,7 +48,7 @@ use wiber_protocol::{
     membership::Membership,
     record::Batch,
     rpc::PublishOutcome,
-    upkeep::{ClusterLimits, Upkeep},
+    upkeep::Upkeep,
 };
 
 pub use ages::{Age, Ages};
@@ -65,39 +61,34 @@ pub use consumers::{
     AdvisoryKind, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
     MAX_MEMBERS, Plan, Selector, Wanted, dead_letter_topic,
 };
-pub use dedup::{DedupWindow, Remembered, WindowLimits};
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::Delta;
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
-pub use find::Found;
-pub use forgotten::Forgotten;
-pub use index_segment::{EntryNote, Position, SealedSegment, StateLimits, Tables};
-pub use jobs::Job;
-pub use listing::Rate;
-pub use matching::{MAX_CANDIDATES, Matched, Matching};
+pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
+pub use index::{
+    EntryAt, EntryNote, Index, Job, NoteAt, Position, SealedSegment, SegmentTables, StateLimits, Tables,
+};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
-pub use places::{EntryAt, NoteAt, SegmentTables};
-pub use selection::{Query, Selection, Start, selection_steps};
+pub use read::{
+    find::Found,
+    listing::Rate,
+    matching::{MAX_CANDIDATES, Matched, Matching},
+    selection::{Query, Selection, Start, selection_steps},
+    survey::{Survey, Usage},
+};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
     Streams,
 };
-pub use survey::{Survey, Usage};
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
 pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
+pub use upkeep::UpkeepState;
 
-use delta::Sum;
-use index_segment::GrowingSegment;
-use journal::Journaled;
-use topic::Since;
-
-/// An index segment is also sealed after this many changes, so that sealing takes only milliseconds. See
-/// [`State::is_segment_full`].
-const CHANGES_PER_SEGMENT: usize = 32_768;
+use now::{Format, Now};
 
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,14 +127,6 @@ pub struct Applied {
     pub news: Vec<News>,
 }
 
-/// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
-#[derive(Clone, Debug)]
-struct IndexSegment {
-    meta: SegmentMeta,
-    /// The complete segment, or `None` once its file is written.
-    unsaved: Option<Arc<SealedSegment>>,
-}
-
 /// The replicated state after the log entry `applied`.
 #[derive(Clone, Debug, Default)]
 pub struct State {
@@ -151,117 +134,28 @@ pub struct State {
     pub applied: Option<LogId>,
     /// The current membership and the log entry that set it.
     pub membership: (Option<LogId>, Membership),
-    /// All log entries up to this one are deleted.
-    pub cut: Option<LogId>,
-    /// The index of the entry that decided the cut. `None` for a cut in log format 1, which needed no copies.
-    pub cut_entry: Option<u64>,
-    /// The cluster's limits, once the log has format 2.
-    format_2: Option<ClusterLimits>,
-    is_format_3: bool,
-    /// The index of the last [`Upkeep::Erase`].
-    pub erase_index: Option<u64>,
-    /// The size of all chunks that cleaning has written since the log began.
-    pub copied_bytes: u64,
+    format: Format,
     /// The Lamport time of the newest record.
     pub lamport: u64,
     /// The replicated clock in milliseconds. It never goes back.
     pub clock_ms: u64,
     /// The number of records stored since the log began.
     pub record_count: u64,
-    pub dedup: DedupWindow,
+    pub limits: StateLimits,
+
     pub topics: Topics,
+    pub delayed: Delayed,
+    pub ids: Ids,
+    pub consumers: Consumers,
     /// The consumer groups before log format 3.
     pub groups: Groups,
-    pub consumers: Consumers,
-    /// The topics whose consumers the current entry has changed.
-    touched_topics: Vec<Arc<str>>,
     pub streams: Streams,
-    pub leader_tasks: LeaderTasks,
-    long_ids: streams::LongIds,
-    news: Vec<News>,
-    pub delayed: Delayed,
-    pub chunks: Chunks,
-    pub ages: Ages,
     sweeps: Sweeps,
-    ended_sweeps: sweeps::Ended,
-    /// The work that is left for the requests of the current entry.
-    work: topic::Work,
-    /// The rest of the current entry, see [`Self::begin`].
-    walk: Option<upkeep::Walk>,
-    garbage: Vec<Table>,
-    pub limits: StateLimits,
-    growing: GrowingSegment,
-    /// The sealed segments, oldest first.
-    segments: VecDeque<IndexSegment>,
-    /// The changes to the index files that are not written yet, in order.
-    jobs: VecDeque<Job>,
+    pub upkeep: UpkeepState,
+    pub index: Index,
 }
 
 impl State {
-    /// Restores the state from a snapshot and the saved index.
-    ///
-    /// `segments` is the saved index, oldest segment first. It must cover every log entry from the cut up to the
-    /// snapshot's last entry.
-    pub fn restore(
-        limits: StateLimits,
-        snapshot: Snapshot,
-        segments: impl IntoIterator<Item = SegmentMeta>,
-    ) -> Result<Self, DecodeError> {
-        let Snapshot {
-            checkpoint,
-            ids,
-            deltas,
-        } = snapshot;
-        let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
-        drop(deltas);
-        let is_format_3 = checkpoint.sweeps.is_some();
-        let consumers = if is_format_3 {
-            std::mem::take(&mut sum.consumers)
-        } else {
-            Journaled::replay(checkpoint.consumers.iter())
-        };
-        let mut state = Self {
-            applied: checkpoint.applied,
-            membership: checkpoint.membership,
-            cut: checkpoint.cut,
-            cut_entry: checkpoint.cut_entry,
-            erase_index: checkpoint.erase_index,
-            format_2: checkpoint.format_2,
-            is_format_3,
-            consumers: Consumers::new(consumers),
-            sweeps: checkpoint.sweeps.unwrap_or_default(),
-            copied_bytes: checkpoint.copied_bytes,
-            lamport: checkpoint.lamport,
-            clock_ms: checkpoint.clock_ms,
-            record_count: checkpoint.record_count,
-            groups: checkpoint.groups,
-            streams: checkpoint.streams,
-            topics: std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?,
-            delayed: Delayed::new(sum.delayed),
-            leader_tasks: LeaderTasks::new(sum.leader_tasks),
-            long_ids: streams::LongIds::new(sum.long_ids),
-            chunks: Chunks {
-                uncleaned: checkpoint.uncleaned,
-                by_last_index: sum.chunks,
-            },
-            ages: sum.ages,
-            dedup: DedupWindow::new(limits.window),
-            segments: segments
-                .into_iter()
-                .map(|meta| IndexSegment { meta, unsaved: None })
-                .collect(),
-            limits,
-            ..Self::default()
-        };
-        state.complete_restored();
-        state.dedup.producers = checkpoint.producers;
-        for id in ids {
-            state.dedup.put(id);
-        }
-        state.dedup.expire(state.clock_ms);
-        Ok(state)
-    }
-
     /// Applies the next log entry. `entry_bytes` is the size of the encoded entry.
     pub fn apply(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         let applied = self.begin(log_id, entry_bytes, change);
@@ -280,20 +174,36 @@ impl State {
     pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
         self.applied = Some(log_id);
-        if self.growing.is_empty() {
-            self.growing.uncleaned = self.chunks.uncleaned;
+        if self.index.growing.is_empty() {
+            self.index.growing.uncleaned = self.upkeep.chunks.uncleaned;
         }
-        self.growing.push(log_id.index, entry_bytes, self.lamport);
+        self.index.growing.push(log_id.index, entry_bytes, self.lamport);
         if !matches!(change, Change::Records(_)) {
-            self.growing.retained_bytes += self.retained_bytes(entry_bytes, 0);
+            self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, 0);
         }
         let mut applied = Applied::default();
         match change {
             Change::Nothing => {}
             Change::Records(batch) => applied = self.apply_batch(log_id.index, entry_bytes, batch),
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
-            Change::Cut(cut) => self.apply_cut(*cut),
-            Change::Upkeep(step) => self.apply_upkeep(log_id.index, entry_bytes, step),
+            // In format 2 the entry is outdated: its range may contain records of topics with settings by now.
+            Change::Cut(_) if self.is_format_2() => {}
+            Change::Cut(cut) => {
+                self.advance_clock(cut.clock_ms);
+                self.upkeep.expire_and_cut(cut.last_index, &mut self.index);
+            }
+            Change::Upkeep(Upkeep::Limits(limits)) => self.format.raise(2, *limits),
+            Change::Upkeep(Upkeep::Format3(limits)) => {
+                if !self.format.at_least(3) {
+                    let groups = std::mem::take(&mut self.groups);
+                    self.consumers.convert(&groups, self.now().with(&self.topics));
+                }
+                self.format.raise(3, *limits);
+            }
+            Change::Upkeep(step) => {
+                self.upkeep
+                    .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index)
+            }
         }
         self.walk_on();
         applied
@@ -301,7 +211,7 @@ impl State {
 
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
-        self.walk = self.walk.take().and_then(|walk| self.walk_some(&walk));
+        self.upkeep.walk_on(&mut self.topics);
     }
 
     /// Ends the current entry: seals the growing segment if it is full.
@@ -311,117 +221,23 @@ impl State {
         }
     }
 
-    pub fn is_segment_full(&self) -> bool {
-        let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
-        let changes = if self.is_format_3 {
-            // Each part counts by the time that sealing needs for it.
-            topics * 4
-                + (delayed + self.consumers.changed() + self.leader_tasks.by_name.changed()) * 2
-                + self.long_ids.by_age.changed() / 2
-                + self.growing.rows / 2
-                + self.growing.ids / 8
-        } else {
-            topics + delayed
-        };
-        self.growing.is_full(self.limits)
-            || changes >= CHANGES_PER_SEGMENT
-            || self.erase_index >= Some(self.growing.first_index)
-    }
-
     pub fn is_walking(&self) -> bool {
-        self.walk.is_some()
+        self.upkeep.walk.is_some()
     }
 
-    /// Seals the growing segment, which ends with the log entry `last`, and begins a new one.
-    fn seal(&mut self, last: LogId) {
-        let grown = std::mem::replace(&mut self.growing, GrowingSegment::starting_at(last.index + 1));
-        let since = Since {
-            segment: grown.first_index,
-            uncleaned: grown.uncleaned,
-        };
-        let (topics, runs) = self.topics.seal(since, self.segment_clock_ms());
-        let age = (grown.retained_bytes > 0).then_some(Age {
-            last_index: last.index,
-            bytes: grown.retained_bytes,
+    /// Returns the log index after the last applied entry.
+    pub fn next_index(&self) -> u64 {
+        self.applied.map_or(0, |at| at.index + 1)
+    }
+
+    fn now(&self) -> Now {
+        let (term, log_index) = self.applied.map_or((0, 0), |at| (at.term, at.index));
+        Now {
+            log_index,
+            term,
             clock_ms: self.clock_ms,
-            lamport: self.lamport,
-        });
-        self.ages.kept.extend(age);
-        let segment = Arc::new(SealedSegment {
-            meta: SegmentMeta {
-                first_index: grown.first_index,
-                last,
-                bytes: grown.bytes,
-                weight: grown.weight,
-                clock_ms: self.clock_ms,
-            },
-            delta: Delta {
-                expired: self.ages.expired_index(),
-                ages: age.into_iter().collect(),
-                chunks: self.chunks.by_last_index.take_changes(),
-                delayed: self.delayed.by_name.take_changes(),
-                leader_tasks: self.leader_tasks.by_name.take_changes(),
-                long_ids: self.long_ids.by_age.take_changes(),
-                consumers: Some(self.consumers.take_changes())
-                    .filter(|_| self.is_format_3)
-                    .unwrap_or_default(),
-                topics,
-            },
-            tables: grown.tables(runs.into_iter()),
-            ids: self.dedup.newest(grown.ids).collect(),
-            bytes_after_checkpoint: self.bytes_after_checkpoint(),
-            after: self.checkpoint(),
-        });
-        self.segments.push_back(IndexSegment {
-            meta: segment.meta.clone(),
-            unsaved: Some(segment.clone()),
-        });
-        self.jobs.push_back(Job::Save(segment));
-    }
-
-    /// Returns the sealed segments, oldest first.
-    pub fn segments(&self) -> impl Iterator<Item = &SegmentMeta> + Clone {
-        self.segments.iter().map(|segment| &segment.meta)
-    }
-
-    /// Returns the bytes in the growing segment that count for the cluster's `retention`.
-    pub fn growing_bytes(&self) -> u64 {
-        self.growing.retained_bytes
-    }
-
-    /// Returns the small parts of the state.
-    pub fn checkpoint(&self) -> Checkpoint {
-        Checkpoint {
-            applied: self.applied,
-            membership: self.membership.clone(),
-            cut: self.cut,
-            lamport: self.lamport,
-            clock_ms: self.clock_ms,
-            record_count: self.record_count,
-            cut_entry: self.cut_entry,
-            erase_index: self.erase_index,
-            format_2: self.format_2,
-            uncleaned: self.chunks.uncleaned,
-            copied_bytes: self.copied_bytes,
-            producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
-                Forgotten::default()
-            } else {
-                self.dedup.producers.clone()
-            },
-            groups: self.groups.clone(),
-            streams: self.streams.clone(),
-            consumers: if self.is_format_3 {
-                Vec::new()
-            } else {
-                self.consumers.whole()
-            },
-            sweeps: self.is_format_3.then(|| {
-                if mutant::is_broken(Mutant::SweepsNotInCheckpoint) {
-                    Sweeps::default()
-                } else {
-                    self.sweeps.clone()
-                }
-            }),
+            date_ms: self.streams.time.date_ms(term, self.clock_ms),
+            format: self.format,
         }
     }
 }

@@ -4,11 +4,10 @@
 //! A snapshot contains the state after the last deleted entry, but no records. In log format 2, that state still lists
 //! the records that were live then, because later decisions depend on them. Their copies follow in the log.
 
-use std::ops::Bound;
-
-use super::{Checkpoint, Delta, Remembered, State, delta::Sum, topic::Since, topics::put_topic};
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};
+
+use crate::{Checkpoint, Delta, Remembered, delta::Sum};
 
 /// The state after one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,50 +19,8 @@ pub struct Snapshot {
     pub deltas: Vec<Delta>,
 }
 
-/// Bytes reserved for the small parts of a snapshot, such as the checksum.
-const SLACK_BYTES: usize = 64;
-
-impl State {
-    /// Returns the disk space to reserve for a snapshot of this state.
-    pub fn snapshot_bytes(&self) -> u64 {
-        self.checkpoint().encode().len() as u64 + self.bytes_after_checkpoint()
-    }
-
-    /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
-    pub fn bytes_after_checkpoint(&self) -> u64 {
-        (self.dedup.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
-    }
-
-    /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.
-    pub fn snapshot(&self) -> Snapshot {
-        let mut topics = BytesMut::new();
-        for (name, topic) in self.topics.starting_at(Bound::Unbounded) {
-            put_topic(&mut topics, name, Some(topic), Since::START);
-        }
-        let whole = Delta {
-            expired: self.ages.expired_index(),
-            ages: self.ages.all(),
-            chunks: self.chunks.by_last_index.whole(),
-            delayed: self.delayed.by_name.whole(),
-            leader_tasks: self.leader_tasks.by_name.whole(),
-            long_ids: self.long_ids.by_age.whole(),
-            consumers: if self.is_format_3 {
-                self.consumers.whole()
-            } else {
-                Vec::new()
-            },
-            topics: topics.freeze(),
-        };
-        Snapshot {
-            checkpoint: self.checkpoint(),
-            ids: self.dedup.newest(usize::MAX).collect(),
-            deltas: vec![whole],
-        }
-    }
-}
-
 impl Snapshot {
-    /// Marks the whole log up to this state as deleted, by the decision in `cut_entry` (see [`State::cut_entry`]).
+    /// Marks the whole log up to this state as deleted, by the decision in `cut_entry` (see [`crate::UpkeepState::cut_entry`]).
     #[must_use]
     pub fn at_cut(mut self, cut_entry: Option<u64>) -> Self {
         self.checkpoint.cut = self.checkpoint.applied;

@@ -1,15 +1,13 @@
 //! The replicated state of the streams of NATS clients. A stream's messages are the records of its topic, so this state
-//! has only the definitions.
+//! has only their definitions, their clock and the tasks of the leader.
 
 mod changes;
 mod cluster_time;
-mod consumers;
+
 mod form;
 mod interest;
 mod leader_tasks;
-mod long_ids;
-mod losses;
-mod messages;
+
 mod news;
 #[cfg(test)]
 mod tests;
@@ -18,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
-pub(crate) use self::long_ids::{LongId, LongIds};
+pub(crate) use self::changes::{Changed, require};
 pub use self::{
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
     news::{Advisory, News},
@@ -53,13 +51,17 @@ pub struct Streams {
     /// The last log entry that defined or deleted a consumer.
     pub consumers_revision: u64,
     pub(crate) time: cluster_time::ClusterTime,
-    /// When the consumers of a stream next look for deleted messages among their pending ones, see `losses.rs`.
+    /// When the consumers of a stream next look for deleted messages among their pending ones, see `consumers/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
     /// The serial number of the last leader task or advisory.
     last_serial: u64,
     /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
-    longest_window_ms: u64,
+    pub(crate) longest_window_ms: u64,
+    /// A checkpoint has none of these, because the deltas have them.
+    pub tasks: LeaderTasks,
+    /// What the current entry tells the subscribers of core NATS.
+    pub(crate) news: Vec<News>,
 }
 
 impl Streams {
@@ -76,6 +78,18 @@ impl Streams {
     pub fn keeps_by_interest(&self, name: &str) -> bool {
         self.get(name)
             .is_some_and(|stream| stream.definition.rules.by_interest)
+    }
+
+    /// Returns what a checkpoint has of the streams.
+    pub(crate) fn without_tasks(&self) -> Self {
+        Self {
+            by_name: self.by_name.clone(),
+            reviews: self.reviews.clone(),
+            listeners: self.listeners.clone(),
+            tasks: LeaderTasks::default(),
+            news: Vec::new(),
+            ..*self
+        }
     }
 
     fn next_serial(&mut self) -> u64 {

@@ -112,7 +112,7 @@ fn forgotten_sequence_numbers_survive_a_snapshot() {
     let at = |index| LogId { term: 1, index };
     state.apply(at(1), 100, &batch(0, 1));
     state.apply(at(2), 100, &batch(WindowLimits::DEFAULT.age_ms + 1, 2));
-    assert_eq!(state.dedup.len(), 1, "the first id is older than the window");
+    assert_eq!(state.ids.window.len(), 1, "the first id is older than the window");
     let bytes = state.snapshot().encode().unwrap();
     let snapshot = Snapshot::decode(&bytes).expect("a valid snapshot");
     let mut restored = State::restore(StateLimits::default(), snapshot, []).unwrap();

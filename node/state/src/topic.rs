@@ -18,7 +18,7 @@ use wiber_protocol::topic_op::{Discard, TopicSettings};
 use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
-    change::Now,
+    change::Arrival,
     form::Since,
     purge::{Keys, Purge, Work},
 };

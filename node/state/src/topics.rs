@@ -8,9 +8,20 @@ use std::{
     sync::Arc,
 };
 
-use super::{Table, Topic, topic::Since, weight::weight};
 use bytes::{BufMut, Bytes, BytesMut};
-use wiber_protocol::{codec::put_bytes, pattern::Pattern, status::STATUS_TOPICS};
+use wiber_protocol::{
+    codec::put_bytes,
+    pattern::Pattern,
+    status::STATUS_TOPICS,
+    topic_op::{CONVERSATION_PREFIX, TopicSettings},
+};
+
+use crate::{
+    Table, Topic,
+    now::Now,
+    topic::{Purge, Since, Work},
+    weight::weight,
+};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -68,7 +79,9 @@ pub struct Topics {
     /// The topics that changed in the growing segment.
     changed: Vec<Arc<str>>,
     /// The topics with settings that have lost records in the current entry, with the offsets above their start.
-    pub(super) losses: BTreeMap<Arc<str>, Vec<u64>>,
+    losses: BTreeMap<Arc<str>, Vec<u64>>,
+    /// See [`Self::take_garbage`].
+    garbage: Vec<Table>,
 }
 
 impl Facts {
@@ -219,6 +232,49 @@ impl Topics {
             self.losses.entry(name.clone()).or_default().extend(dropped);
         }
         result
+    }
+
+    /// Changes the topic of a message, and creates it first if necessary.
+    pub(super) fn open<T>(&mut self, name: &Arc<str>, now: Now, change: impl FnOnce(&mut Topic) -> T) -> T {
+        // In format 1, no topic begins twice, and none has settings.
+        let is_format_2 = now.format.at_least(2);
+        self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
+            topic.revive();
+            // A conversation has settings from its start, so that the cluster's `retention` spares it.
+            if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
+                topic.configure(TopicSettings::default());
+            }
+            change(topic)
+        })
+    }
+
+    /// Returns a topic, unless its settings forbid deleting records.
+    pub(super) fn deletable(&self, name: &str) -> Option<&Topic> {
+        self.get(name).filter(|topic| !topic.bounds().deny_delete)
+    }
+
+    /// Goes on with a purge as far as `work` allows. Returns whether it is complete.
+    pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: &mut Work) -> bool {
+        let mut garbage = Vec::new();
+        let is_complete = self.edit(name, 0, |topic| topic.purge_some(purge, work, &mut garbage));
+        self.garbage.append(&mut garbage);
+        is_complete
+    }
+
+    pub(super) fn delete(&mut self, name: &Arc<str>, clock_ms: u64) {
+        if self.existing(name).is_some() {
+            let table = self.edit(name, 0, |topic| topic.delete(clock_ms));
+            self.garbage.extend(table);
+        }
+    }
+
+    /// Returns the tables of purged topics. Freeing millions of rows takes seconds, so it must not hold the lock.
+    pub fn take_garbage(&mut self) -> Vec<Table> {
+        std::mem::take(&mut self.garbage)
+    }
+
+    pub(super) fn take_losses(&mut self) -> BTreeMap<Arc<str>, Vec<u64>> {
+        std::mem::take(&mut self.losses)
     }
 
     /// Returns a topic with records that will expire by cluster time.

@@ -132,7 +132,7 @@ impl Groups<'_> {
     ) -> Result<GroupConfig, GroupRefusal> {
         let config = || {
             let state = replica.state.read();
-            Some(state.group_config(key, state.consumers.get(key)?))
+            Some(state.consumers.get(key)?.config(key, &state.topics))
         };
         replica.await_read_index().await?;
         if let Some(config) = config().filter(|_| changes == GroupChanges::default()) {

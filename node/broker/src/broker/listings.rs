@@ -17,7 +17,7 @@ const MAX_TIMES: usize = 16;
 
 fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
     line.dead_letters = match state.consumers.get(key) {
-        Some(consumer) => state.open_letters(key, consumer),
+        Some(consumer) => consumer.open_letters(key, &state.topics),
         None => line
             .dead_letters
             .min(state.topics.get(&key.dead_topic()).map_or(0, Topic::records)),
@@ -108,7 +108,7 @@ impl Broker {
         }
         let (log_start_offset, high_watermark, nats_subjects) = {
             let state = replica.state.read();
-            let offsets = state.offsets(topic);
+            let offsets = state.topics.offsets(topic);
             let subjects = state.streams.get(topic).map(|stream| &stream.definition.subjects);
             let subjects = subjects.map(|all| all.iter().map(ToString::to_string).collect());
             (offsets.log_start_offset, offsets.high_watermark, subjects)

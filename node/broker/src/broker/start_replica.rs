@@ -295,6 +295,7 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
 /// Returns the cut if a crash has come between its snapshot and the deletion of the log.
 fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
+        .upkeep
         .cut
         .filter(|cut| store.log().purged().is_none_or(|(_, index)| index < cut.index))
 }

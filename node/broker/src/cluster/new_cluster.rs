@@ -170,7 +170,7 @@ fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<Found> {
     let (term, index) = log
         .last()
         .context("--force-new-cluster: the log of this node is empty")?;
-    if let Some(needed) = indexed.cut_entry.filter(|needed| *needed > index) {
+    if let Some(needed) = indexed.upkeep.cut_entry.filter(|needed| *needed > index) {
         bail!(
             "--force-new-cluster: this node was still copying the cluster's data: its log ends with entry {index}, and \
              its records are complete only with entry {needed}. Use the option on another node, or restore a backup"

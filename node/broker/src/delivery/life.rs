@@ -26,7 +26,7 @@ impl Replica {
             origin,
             groups: all
                 .take(MAX_REPORTED_GROUPS)
-                .map(|(key, consumer)| state.life(key, consumer, offset))
+                .map(|(key, consumer)| consumer.life(key, &state.topics, offset))
                 .collect(),
         }
     }

@@ -91,7 +91,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
         let state = replica.state.read();
         let consumer = state.consumers.get(&key)?;
         (
-            state.searched_line(&key, consumer),
+            consumer.searched_line(&key, &state.topics),
             uncounted(&state, &key, consumer, known),
             consumer.definition.clone(),
             consumer.newest_below,
@@ -158,7 +158,7 @@ impl Replica {
         let step = wanted.map(|&(key, consumer)| {
             (
                 key.clone(),
-                is_quick(consumer).then(|| state.consumer_line(key, consumer)),
+                is_quick(consumer).then(|| consumer.line(key, &state.topics)),
             )
         });
         (
@@ -207,7 +207,7 @@ impl Replica {
         if !summary.has_all_groups {
             let all = state.consumers.starting_at(Bound::Unbounded).take(MAX_IN_STATUS);
             let quick = all.filter(|(key, consumer)| is_quick(consumer) && summary.row(key).is_none());
-            lines.extend(quick.map(|(key, consumer)| state.consumer_line(key, consumer)));
+            lines.extend(quick.map(|(key, consumer)| consumer.line(key, &state.topics)));
         }
         lines.extend_from_slice(&summary.most_lagging);
         // The sort is stable, so groups with the same lag remain sorted by name.
@@ -229,10 +229,7 @@ impl Replica {
             state.consumers.get(&key)?,
             self.deliveries.clock_ms(state.clock_ms),
         );
-        let (definition, mut report) = (
-            &consumer.definition,
-            state.consumer_report(&key, consumer, now_ms),
-        );
+        let (definition, mut report) = (&consumer.definition, consumer.report(&key, &state.topics, now_ms));
         let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
         for member in &mut report.members {
             member.joined_ms += shift_ms;

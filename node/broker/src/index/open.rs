@@ -115,11 +115,11 @@ pub(crate) fn open(
     );
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
-    if let Some(at) = state.cut {
+    if let Some(at) = state.upkeep.cut {
         // The last process may have stopped before it finished this cut, so the cut is done again. If its snapshot is
         // on disk already, the job must not wait for the entry: a node that received the snapshot may still lack it.
-        let cut_entry = state.cut_entry.filter(|_| state.cut > cut);
-        state.resume(Job::Cut {
+        let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
+        state.index.resume(Job::Cut {
             at,
             cut_entry,
             unsaved: Vec::new(),

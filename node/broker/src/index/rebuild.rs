@@ -39,7 +39,7 @@ fn replay(mut state: State, first: u64, log: &Log) -> io::Result<SealedSegment> 
             let entry = Entry::decode(stored.bytes).map_err(invalid)?;
             let change = Change::decode(&entry).map_err(invalid)?;
             state.apply(entry.log_id, entry.bytes().len() as u64, &change);
-            if let (_, Some(Job::Save(segment))) = state.jobs() {
+            if let (_, Some(Job::Save(segment))) = state.index.jobs() {
                 return Ok(SealedSegment::clone(segment));
             }
         }

@@ -116,11 +116,11 @@ impl Index {
 
     /// Returns whether the node may apply more log entries now. If not, it must wait for the index writer.
     pub(crate) fn may_go_on(&self, state: &State) -> bool {
-        state.jobs().0 <= MAX_JOBS
+        state.index.jobs().0 <= MAX_JOBS
             || self.is_disk_full.load(Relaxed) && unsaved_bytes(state) <= MAX_UNSAVED_BYTES
     }
 }
 
 fn unsaved_bytes(state: &State) -> usize {
-    state.unsaved().map(SealedSegment::size_bytes).sum()
+    state.index.unsaved().map(SealedSegment::size_bytes).sum()
 }

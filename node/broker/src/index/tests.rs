@@ -130,7 +130,7 @@ impl Node {
     /// Finishes up to `jobs` waiting jobs, as the index writer would.
     fn do_jobs(&mut self, jobs: usize) {
         for _ in 0..jobs {
-            let Some(job) = self.state.jobs().1.cloned() else {
+            let Some(job) = self.state.index.jobs().1.cloned() else {
                 return;
             };
             match &job {
@@ -151,7 +151,7 @@ impl Node {
                     self.writer.take_turn();
                 }
             }
-            self.state.job_done(&job);
+            self.state.index.job_done(&job);
         }
     }
 
@@ -277,7 +277,7 @@ impl Model {
     /// Deletes the oldest sealed segments, up to and including the one at the position `segment`. Returns `None` if
     /// there is no such segment.
     fn cut(&mut self, segment: usize) -> Option<Entry> {
-        let last = self.state.segments().nth(segment)?.last;
+        let last = self.state.index.segments().nth(segment)?.last;
         let cut = Cut {
             last_index: last.index,
             clock_ms: 0,
@@ -294,7 +294,7 @@ impl Model {
 
 fn check(node: &Node, model: &Model) {
     assert_eq!(node.state.checkpoint(), model.state.checkpoint());
-    let all = |state: &State| state.dedup.newest(usize::MAX).collect::<Vec<_>>();
+    let all = |state: &State| state.ids.window.newest(usize::MAX).collect::<Vec<_>>();
     assert_eq!(all(&node.state), all(&model.state));
     for topic in TOPICS {
         let expected = model.records.get(topic).cloned().unwrap_or_default();
@@ -366,7 +366,7 @@ fn with_saved_segments(segments: usize) -> (Node, Model) {
     let mut model = Model::new();
     let mut node = Node::open(MemoryDisk::new());
     let mut id = 0_u8;
-    while model.state.segments().count() < segments {
+    while model.state.index.segments().count() < segments {
         id = id.wrapping_add(1);
         let entry = model.publish(&[(0, id, 0), (1, id, 1)]);
         node.commit(&entry);
@@ -378,7 +378,7 @@ fn with_saved_segments(segments: usize) -> (Node, Model) {
 
 /// Publishes until the node has `segments` sealed segments, without saving the new ones.
 fn add_unsaved_segments(node: &mut Node, model: &mut Model, segments: usize) {
-    while model.state.segments().count() < segments {
+    while model.state.index.segments().count() < segments {
         let id = u8::try_from(model.next_index % 250).expect("less than 250");
         node.commit(&model.publish(&[(0, id, 0), (1, id, 1)]));
     }
@@ -387,7 +387,7 @@ fn add_unsaved_segments(node: &mut Node, model: &mut Model, segments: usize) {
 #[test]
 fn a_restart_replays_only_the_log_after_the_last_saved_segment() {
     let (node, model) = with_saved_segments(4);
-    let saved = node.state.segments().last().expect("four segments").last;
+    let saved = node.state.index.segments().last().expect("four segments").last;
     let Node { disk, writer, .. } = node;
     drop(writer);
     let shared: Arc<dyn Disk> = Arc::new(disk);
@@ -398,7 +398,10 @@ fn a_restart_replays_only_the_log_after_the_last_saved_segment() {
     let opened = open("/index".into(), shared, STAMP, LIMITS, &log).expect("the index opens");
     assert_eq!(opened.state.applied, Some(saved));
     assert!(opened.dropped.is_empty());
-    assert_eq!(opened.state.segments().count(), model.state.segments().count());
+    assert_eq!(
+        opened.state.index.segments().count(),
+        model.state.index.segments().count()
+    );
 }
 
 #[test]
@@ -428,7 +431,7 @@ fn a_follower_continues_from_a_snapshot() {
         .snapshot()
         .expect("the read succeeds")
         .expect("retention wrote a snapshot");
-    assert_eq!(snapshot.checkpoint.applied, model.state.cut);
+    assert_eq!(snapshot.checkpoint.applied, model.state.upkeep.cut);
     assert_eq!(
         Snapshot::decode(&snapshot.encode().unwrap()),
         Ok(snapshot.clone())

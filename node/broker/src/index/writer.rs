@@ -52,7 +52,7 @@ impl IndexWriter {
     /// Does the first job in the queue, or waits for a job if the queue is empty. On a full disk, the job stays in the
     /// queue.
     async fn do_next_job(&mut self) -> io::Result<()> {
-        let job = self.state.read().jobs().1.cloned();
+        let job = self.state.read().index.jobs().1.cloned();
         let Some(job) = job else {
             self.resume_writes();
             self.work.notified().await;
@@ -86,7 +86,7 @@ impl IndexWriter {
         if let Job::Cut { at, .. } = job {
             self.cut.send_replace(Some(*at));
         }
-        self.state.write().job_done(job);
+        self.state.write().index.job_done(job);
         // Only a saved segment proves that the disk has free space again. A retention cut uses reserved space.
         if matches!(job, Job::Save(_)) {
             self.resume_writes();

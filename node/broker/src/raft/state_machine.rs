@@ -77,7 +77,12 @@ impl StateMachine {
         let (mut applied, mut is_unfinished, lamport, garbage) = {
             let mut state = self.state.write();
             let applied = state.begin(at, entry.bytes().len() as u64, &change);
-            (applied, state.is_walking(), state.lamport, state.take_garbage())
+            (
+                applied,
+                state.is_walking(),
+                state.lamport,
+                state.topics.take_garbage(),
+            )
         };
         while is_unfinished {
             tokio::task::yield_now().await;
@@ -138,7 +143,7 @@ impl StateMachine {
             let done = self.done.notified();
             let (has_work, may_go_on) = {
                 let state = self.state.read();
-                (state.jobs().0 > 0, self.index.may_go_on(&state))
+                (state.index.jobs().0 > 0, self.index.may_go_on(&state))
             };
             if has_work {
                 self.work.notify_one();
@@ -167,7 +172,10 @@ impl StateMachine {
     /// Returns a snapshot of the latest state. Only the deliberate bug [`Mutant::SnapshotAtLastApplied`] uses it.
     fn snapshot_at_last_applied(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
-        let snapshot = state.cut.map(|_| state.snapshot().at_cut(state.cut_entry));
+        let snapshot = state
+            .upkeep
+            .cut
+            .map(|_| state.snapshot().at_cut(state.upkeep.cut_entry));
         snapshot.map(|snapshot| to_engine(&snapshot)).transpose()
     }
 }

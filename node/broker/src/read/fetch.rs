@@ -115,7 +115,7 @@ impl Replica {
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.complete_state().await?;
-                (page.source(&state), state.first_index())
+                (page.source(&state), state.index.first_index())
             };
             let Some(source) = source else { break };
             let (next, mut read) = (page.unread.next_offset(), Ok(()));
@@ -168,7 +168,9 @@ impl Replica {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // A snapshot replaces the files first, and then the state.
-                let is_cut = self.await_state(|state| state.first_index() > first_index).await;
+                let is_cut = self
+                    .await_state(|state| state.index.first_index() > first_index)
+                    .await;
                 if is_cut { Ok(None) } else { Err(error) }
             }
             read => read.map(Some),

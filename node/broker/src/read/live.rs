@@ -83,7 +83,7 @@ impl LiveReader {
         // The index may need a file, which is read without the lock. The state can change meanwhile, so ask again.
         let (state, note) = loop {
             let state = self.state.read();
-            if log_index < state.first_index() {
+            if log_index < state.index.first_index() {
                 return Err(deleted(log_index));
             }
             match (state.note(log_index), &tables) {

@@ -195,7 +195,7 @@ async fn first_after(replica: &Replica, topic: &str, lamport: u64) -> Result<u64
     let next = replica.first_after(topic, lamport).await?;
     let state = replica.state.read();
     // Return an error if retention may have deleted records that the client has not received yet.
-    if let Some((topic, expired)) = state.topics.get(topic).zip(state.ages.expired)
+    if let Some((topic, expired)) = state.topics.get(topic).zip(state.upkeep.ages.expired)
         && next == topic.log_start_offset
         && lamport < expired.lamport
         && may_have_expired(topic, expired)

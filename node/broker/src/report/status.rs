@@ -207,7 +207,7 @@ impl StatusBoard {
         status.cleaning = Some(CleaningStatus {
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
-            copied_bytes: state.copied_bytes,
+            copied_bytes: state.upkeep.copied_bytes,
         });
         status.groups = groups_by_lag(replica, state);
         status.group_count = (state.groups.len() + state.consumers.len()) as u64;

@@ -60,9 +60,9 @@ impl Situation {
     /// Returns `None` if there is certainly nothing to clean.
     fn of(state: &State) -> Option<Self> {
         let situation = Self {
-            segments: state.segments().count(),
-            unerased: state.unerased(),
-            expired: state.ages.expired.map(|age| age.last_index),
+            segments: state.index.segments().count(),
+            unerased: state.upkeep.unerased(),
+            expired: state.upkeep.ages.expired.map(|age| age.last_index),
             dead: state
                 .usage()
                 .dead_bytes
@@ -122,7 +122,7 @@ impl Replica {
         let attempt = async {
             let _turn = self.copy_turn.acquire().await;
             commit(self, term, Upkeep::Erase.into()).await.ok()?;
-            self.state.read().erase_index
+            self.state.read().upkeep.erase_index
         };
         tokio::time::timeout(crate::timings::COMMIT_TIMEOUT, attempt)
             .await
@@ -144,7 +144,7 @@ impl Replica {
 async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     loop {
         let began = Instant::now();
-        let unerased = replica.state.read().unerased();
+        let unerased = replica.state.read().upkeep.unerased();
         let mut survey = Survey::new(&replica.state.read());
         while survey.step(&replica.state.read()) {
             tokio::task::yield_now().await;
@@ -180,9 +180,15 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
 
 /// Waits while the snapshot of a cut is written or a backup keeps the log, so that copies do not pile up on the disk.
 async fn await_deletion(replica: &Replica) {
-    let is_writing = || matches!(replica.state.read().jobs().1, Some(wiber_state::Job::Cut { .. }));
+    let is_writing = || {
+        matches!(
+            replica.state.read().index.jobs().1,
+            Some(wiber_state::Job::Cut { .. })
+        )
+    };
     let is_purged = || {
-        replica.log.log().purged().map(|(_, index)| index) >= replica.state.read().cut.map(|cut| cut.index)
+        replica.log.log().purged().map(|(_, index)| index)
+            >= replica.state.read().upkeep.cut.map(|cut| cut.index)
     };
     while !is_purged() && (is_writing() || *replica.backups.borrow() > 0) {
         sleep(PERIOD / 20).await;
@@ -221,7 +227,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
                 .min(15);
-            let urgency = if replica.state.read().unerased().is_some() {
+            let urgency = if replica.state.read().upkeep.unerased().is_some() {
                 urgency.max(ERASING_URGENCY)
             } else {
                 urgency

@@ -55,7 +55,12 @@ pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
         let clock_ms = replica.leader_clock.now_ms(term);
         let cut = {
             let state = replica.state.read();
-            decide(retention, state.ages.kept.iter(), state.growing_bytes(), clock_ms)
+            decide(
+                retention,
+                state.upkeep.ages.kept.iter(),
+                state.index.growing_bytes(),
+                clock_ms,
+            )
         };
         if let Some(last_index) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");

@@ -44,7 +44,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             state.due_ms().is_some()
                 || state.consumers.wake_ms().is_some()
                 || state.delayed.count() > 0
-                || state.dedup.due_ms().is_some()
+                || state.ids.window.due_ms().is_some()
         };
         applied.mark_unchanged();
         if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
@@ -147,7 +147,7 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
 
 fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
     // Otherwise the first publish after a quiet time would have to forget all ids at once.
-    if state.is_format_2() && state.dedup.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
+    if state.is_format_2() && state.ids.window.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
         return true;
     }
     let delayed_ms = match state
@@ -232,7 +232,7 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
     let mut found = BTreeMap::new();
     while let Some(&first) = unread.first() {
         let log_index = first.log_index;
-        let chunk = reader.state.read().chunks.covering(log_index);
+        let chunk = reader.state.read().upkeep.chunks.covering(log_index);
         let records: Vec<_> = if let Some(place) = chunk {
             reader
                 .in_chunk(place)?

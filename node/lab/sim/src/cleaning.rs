@@ -106,11 +106,11 @@ impl Progress {
         let state = replica.state();
         Self {
             appended: replica.log().last().map_or(0, |(_, index)| index),
-            copied_bytes: state.copied_bytes,
-            uncleaned: state.chunks.uncleaned,
-            cut_entry: state.cut_entry,
+            copied_bytes: state.upkeep.copied_bytes,
+            uncleaned: state.upkeep.chunks.uncleaned,
+            cut_entry: state.upkeep.cut_entry,
             writes_snapshot: matches!(
-                state.jobs().1,
+                state.index.jobs().1,
                 Some(Job::Cut {
                     cut_entry: Some(_),
                     ..
@@ -132,6 +132,7 @@ fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
             now.uncleaned > before.uncleaned
                 && replica
                     .state()
+                    .index
                     .segments()
                     .any(|segment| segment.last.index + 1 == now.uncleaned)
         };

@@ -32,7 +32,8 @@ impl JetStream {
         loop {
             let Some(first_us) = replica
                 .state()
-                .leader_tasks
+                .streams
+                .tasks
                 .in_order()
                 .next()
                 .map(|(_, task)| task.due_us())
@@ -77,7 +78,8 @@ impl JetStream {
         let due: Vec<(LeaderTaskName, LeaderTask)> = {
             let state = replica.state();
             let due = state
-                .leader_tasks
+                .streams
+                .tasks
                 .in_order()
                 .take_while(|(_, task)| task.due_us() <= now_us);
             due.filter(|(_, task)| !failed.contains(&task.serial))

@@ -161,7 +161,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn of(topics: &'a Topics, key: &'a Key, consumer: &Consumer) -> Self {
+    pub(crate) fn of(topics: &'a Topics, key: &'a Key, consumer: &Consumer) -> Self {
         static UNKNOWN: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
         let dead = (consumer.copies > 0).then(|| topics.get(&key.dead_topic()));
         Self {

@@ -16,7 +16,7 @@ use super::{
     form::{read_numbers, read_variant},
 };
 use crate::{
-    State,
+    Topics,
     mutant::{self, Mutant},
 };
 
@@ -171,6 +171,13 @@ impl Consumer {
         }))
     }
 
+    /// Notes that the finish of the record at `job` has published the record at `offset` of `topic`.
+    pub(crate) fn remember_result(&mut self, job: u64, topic: &Arc<str>, offset: u64, context: &Context<'_>) {
+        if let Some(step) = self.remember(Kind::Produced, job, context) {
+            (step.number, step.text) = (offset, Some(topic.clone()));
+        }
+    }
+
     /// Adds the worker's error to the failure that was just noted.
     pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
         let is_it = |step: &&mut Step| {
@@ -199,26 +206,24 @@ impl Consumer {
                 .offset,
         )
     }
-}
 
-impl State {
-    /// Tells what a consumer has done with the record at `offset`.
-    pub fn life(&self, key: &Key, consumer: &Consumer, offset: u64) -> GroupLife {
-        let source = Source::of(&self.topics, key, consumer);
-        let mut steps: Vec<_> = consumer
+    /// Tells what the consumer has done with the record at `offset`.
+    pub fn life(&self, key: &Key, topics: &Topics, offset: u64) -> GroupLife {
+        let source = Source::of(topics, key, self);
+        let mut steps: Vec<_> = self
             .history
             .since(source.topic.created_index)
             .filter(|step| step.offset == offset)
             .collect();
         steps.sort_by_key(|step| step.log_index);
 
-        let own_key = consumer
+        let own_key = self
             .pending
             .get(&offset)
             .and_then(|pending| pending.key.as_deref());
         let awaited = source
             .key_of(offset, None)
-            .filter(|_| consumer.is_passed(offset, source));
+            .filter(|_| self.is_passed(offset, source));
         GroupLife {
             group: key.listed_name(),
             steps: steps
@@ -231,17 +236,17 @@ impl State {
                     text: step.text.as_deref().map(str::to_owned),
                 })
                 .collect(),
-            forgotten_until_ms: consumer.history.forgotten_until_ms.map(u64::cast_signed),
+            forgotten_until_ms: self.history.forgotten_until_ms.map(u64::cast_signed),
             waits_for: awaited.and_then(|key| {
                 Some(
-                    *consumer
+                    *self
                         .pending
                         .iter()
                         .find(|(_, pending)| pending.key.as_ref() == Some(key))?
                         .0,
                 )
             }),
-            holds_up: own_key.map_or(0, |key| consumer.waiting_for(key, source)),
+            holds_up: own_key.map_or(0, |key| self.waiting_for(key, source)),
         }
     }
 }

@@ -16,11 +16,11 @@ use wiber_protocol::{
 };
 
 use super::{
-    Consumer, Kind, Source,
+    Consumer, Consumers, Kind, Source,
     consumer::{Pending, Place},
     dispatch::Context,
 };
-use crate::{State, Topic};
+use crate::{Topic, Topics};
 
 /// The length of the hash in a shortened name, in hexadecimal digits.
 const HASH_DIGITS: usize = 16;
@@ -285,25 +285,24 @@ impl Consumer {
     }
 }
 
-impl State {
+impl Consumers {
     /// Spares dead-letter topics the cluster's retention while records need them, and no longer. A topic with settings of
     /// its own keeps these.
-    pub(super) fn pin_dead_letters(&mut self) {
-        for name in std::mem::take(&mut self.consumers.summary.repinned) {
+    /// Retention has reached the entry `expired`.
+    pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
+        for name in std::mem::take(&mut self.summary.repinned) {
             let pinned = TopicSettings {
                 description: PINNED.to_owned(),
                 ..TopicSettings::default()
             };
-            let Some(topic) = self.topics.existing(&name) else {
+            let Some(topic) = topics.existing(&name) else {
                 continue;
             };
-            let is_needed = self.consumers.summary.pins.contains_key(&name);
+            let is_needed = self.summary.pins.contains_key(&name);
             if is_needed && topic.settings().is_none() {
-                self.topics.edit(&name, 0, |topic| topic.configure(pinned));
+                topics.edit(&name, 0, |topic| topic.configure(pinned));
             } else if !is_needed && topic.settings() == Some(&pinned) {
-                let expired = self.ages.expired_index();
-                self.topics
-                    .edit(&name, 0, |topic| topic.follow_retention(expired));
+                topics.edit(&name, 0, |topic| topic.follow_retention(expired));
             }
         }
     }

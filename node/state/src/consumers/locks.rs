@@ -233,7 +233,7 @@ impl Consumer {
     }
 
     /// Counts the records that the search has passed, and returns the lowest offset among them.
-    pub(super) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+    pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = (0, None);
         for (key, lock) in self.locks.iter().filter(|(_, lock)| lock.has_passed) {
             if let Some(first) = self.first_passed(key, lock.from, source)

@@ -1,11 +1,13 @@
 //! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
 //! be reset.
 
+use std::sync::Arc;
+
 use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
 
-use super::{Consumer, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
+use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
 use crate::{
-    State,
+    Topics,
     mutant::{self, Mutant},
     topic::Work,
 };
@@ -229,45 +231,58 @@ impl Consumer {
     }
 }
 
-impl State {
-    /// Gives up the messages whose last attempt has ended, and returns their number.
-    pub(super) fn give_up(&mut self, key: &Key) -> u64 {
-        let mut grants = Vec::new();
-        self.edit_consumer(key, |consumer, context| {
+impl Consumers {
+    /// Gives up the messages whose last attempt has ended. Adds them to `given_up`, and returns their number.
+    pub(super) fn give_up(&mut self, key: &Key, env: Env<'_>, given_up: &mut Vec<(Key, Grant)>) -> u64 {
+        let before = given_up.len();
+        self.edit(key, env, |consumer, context| {
             let due = consumer.due_letters(context.now_ms).take(GIVEN_UP_AT_ONCE);
-            for offset in due.map(|due_letter| due_letter.offset).collect::<Vec<_>>() {
+            for offset in due.map(|letter| letter.offset).collect::<Vec<_>>() {
                 consumer.remember_timeout(offset, context);
                 consumer.remember(Step::DeadLettered, offset, context);
-                grants.extend(consumer.forget(offset, context.source));
+                given_up.extend(
+                    consumer
+                        .forget(offset, context.source)
+                        .map(|grant| (key.clone(), grant)),
+                );
                 consumer.keep(offset);
                 consumer.exhausted += 1;
             }
             consumer.note_use(context.now_ms);
         });
-        for grant in &grants {
-            self.advise(AdvisoryKind::MaxDeliveries, key, *grant, "");
-        }
-        grants.len() as u64
+        (given_up.len() - before) as u64
     }
 
-    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement. For a message
-    /// that `is_new`, a matching filter is enough.
-    pub(crate) fn needs(&self, key: &Key, subject: &str, offset: u64, is_new: bool) -> bool {
-        self.consumers.get(key).is_some_and(|consumer| {
-            let is_open = consumer.kept.contains(&offset)
-                || consumer
-                    .pending
-                    .get(&offset)
-                    .is_some_and(|pending| pending.copy.is_none());
-            let is_passed = || {
-                !consumer.locks.is_empty()
-                    && consumer.is_passed(offset, Source::of(&self.topics, key, consumer))
-            };
-            (is_new
-                || offset >= consumer.next
-                || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
-                || is_passed())
-                && consumer.selector(&key.topic).matches(subject)
+    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement. The search
+    /// begins behind the consumer `after`, so that it is short when consumers acknowledge in the order of their names.
+    /// Without `after`, the message is new, and a matching filter is enough.
+    pub(crate) fn need(
+        &self,
+        topics: &Topics,
+        stream: &Arc<str>,
+        offset: u64,
+        after: Option<&str>,
+        work: &mut Work,
+    ) -> bool {
+        let row = topics.get(stream).and_then(|topic| topic.table()?.get(offset));
+        let subject = row.and_then(|row| row.key()).unwrap_or(stream);
+        let mut names = self.filters.covering(stream, subject, after.unwrap_or_default());
+        names.any(|name| {
+            work.spend(Work::SEARCH);
+            let key = Key::nats(stream.clone(), name.clone());
+            self.get(&key).is_some_and(|consumer| {
+                let is_open = consumer.kept.contains(&offset)
+                    || consumer
+                        .pending
+                        .get(&offset)
+                        .is_some_and(|pending| pending.copy.is_none());
+                let is_needed = after.is_none()
+                    || offset >= consumer.next
+                    || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
+                    || (!consumer.locks.is_empty()
+                        && consumer.is_passed(offset, Source::of(topics, &key, consumer)));
+                is_needed && consumer.selector(stream).matches(subject)
+            })
         })
     }
 }

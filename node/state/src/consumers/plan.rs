@@ -8,11 +8,8 @@ use std::{
 
 use wiber_protocol::{life::LifeStepKind as Step, record::Record, stream_op::AckPolicy};
 
-use super::{Consumer, Delivery, Key, Source, dispatch::Context, locks::Passed};
-use crate::{
-    State,
-    mutant::{self, Mutant},
-};
+use super::{Consumer, Delivery, Source, dispatch::Context, locks::Passed};
+use crate::mutant::{self, Mutant};
 
 /// One plan visits at most this many records, so that it holds the lock of the state only briefly.
 pub(super) fn plan_steps() -> usize {
@@ -82,17 +79,9 @@ impl Plan {
     }
 }
 
-impl State {
-    /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
-    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
-        let source = Source::of(&self.topics, key, consumer);
-        consumer.plan(source, now_ms, wanted, self.consumers.pending_room())
-    }
-}
-
 impl Consumer {
     /// At most `room` records may become pending.
-    pub(super) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
+    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
         let has_order = self.definition.rules.by_key || !self.locks.is_empty();
         let next = self
             .position(source)

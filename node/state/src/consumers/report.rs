@@ -7,7 +7,7 @@ use wiber_protocol::{
 };
 
 use super::{Consumer, Grant, Holder, Key, Kind, Source, consumer::Place};
-use crate::State;
+use crate::Topics;
 
 /// Maximum number of ranges of pending records in a report, and of marks.
 const MAX_RANGES: usize = 1_024;
@@ -125,47 +125,39 @@ impl Consumer {
         }
         ranges
     }
-}
 
-impl State {
     /// Counts the dead letters that need a person. For a NATS consumer that stores none, these are the messages that it gave up.
-    pub fn open_letters(&self, key: &Key, consumer: &Consumer) -> u64 {
-        match consumer.unsettled() {
+    pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
+        match self.unsettled() {
             0 => 0,
-            count if consumer.definition.rules.has_dead_letters => count.min(
-                self.topics
+            count if self.definition.rules.has_dead_letters => count.min(
+                topics
                     .get(&key.dead_topic())
-                    .map_or(0, |dead| consumer.marks.unmarked_in(dead)),
+                    .map_or(0, |dead| self.marks.unmarked_in(dead)),
             ),
-            count => count.min(consumer.kept_count()),
+            count => count.min(self.kept_count()),
         }
     }
 
-    /// Counts the records that wait for their keys behind the search of a consumer.
-    pub fn passed_count(&self, key: &Key) -> u64 {
-        let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
-        self.consumers.get(key).map_or(0, passed)
-    }
-
-    /// Describes a consumer without its members, as if the topic ended where the consumer's search stands.
-    pub fn searched_line(&self, key: &Key, consumer: &Consumer) -> GroupLine {
-        let source = Source::of(&self.topics, key, consumer);
-        let (passed, first_passed) = consumer.passed_records(source);
-        let first_open = consumer.open_records().next().map(|(offset, _)| offset);
-        let open = consumer.pending_count() - consumer.parked.len() as u64;
+    /// Describes the consumer without its members, as if the topic ended where the consumer's search stands.
+    pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
+        let source = Source::of(topics, key, self);
+        let (passed, first_passed) = self.passed_records(source);
+        let first_open = self.open_records().next().map(|(offset, _)| offset);
+        let open = self.pending_count() - self.parked.len() as u64;
         let (mut lag, mut outstanding) = (open + passed, open);
-        if consumer.kind == Kind::Group {
-            let below_start = consumer.pending.range(..source.topic.log_start_offset);
+        if self.kind == Kind::Group {
+            let below_start = self.pending.range(..source.topic.log_start_offset);
             lag -= below_start
                 .filter(|(_, pending)| pending.copy.is_none() && pending.place != Place::Parked)
                 .count() as u64;
             // The released meaning includes the acknowledged records behind the oldest pending one.
-            if consumer.definition.filters.is_empty() && consumer.copies == 0 {
-                let delivered = first_open.map_or(0, |first| source.topic.count(first..consumer.next));
+            if self.definition.filters.is_empty() && self.copies == 0 {
+                let delivered = first_open.map_or(0, |first| source.topic.count(first..self.next));
                 outstanding = open.max(delivered.saturating_sub(passed));
             }
         }
-        let definition = &consumer.definition;
+        let definition = &self.definition;
         GroupLine {
             topic: key.topic.to_string(),
             group: key.listed_name(),
@@ -176,8 +168,8 @@ impl State {
                 .unwrap_or(u64::MAX),
             outstanding,
             lag,
-            redelivered: consumer.redeliveries,
-            dead_letters: consumer.exhausted,
+            redelivered: self.redeliveries,
+            dead_letters: self.exhausted,
             ack_timeout_ms: definition.ack_timeouts_ms.first().copied().unwrap_or(0),
             max_deliveries: definition
                 .max_deliveries
@@ -188,21 +180,18 @@ impl State {
         }
     }
 
-    /// Describes a consumer without its members. The lag counts all new records, even if a filter will skip some.
-    pub fn consumer_line(&self, key: &Key, consumer: &Consumer) -> GroupLine {
-        let (mut line, topic) = (self.searched_line(key, consumer), self.offsets(&key.topic));
-        let next = self.position(key, consumer);
+    /// Describes the consumer without its members. The lag counts all new records, even if a filter will skip some.
+    pub fn line(&self, key: &Key, topics: &Topics) -> GroupLine {
+        let (mut line, topic) = (self.searched_line(key, topics), topics.offsets(&key.topic));
+        let next = self.position(Source::of(topics, key, self));
         line.lag += topic.count_from(next);
         line.next_offset = line.next_offset.min(topic.skip_gap(next));
         line
     }
 
-    pub fn group_config(&self, key: &Key, group: &Consumer) -> GroupConfig {
-        let (line, definition, mut config) = (
-            self.consumer_line(key, group),
-            &group.definition,
-            GroupConfig::default(),
-        );
+    pub fn config(&self, key: &Key, topics: &Topics) -> GroupConfig {
+        let (line, definition, mut config) =
+            (self.line(key, topics), &self.definition, GroupConfig::default());
         (config.topic, config.group, config.next_offset) = (line.topic, line.group, line.next_offset);
         (config.ack_timeout_ms, config.max_deliveries) = (line.ack_timeout_ms, line.max_deliveries.into());
         config.backoff_ms.clone_from(&definition.rules.backoff_ms);
@@ -220,32 +209,28 @@ impl State {
         config
     }
 
-    /// Describes a consumer at the time `now_ms`, without its summary. The times are those of the replicated clock.
-    pub fn consumer_report(&self, key: &Key, consumer: &Consumer, now_ms: u64) -> GroupReport {
-        let has_dead_topic = consumer.definition.rules.has_dead_letters;
+    /// Describes the consumer at the time `now_ms`, without its summary. The times are those of the replicated clock.
+    pub fn report(&self, key: &Key, topics: &Topics, now_ms: u64) -> GroupReport {
+        let has_dead_topic = self.definition.rules.has_dead_letters;
         let dead_topic = if has_dead_topic {
             key.dead_topic()
         } else {
             String::new()
         };
-        let has_marks = self
-            .topics
+        let has_marks = topics
             .get(&dead_topic)
-            .is_some_and(|dead| dead.created_index == consumer.marks.scope);
-        let marks = consumer
+            .is_some_and(|dead| dead.created_index == self.marks.scope);
+        let marks = self
             .marks
             .ranges
             .iter()
             .rev()
             .take(if has_marks { MAX_RANGES } else { 0 })
             .rev();
-        let members = consumer
-            .holders
-            .iter()
-            .filter(|(_, holder)| holder.node.is_some());
-        let parked = consumer.parked().take(MAX_PARKED);
-        let source = Source::of(&self.topics, key, consumer);
-        let mut locked: Vec<_> = consumer
+        let members = self.holders.iter().filter(|(_, holder)| holder.node.is_some());
+        let parked = self.parked().take(MAX_PARKED);
+        let source = Source::of(topics, key, self);
+        let mut locked: Vec<_> = self
             .locks
             .iter()
             .filter(|(_, lock)| lock.has_passed)
@@ -253,8 +238,8 @@ impl State {
             .collect();
         locked.sort_unstable();
         GroupReport {
-            undelivered_from: self.position(key, consumer),
-            pending: consumer.pending_ranges(now_ms),
+            undelivered_from: self.position(source),
+            pending: self.pending_ranges(now_ms),
             members: members
                 .map(|(number, member)| GroupMember {
                     number,
@@ -264,13 +249,13 @@ impl State {
                     received: member.received,
                 })
                 .collect(),
-            events: consumer.events.0.clone(),
+            events: self.events.0.clone(),
             dead_topic,
-            config: (consumer.kind == Kind::Group).then(|| self.group_config(key, consumer)),
+            config: (self.kind == Kind::Group).then(|| self.config(key, topics)),
             parked: parked
                 .map(|(letter, key)| ParkedKey {
                     key: key.to_owned(),
-                    waiting: consumer.waiting_for(key, source),
+                    waiting: self.waiting_for(key, source),
                     offset: letter.offset,
                     dead_offset: letter.dead_offset,
                 })
@@ -284,14 +269,14 @@ impl State {
                 })
                 .collect(),
             locked_count: locked.len() as u64,
-            given_up: consumer
+            given_up: self
                 .kept
                 .iter()
                 .rev()
-                .take(if consumer.exhausted > 0 { MAX_PARKED } else { 0 })
+                .take(if self.exhausted > 0 { MAX_PARKED } else { 0 })
                 .copied()
                 .collect(),
-            open_letters: Some(self.open_letters(key, consumer)),
+            open_letters: Some(self.open_letters(key, topics)),
             settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
             ..GroupReport::default()
         }

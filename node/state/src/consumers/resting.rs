@@ -11,8 +11,7 @@ use wiber_protocol::{
     record::Record,
 };
 
-use super::{Consumer, Key, Source};
-use crate::State;
+use super::{Consumer, Consumers, Env, Key, Source};
 
 /// The resting groups of each topic, by filter.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +47,7 @@ impl Consumer {
     }
 
     /// Returns the offset at which the search for new records stands.
-    pub(super) fn position(&self, source: Source<'_>) -> u64 {
+    pub(crate) fn position(&self, source: Source<'_>) -> u64 {
         if self.is_resting {
             source.topic.high_watermark + 1
         } else {
@@ -61,23 +60,17 @@ impl Consumer {
     }
 }
 
-impl State {
-    /// Returns the offset at which a consumer's search for new records stands.
-    pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
-        consumer.position(Source::of(&self.topics, key, consumer))
-    }
-
+impl Consumers {
     /// Ends the rest of the groups that want a record. Call it before the record is stored.
-    pub(crate) fn wake_resting_groups(&mut self, record: &Record) {
+    pub(crate) fn wake_resting_groups(&mut self, record: &Record, env: Env<'_>) {
         if let Some((resting, key)) = self
-            .consumers
             .resting
             .0
             .get(&record.topic)
             .zip(record.extras().key.as_ref())
         {
             for group in resting.matching(key).flatten().cloned().collect::<Vec<_>>() {
-                self.edit_consumer(&group, |_, _| ());
+                self.edit(&group, env, |_, _| ());
             }
         }
     }

@@ -13,12 +13,12 @@ use wiber_protocol::{
 };
 
 use super::{
-    Consumer, Key, Kind, MAX_CONSUMERS, Source,
+    Consumer, Consumers, Env, Key, Kind, MAX_CONSUMERS, Source,
     consumer::{Pending, Place},
     dispatch::Context,
     locks::Locks,
 };
-use crate::{GroupState, Offsets, State};
+use crate::{GroupState, Groups, Offsets};
 
 /// Maximum number of pending records of a group.
 const MAX_GROUP_PENDING: u64 = 65_536;
@@ -148,20 +148,20 @@ impl Consumer {
     }
 }
 
-impl State {
+impl Consumers {
     /// Converts the groups and the NATS consumers at the switch to log format 3.
-    pub(crate) fn convert_consumers(&mut self) {
-        let nats: Vec<_> = self.consumers.all.keys().cloned().collect();
+    pub(crate) fn convert(&mut self, groups: &Groups, env: Env<'_>) {
+        let nats: Vec<_> = self.all.keys().cloned().collect();
         for key in &nats {
-            self.consumers.edit(key, |consumer, _| consumer.start_receipts());
+            self.refile(key, |consumer, _| consumer.start_receipts());
         }
         let origin = Origin {
-            log_index: self.next_index() - 1,
+            log_index: env.now.log_index,
             ordinal: 0,
         };
-        for (topic, name, old) in std::mem::take(&mut self.groups).iter() {
-            let group = Consumer::of_old_group(old, origin, self.offsets(topic), self.clock_ms);
-            self.consumers.insert(Key::group(topic, name), group);
+        for (topic, name, old) in groups.iter() {
+            let group = Consumer::of_old_group(old, origin, env.topics.offsets(topic), env.now.clock_ms);
+            self.insert(Key::group(topic, name), group);
         }
     }
 
@@ -171,23 +171,23 @@ impl State {
         key: Key,
         start: Option<u64>,
         changes: &GroupChanges,
+        env: Env<'_>,
     ) -> PublishOutcome {
-        let old = self.consumers.get(&key).map(|group| &*group.definition);
+        let old = self.get(&key).map(|group| &*group.definition);
         let new = changed(old, changes);
         PublishOutcome::Work(match (old, start) {
             _ if key.kind == Kind::Nats => return PublishOutcome::NoSuchGroup,
             (None, None) => return PublishOutcome::NoSuchGroup,
             _ if new.rules.holds && !new.rules.by_key => WorkOutcome::HoldNeedsOrder,
-            (None, Some(_)) if self.consumers.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
+            (None, Some(_)) if self.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
             (None, Some(start)) => {
-                let start = start.clamp(1, self.topics.next_offset(&key.topic));
-                self.consumers
-                    .insert(key, Consumer::new_group(origin, new, start));
+                let start = start.clamp(1, env.topics.next_offset(&key.topic));
+                self.insert(key, Consumer::new_group(origin, new, start));
                 WorkOutcome::Created
             }
             (Some(old), _) => {
                 if new != *old {
-                    self.edit_and_dispatch(&key, |group, context| group.configure(new.into(), context));
+                    self.edit_and_dispatch(&key, env, |group, context| group.configure(new.into(), context));
                 }
                 WorkOutcome::Done(0)
             }
@@ -195,11 +195,10 @@ impl State {
     }
 
     /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
-    pub(crate) fn restart_groups(&mut self, topic: &Arc<str>) {
-        self.groups.restart_topic(topic);
-        let groups = self.consumers.of_topic(Key::group(topic.clone(), ""));
+    pub(crate) fn restart_groups(&mut self, topic: &Arc<str>, env: Env<'_>) {
+        let groups = self.of_topic(Key::group(topic.clone(), ""));
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.edit_and_dispatch(&key, |group, context| group.seek(1, context.source));
+            self.edit_and_dispatch(&key, env, |group, context| group.seek(1, context.source));
         }
     }
 }

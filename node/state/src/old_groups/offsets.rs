@@ -5,7 +5,7 @@
 //! depends on its start, which can differ between nodes in log format 1.
 
 use super::GROUP_WINDOW;
-use crate::{State, Topic};
+use crate::{Topic, Topics};
 
 /// Which offsets of a topic have records.
 #[derive(Clone, Copy, Debug)]
@@ -77,8 +77,8 @@ impl<'a> Offsets<'a> {
     }
 }
 
-impl State {
+impl Topics {
     pub fn offsets(&self, topic: &str) -> Offsets<'_> {
-        Offsets::of(self.topics.get(topic))
+        Offsets::of(self.get(topic))
     }
 }

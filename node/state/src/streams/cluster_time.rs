@@ -6,17 +6,17 @@
 //!
 //! Until a term has such a record, each message is dated by its own node's clock. That record then corrects these dates.
 
-use std::sync::Arc;
-
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_option, put_varints},
     record::Record,
 };
 
+use super::Streams;
 use crate::{
-    State, Topic,
+    Topic, Topics,
     mutant::{self, Mutant},
+    now::Now,
 };
 
 /// The leader writes the time if more downtime than this is not counted.
@@ -46,6 +46,34 @@ pub(crate) struct ClusterTime {
 impl ClusterTime {
     pub(crate) fn is_unsure(self) -> bool {
         self.unsure_index.is_some()
+    }
+
+    /// Returns the cluster time of an entry of `term` at the replicated clock `clock_ms`, in Unix milliseconds.
+    pub(crate) fn date_ms(&self, term: u64, clock_ms: u64) -> u64 {
+        let guessed = Some(self.guessed_lead_ms).filter(|_| self.term != term && self.unsure_term == term);
+        clock_ms.saturating_add_signed(guessed.or(self.lead_ms).unwrap_or(0))
+    }
+
+    /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
+    pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
+        let [_, most_ms] = leads_of(tick, clock_ms);
+        if self.lead_ms.is_some_and(|ms| most_ms + SET_BACK_MS < ms) {
+            self.lead_ms = Some(most_ms);
+        }
+    }
+
+    /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
+    pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
+        let known_ms = self.lead_ms.filter(|_| self.term != now.term);
+        let unknown_ms = known_ms.map(|ms| leads_of(record, now.clock_ms)[0].max(ms).abs_diff(ms));
+        self.downtime_ms + unknown_ms.unwrap_or(0)
+    }
+
+    /// Returns whether the state knows the cluster time well enough, if that is `time_us` at `clock_ms`.
+    pub(crate) fn is_known(&self, clock_ms: u64, time_us: i64, error_us: u64) -> bool {
+        let [least_ms, most_ms] = leads_ms(time_us, error_us, clock_ms);
+        let is_close = |ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms);
+        self.lead_ms.is_some_and(is_close) && self.is_synchronised && !self.is_unsure()
     }
 
     pub(super) fn put(self, out: &mut BytesMut) {
@@ -88,51 +116,32 @@ fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
     .map(|us| (us / 1_000).saturating_sub_unsigned(clock_ms))
 }
 
-impl State {
-    fn leads_of(&self, record: &Record) -> [i64; 2] {
-        leads_ms(
-            record.corrected_us,
-            if record.synchronised {
-                record.error_bound_us
-            } else {
-                0
-            },
-            self.clock_ms,
-        )
-    }
+fn leads_of(record: &Record, clock_ms: u64) -> [i64; 2] {
+    let error_us = if record.synchronised {
+        record.error_bound_us
+    } else {
+        0
+    };
+    leads_ms(record.corrected_us, error_us, clock_ms)
+}
 
-    fn term(&self) -> u64 {
-        self.applied.map_or(0, |applied| applied.term)
-    }
-
-    /// Returns the cluster time of the entry that is being applied, in Unix milliseconds.
-    pub(crate) fn date_ms(&self) -> u64 {
-        let time = self.streams.time;
-        let guessed = Some(time.guessed_lead_ms)
-            .filter(|_| time.term != self.term() && time.unsure_term == self.term());
-        self.clock_ms
-            .saturating_add_signed(guessed.or(time.lead_ms).unwrap_or(0))
-    }
-
+impl Streams {
     /// Counts the downtime that the records of an entry show.
-    pub(crate) fn observe_time(&mut self, log_index: u64, records: &[Record]) {
-        if !self.is_format_3 {
-            return;
-        }
+    pub(crate) fn observe_time(&mut self, records: &[Record], topics: &mut Topics, now: Now) {
         let latest = records
             .iter()
-            .map(|record| (record.synchronised, self.leads_of(record)[0]))
+            .map(|record| (record.synchronised, leads_of(record, now.clock_ms)[0]))
             .max();
         let Some((is_synchronised, mut lead_ms)) = latest else {
             return;
         };
-        let (term, time) = (self.term(), &mut self.streams.time);
+        let (term, time) = (now.term, &mut self.time);
         match time.lead_ms {
             Some(_) if !is_synchronised => {
                 time.guessed_lead_ms = lead_ms;
                 if time.term != term && time.unsure_term != term {
-                    time.unsure_index.get_or_insert(log_index);
-                    (time.unsure_term, time.term_index, time.term_ms) = (term, log_index, self.clock_ms);
+                    time.unsure_index.get_or_insert(now.log_index);
+                    (time.unsure_term, time.term_index, time.term_ms) = (term, now.log_index, now.clock_ms);
                 }
                 return;
             }
@@ -147,17 +156,16 @@ impl State {
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);
         if let Some(first_index) = time.unsure_index.take() {
-            self.correct_dates(first_index);
+            self.correct_dates(first_index, topics, now);
         }
     }
 
     /// Moves the messages from the entry `first_index` on into the time in which they can have arrived.
-    fn correct_dates(&mut self, first_index: u64) {
-        let time = self.streams.time;
-        let is_same_term = time.unsure_term == self.term();
-        for (name, _) in self.streams.iter() {
-            let written = self
-                .topics
+    fn correct_dates(&self, first_index: u64, topics: &mut Topics, now: Now) {
+        let time = self.time;
+        let is_same_term = time.unsure_term == now.term;
+        for (name, _) in self.iter() {
+            let written = topics
                 .get(name)
                 .filter(|topic| topic.last_log_index >= first_index);
             let Some(uncounted_ms) = written.and_then(Topic::uncounted_ms) else {
@@ -170,45 +178,9 @@ impl State {
                 } else {
                     0
                 };
-                ms.clamp(earliest_ms, self.clock_ms + ahead_ms)
+                ms.clamp(earliest_ms, now.clock_ms + ahead_ms)
             };
-            self.topics
-                .edit(name, 0, |topic| topic.redate(first_index, correct));
+            topics.edit(name, 0, |topic| topic.redate(first_index, correct));
         }
-    }
-
-    /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
-    pub(super) fn tick(&mut self, tick: &Record) {
-        let [_, most_ms] = self.leads_of(tick);
-        if let Some(lead_ms) = self
-            .streams
-            .time
-            .lead_ms
-            .as_mut()
-            .filter(|ms| most_ms + SET_BACK_MS < **ms)
-        {
-            *lead_ms = most_ms;
-        }
-    }
-
-    /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
-    pub(crate) fn downtime_before(&self, record: &Record) -> u64 {
-        let time = self.streams.time;
-        let known_ms = time.lead_ms.filter(|_| time.term != self.term());
-        time.downtime_ms
-            + known_ms.map_or(0, |known_ms| {
-                self.leads_of(record)[0].max(known_ms).abs_diff(known_ms)
-            })
-    }
-
-    /// Returns a stream for which the leader must write the cluster time, which is `time_us` at `clock_ms`.
-    pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
-        let ([least_ms, most_ms], time) = (leads_ms(time_us, error_us, clock_ms), self.streams.time);
-        let is_known = time
-            .lead_ms
-            .is_some_and(|ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms));
-        self.topics
-            .any_aging()
-            .filter(|_| !(is_known && time.is_synchronised && !time.is_unsure()))
     }
 }

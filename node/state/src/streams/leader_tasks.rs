@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::{record::Record, stream_op::LeaderTaskKind};
 
-use super::Advisory;
+use super::{Advisory, Streams};
 use crate::{
-    State,
+    Topics,
     journal::Journaled,
     mutant::{self, Mutant},
     topic::Work,
@@ -41,7 +41,7 @@ pub enum LeaderAction {
     Advisory(Box<Advisory>),
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderTasks {
     pub(crate) by_name: Journaled<LeaderTaskName, LeaderTask>,
     by_due: BTreeMap<(i64, u64), LeaderTaskName>,
@@ -90,7 +90,12 @@ impl LeaderTasks {
         }
     }
 
-    pub(super) fn end_schedules(&mut self, stream: &Arc<str>, offsets: &[u64]) {
+    pub(super) fn has_schedule(&self, stream: &Arc<str>, offset: u64) -> bool {
+        self.by_name
+            .contains_key(&(stream.clone(), LeaderTaskKind::Schedule, offset))
+    }
+
+    pub(crate) fn end_schedules(&mut self, stream: &Arc<str>, offsets: &[u64]) {
         for offset in offsets {
             self.remove(&(stream.clone(), LeaderTaskKind::Schedule, *offset));
         }
@@ -113,29 +118,27 @@ impl LeaderTasks {
     }
 }
 
-impl State {
-    pub(super) fn add_leader_task(&mut self, stream: &Arc<str>, action: LeaderAction) {
-        let serial = self.streams.next_serial();
+impl Streams {
+    pub(crate) fn add_leader_task(&mut self, stream: &Arc<str>, action: LeaderAction) {
+        let serial = self.next_serial();
         let (kind, number) = match action {
             LeaderAction::Schedule { offset, .. } => (LeaderTaskKind::Schedule, offset),
             LeaderAction::Marker(_) => (LeaderTaskKind::Marker, serial),
-            LeaderAction::Advisory(_) if self.leader_tasks.advisories >= MAX_ADVISORIES => return,
+            LeaderAction::Advisory(_) if self.tasks.advisories >= MAX_ADVISORIES => return,
             LeaderAction::Advisory(_) => (LeaderTaskKind::Advisory, serial),
         };
         let (name, task) = ((stream.clone(), kind, number), LeaderTask { serial, action });
-        self.leader_tasks.remove(&name);
-        self.leader_tasks.file(&name, &task);
-        self.leader_tasks.by_name.insert(name, task);
+        self.tasks.remove(&name);
+        self.tasks.file(&name, &task);
+        self.tasks.by_name.insert(name, task);
     }
 
     /// Asks for a marker if an expired message was the last one of its subject.
-    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>) {
+    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
         if self
-            .streams
             .get(name)
             .is_some_and(|stream| stream.definition.rules.has_markers)
-            && self
-                .topics
+            && topics
                 .get(name)
                 .and_then(|topic| topic.table()?.of_key(&key))
                 .is_none()
@@ -145,7 +148,7 @@ impl State {
     }
 
     /// Ends the task that `record` names, if it names one. Returns false if that task has ended before.
-    pub(crate) fn fulfil(&mut self, record: &Record) -> bool {
+    pub(crate) fn fulfil(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()
             .timing()
@@ -155,7 +158,7 @@ impl State {
         };
         let name = (record.topic.clone(), named.kind, named.number);
         let Some(task) = self
-            .leader_tasks
+            .tasks
             .by_name
             .get(&name)
             .filter(|task| task.serial == named.serial)
@@ -164,11 +167,10 @@ impl State {
         };
         let repeated = (mutant::is_broken(Mutant::LeaderTaskRepeated) && task.serial % 3 == 0)
             .then(|| task.action.clone());
-        self.leader_tasks.remove(&name);
+        self.tasks.remove(&name);
         let offset = named.number;
         let is_live = named.kind != LeaderTaskKind::Schedule
-            || self
-                .topics
+            || topics
                 .get(&record.topic)
                 .is_some_and(|topic| topic.size_of(offset).is_some());
         if let Some(next) = next_us

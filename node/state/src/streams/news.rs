@@ -2,8 +2,8 @@
 
 use wiber_protocol::record::Record;
 
-use super::LeaderAction;
-use crate::{AdvisoryKind, Grant, Key, Kind, State};
+use super::{LeaderAction, Streams};
+use crate::{AdvisoryKind, Grant, Key, Kind, Topics};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
@@ -41,26 +41,21 @@ impl Advisory {
     }
 }
 
-impl State {
-    /// Reports an event. If a stream has its subject, the leader must also store it there.
+impl Streams {
+    /// Reports an event, from log format 3 on. If a stream has its subject, the leader must also store it there.
     pub(crate) fn advise(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
-        if !self.is_format_3 || consumer.kind != Kind::Nats {
+        if consumer.kind != Kind::Nats {
             return;
         }
         let advisory = Advisory {
             kind,
-            serial: self.streams.next_serial(),
+            serial: self.next_serial(),
             consumer: consumer.clone(),
             grant,
             reason: reason.to_owned(),
         };
         let subject = advisory.subject();
-        if let Some((_, stream)) = self
-            .streams
-            .listeners
-            .iter()
-            .find(|(wanted, _)| wanted.matches(&subject))
-        {
+        if let Some((_, stream)) = self.listeners.iter().find(|(wanted, _)| wanted.matches(&subject)) {
             self.add_leader_task(
                 &stream.clone(),
                 LeaderAction::Advisory(Box::new(advisory.clone())),
@@ -70,12 +65,11 @@ impl State {
     }
 
     /// Reports a record that is about to be stored, if its stream republishes.
-    pub(crate) fn announce(&mut self, record: &Record) {
+    pub(crate) fn announce(&mut self, record: &Record, topics: &Topics) {
         if self
-            .streams
             .get(&record.topic)
             .is_some_and(|stream| stream.definition.rules.republishes)
-            && let Some(topic) = self.topics.get(&record.topic)
+            && let Some(topic) = topics.get(&record.topic)
         {
             let previous = record
                 .extras()

@@ -160,6 +160,7 @@ fn a_segment_saves_only_the_topics_that_changed() {
     );
     at(&mut state, 2, [keyed(1)]);
     let sizes: Vec<_> = state
+        .index
         .unsaved()
         .map(|of| of.delta.size_bytes() + of.after.encode().len())
         .collect();

@@ -124,7 +124,7 @@ proptest! {
                 // A purge spares what is published while it runs.
                 at(&mut state, 0, [keyed(1)]);
                 kept.push(state.topics.high_watermark("t"));
-                let was_replaced = !state.take_garbage().is_empty();
+                let was_replaced = !state.topics.take_garbage().is_empty();
                 prop_assert!(was_replaced || before + 1 - rows(&state) <= small_records());
             },
             other => panic!("{other:?}"),

@@ -20,10 +20,10 @@ const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 const STEPS_AT_ONCE: u64 = 256;
 const HURRIED_STEPS: u64 = 2;
 
-/// The log entry that is being applied.
+/// When and how a record is added.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct Now {
+pub(crate) struct Arrival {
     pub log_index: u64,
     /// The first log index of the growing segment.
     pub segment: u64,
@@ -43,28 +43,31 @@ pub(crate) struct Now {
 impl Topic {
     /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
     /// log entry.
-    pub(crate) fn add(&mut self, record: &Record, mut now: Now) -> bool {
-        now.clock_ms += self.uncounted_ms().map_or(0, |ms| now.downtime_ms - ms);
+    pub(crate) fn add(&mut self, record: &Record, mut arrival: Arrival) -> bool {
+        arrival.clock_ms += self.uncounted_ms().map_or(0, |ms| arrival.downtime_ms - ms);
         self.high_watermark += 1;
-        self.last_log_index = now.log_index;
-        let is_first = self.runs.last().is_none_or(|run| run.log_index != now.log_index);
+        self.last_log_index = arrival.log_index;
+        let is_first = self
+            .runs
+            .last()
+            .is_none_or(|run| run.log_index != arrival.log_index);
         if is_first {
             let run = Run {
                 base_offset: self.high_watermark,
-                log_index: now.log_index,
+                log_index: arrival.log_index,
             };
             push_tightly(&mut self.runs, run);
         }
         let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
-        if self.tracks(record, now.is_unsure) {
-            self.add_row(record, bytes, now);
+        if self.tracks(record, arrival.is_unsure) {
+            self.add_row(record, bytes, arrival);
         } else {
-            self.add_to_span(bytes, now);
+            self.add_to_span(bytes, arrival);
         }
-        let steps = match now {
+        let steps = match arrival {
             // The sweep makes room.
-            Now { sweeps_key: true, .. } => 0,
-            Now { is_hurried: true, .. } => HURRIED_STEPS,
+            Arrival { sweeps_key: true, .. } => 0,
+            Arrival { is_hurried: true, .. } => HURRIED_STEPS,
             _ => STEPS_AT_ONCE,
         };
         self.repeat(steps, Self::discard_oldest);
@@ -88,28 +91,28 @@ impl Topic {
         }
     }
 
-    fn add_row(&mut self, record: &Record, bytes: u32, now: Now) {
+    fn add_row(&mut self, record: &Record, bytes: u32, arrival: Arrival) {
         let (extras, offset, keep) = (record.extras(), self.high_watermark, self.bounds().keep_per_key);
         let default_ttl = (extras.ends_key && keep.is_some()).then_some(TOMBSTONE_TTL_MS);
         let table = self.rare_mut().table.get_or_insert_default();
         table.push(Row {
             offset,
-            log_index: now.log_index,
-            clock_ms: now.clock_ms,
+            log_index: arrival.log_index,
+            clock_ms: arrival.clock_ms,
             ttl_ms: extras.ttl_ms.or(default_ttl).unwrap_or(0),
             bytes,
             key: extras.key.as_deref().map(Into::into).as_ref(),
-            is_light: now.is_light,
+            is_light: arrival.is_light,
             ends_key: extras.ends_key,
             life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
         });
-        if let (Some(key), Some(keep), false) = (&extras.key, keep, now.sweeps_key) {
+        if let (Some(key), Some(keep), false) = (&extras.key, keep, arrival.sweeps_key) {
             let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
             table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
         }
     }
 
-    fn add_to_span(&mut self, bytes: u32, now: Now) {
+    fn add_to_span(&mut self, bytes: u32, arrival: Arrival) {
         let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_BOUND).max(1));
         let bounds = self.bounds();
         let (step_bytes, step_records) = (
@@ -120,23 +123,23 @@ impl Topic {
         let offset = self.high_watermark;
         let open = self.spans.back_mut().filter(|span| {
             span.end() == offset
-                && span.segment == now.segment
+                && span.segment == arrival.segment
                 && u64::from(span.count) < step_records
                 && u64::from(span.bytes) + u64::from(bytes) <= step_bytes
-                && span.clock_ms / step_ms == now.clock_ms / step_ms
+                && span.clock_ms / step_ms == arrival.clock_ms / step_ms
         });
         let Some(span) = open else {
             return self.push_span(Span {
                 first: offset,
                 count: 1,
                 bytes,
-                clock_ms: now.clock_ms,
-                segment: now.segment,
+                clock_ms: arrival.clock_ms,
+                segment: arrival.segment,
             });
         };
         span.count += 1;
         span.bytes += bytes;
-        span.clock_ms = span.clock_ms.max(now.clock_ms);
+        span.clock_ms = span.clock_ms.max(arrival.clock_ms);
         self.span_records += 1;
         self.span_bytes += u64::from(bytes);
     }
@@ -308,13 +311,15 @@ impl Topic {
         self.trim(offset);
     }
 
-    /// Turns a purged topic into a deleted one.
-    pub(crate) fn delete(&mut self, clock_ms: u64) {
+    /// Deletes the topic. Returns its table, like [`Self::purge`].
+    pub(crate) fn delete(&mut self, clock_ms: u64) -> Option<Table> {
+        let table = self.purge(u64::MAX);
         self.set_settings(None);
         let rare = self.rare_mut();
         rare.generation += 1;
         rare.uncounted_ms = None;
         rare.deleted_ms = Some(clock_ms);
+        table
     }
 
     /// Makes a deleted topic exist again. Its offsets continue.

@@ -12,7 +12,7 @@ fn few_keys() -> usize {
 }
 
 /// The work that is left for one log entry. Its unit is a visit to the next row, about 50 ns.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Work(pub u64);
 
 impl Work {

@@ -62,7 +62,7 @@ impl Proposer {
             .filter(|_| !self.is_outdated(state))?;
         Some(View {
             group,
-            topic: state.offsets(topic),
+            topic: state.topics.offsets(topic),
         })
     }
 

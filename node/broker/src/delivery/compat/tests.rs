@@ -104,7 +104,7 @@ impl Case {
     }
 
     fn view(state: &State, log_start_offset: u64) -> View<'_> {
-        let mut topic = state.offsets("t");
+        let mut topic = state.topics.offsets("t");
         topic.log_start_offset = log_start_offset;
         View {
             group: state.groups.get("t", "g").expect("the group"),

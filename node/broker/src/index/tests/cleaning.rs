@@ -149,7 +149,7 @@ impl Case {
     }
 
     fn retain(&mut self) {
-        let Some(last_index) = self.node.state.ages.kept.front().map(|age| age.last_index) else {
+        let Some(last_index) = self.node.state.upkeep.ages.kept.front().map(|age| age.last_index) else {
             return;
         };
         if self.node.state.is_format_2() {
@@ -204,11 +204,12 @@ impl Case {
         assert_eq!((state.usage(), state.due_ms()), (model.usage(), model.due_ms()));
         let reader = self.reader();
         let mut live: Vec<Copied> = state
+            .upkeep
             .chunks
             .starting_at(0)
             .flat_map(|place| reader.in_chunk(place).unwrap())
             .collect();
-        for log_index in state.chunks.uncleaned..state.next_index() {
+        for log_index in state.upkeep.chunks.uncleaned..state.next_index() {
             live.extend(reader.in_entry(&reader.entry(log_index).unwrap()).unwrap());
         }
         let stored: u64 = model.topics.iter().map(|(_, topic)| topic.records()).sum();
@@ -224,7 +225,7 @@ impl Case {
         {
             assert_eq!(
                 state.chunk_of(&record.topic, offset),
-                state.chunks.covering(origin.log_index)
+                state.upkeep.chunks.covering(origin.log_index)
             );
             assert_eq!(
                 self.published[&(record.topic.clone(), offset)],
@@ -284,7 +285,8 @@ fn restarts_and_snapshots_at_every_step_of_cleaning_change_nothing() {
         };
         let case = (0..400).fold(case, |case, _| case.step());
         case.check();
-        cleaned += u64::from(case.node.state.copied_bytes > 0 && case.node.state.cut_entry.is_some());
+        cleaned +=
+            u64::from(case.node.state.upkeep.copied_bytes > 0 && case.node.state.upkeep.cut_entry.is_some());
     }
     assert!(cleaned > seeds / 2, "only {cleaned} histories were cleaned");
 }

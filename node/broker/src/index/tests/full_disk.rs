@@ -46,10 +46,10 @@ async fn a_full_disk_raises_the_limit_of_unsaved_segments() {
         }
     };
     until(&|state| index.may_go_on(state)).await;
-    assert_eq!(state.read().jobs().0, 8);
+    assert_eq!(state.read().index.jobs().0, 8);
 
     disk.set_free_bytes(None);
-    until(&|state| state.jobs().0 == 0).await;
+    until(&|state| state.index.jobs().0 == 0).await;
     stop.cancel();
     running.await.expect("no panic").expect("a full disk is no error");
 }
@@ -73,7 +73,7 @@ fn retention_works_on_a_full_disk() {
                 .expect("retention wrote a snapshot")
                 .checkpoint
                 .applied,
-            model.state.cut
+            model.state.upkeep.cut
         );
     }
     assert_eq!(
@@ -117,7 +117,7 @@ fn a_restart_reserves_disk_space_for_the_next_snapshot() {
 fn a_failed_write_does_not_change_the_files() {
     let (mut node, mut model) = with_saved_segments(1);
     add_unsaved_segments(&mut node, &mut model, 2);
-    let Some(Job::Save(segment)) = node.state.jobs().1.cloned() else {
+    let Some(Job::Save(segment)) = node.state.index.jobs().1.cloned() else {
         panic!("the second segment should be unsaved");
     };
     node.index.make_room(4_096).expect("enough disk space");

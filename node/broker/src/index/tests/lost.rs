@@ -19,6 +19,7 @@ fn a_missing_segment_is_rebuilt_for_a_reader() {
     let (node, model) = with_saved_segments(4);
     let firsts: Vec<u64> = model
         .state
+        .index
         .segments()
         .map(|segment| segment.first_index)
         .collect();
@@ -41,7 +42,13 @@ fn a_missing_segment_is_rebuilt_for_a_reader() {
 fn a_missing_segment_is_rebuilt_for_a_snapshot() {
     for at in 0..3 {
         let (mut node, mut model) = with_saved_segments(4);
-        let first = model.state.segments().nth(at).expect("four segments").first_index;
+        let first = model
+            .state
+            .index
+            .segments()
+            .nth(at)
+            .expect("four segments")
+            .first_index;
         remove(&node, first);
         node.commit(&model.cut(2).expect("three segments to delete"));
         node.do_jobs(usize::MAX);
@@ -56,6 +63,7 @@ fn a_segment_that_retention_deleted_is_not_rebuilt() {
     let (mut node, mut model) = with_saved_segments(3);
     let firsts: Vec<u64> = model
         .state
+        .index
         .segments()
         .map(|segment| segment.first_index)
         .collect();
@@ -79,6 +87,7 @@ fn a_segment_file_with_a_wrong_name_is_rebuilt() {
     let (node, model) = with_saved_segments(3);
     let firsts: Vec<u64> = model
         .state
+        .index
         .segments()
         .map(|segment| segment.first_index)
         .collect();

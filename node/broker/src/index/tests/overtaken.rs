@@ -14,11 +14,11 @@ fn with_outdated_segment() -> (Node, Model, Arc<SealedSegment>) {
         node.commit(&Entry::decode(stored.bytes).expect("a valid entry"));
     }
     node.do_jobs(1);
-    let Some(Job::Save(held)) = node.state.jobs().1.cloned() else {
+    let Some(Job::Save(held)) = node.state.index.jobs().1.cloned() else {
         panic!("the second segment should be unsaved");
     };
     // `ahead` publishes so many messages that it forgets the ids in both segments. Only then does it take the snapshot.
-    while model.state.segments().count() < 6 {
+    while model.state.index.segments().count() < 6 {
         let id = u8::try_from(model.next_index).expect("less than 256 entries");
         ahead.commit(&model.publish(&[(0, id, 0), (1, id, 1)]));
     }
@@ -50,7 +50,7 @@ fn with_outdated_segment() -> (Node, Model, Arc<SealedSegment>) {
 ///
 /// Regression test: the node forgot ids, and then stored a message twice.
 fn check_ids_after_a_cut(mut node: Node, mut model: Model) {
-    while model.state.segments().count() < 1 {
+    while model.state.index.segments().count() < 1 {
         let id = u8::try_from(model.next_index).expect("less than 256 entries");
         node.commit(&model.publish(&[(0, id, 0), (1, id, 1)]));
     }
@@ -78,12 +78,18 @@ fn the_file_of_a_segment_from_before_the_snapshot_is_ignored() {
 #[test]
 fn rebuilding_a_segment_ignores_files_from_before_the_snapshot() {
     let (mut node, mut model, held) = with_outdated_segment();
-    while model.state.segments().count() < 1 {
+    while model.state.index.segments().count() < 1 {
         let id = u8::try_from(model.next_index).expect("less than 256 entries");
         node.commit(&model.publish(&[(0, id, 0), (1, id, 1)]));
     }
     node.do_jobs(usize::MAX);
-    let first = model.state.segments().next().expect("a segment").first_index;
+    let first = model
+        .state
+        .index
+        .segments()
+        .next()
+        .expect("a segment")
+        .first_index;
     let path = Path::new("/index").join(segment_file_name(first));
     let sound = node.disk.contents()[&path].clone();
     node.index.write(&held).expect("the write succeeds");

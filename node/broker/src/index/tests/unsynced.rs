@@ -19,7 +19,7 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
             at,
             cut_entry,
             unsaved,
-        }) = node.state.jobs().1.cloned()
+        }) = node.state.index.jobs().1.cloned()
         else {
             panic!("the first job should be the retention cut");
         };

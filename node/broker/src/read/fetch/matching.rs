@@ -41,7 +41,7 @@ impl LogPlace {
     /// Returns whether the reader may skip the records that `state` has deleted. Otherwise retention has taken another
     /// step, and the reader must call [`Replica::matching`] first.
     pub(crate) fn is_checked(&self, state: &State) -> bool {
-        self.checked == state.ages.expired && state.is_complete()
+        self.checked == state.upkeep.ages.expired && state.is_complete()
     }
 }
 
@@ -94,8 +94,8 @@ impl Replica {
             let found = state.find_matching(pattern, from, limit);
             (
                 found,
-                state.first_index(),
-                state.chunks.uncleaned,
+                state.index.first_index(),
+                state.upkeep.chunks.uncleaned,
                 state.next_index(),
             )
         };

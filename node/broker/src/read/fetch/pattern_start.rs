@@ -9,7 +9,7 @@ use crate::{read::live::LiveReader, replica::Replica};
 impl Replica {
     /// Returns the position before the oldest stored record that matches.
     pub(crate) async fn place_of_start(&self, pattern: &Pattern) -> Result<LogPlace, FetchError> {
-        let checked = self.complete_state().await?.ages.expired;
+        let checked = self.complete_state().await?.upkeep.ages.expired;
         let mut place = LogPlace {
             checked,
             ..LogPlace::default()
@@ -85,7 +85,7 @@ impl Replica {
     pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
         let is_older = |record: &Committed| record.record.corrected_us < corrected_us;
         let older = loop {
-            let first_index = self.complete_state().await?.first_index();
+            let first_index = self.complete_state().await?.index.first_index();
             match self.last_in_entries(first_index, is_older).await? {
                 _ if self.first_kept() > first_index => {}
                 None => break self.last_in_chunks(is_older).await?,
@@ -126,7 +126,7 @@ impl Replica {
         &self,
         is_older: impl Fn(&Committed) -> bool,
     ) -> Result<Option<Committed>, FetchError> {
-        let (mut first, mut beyond, mut last) = (0, self.state.read().chunks.uncleaned, None);
+        let (mut first, mut beyond, mut last) = (0, self.state.read().upkeep.chunks.uncleaned, None);
         while first < beyond {
             let middle = u64::midpoint(first, beyond);
             let records = self.first_copies(middle).await?;
@@ -143,7 +143,10 @@ impl Replica {
         loop {
             let (chunk, first_index) = {
                 let state = self.complete_state().await?;
-                (state.chunks.starting_at(from).next(), state.first_index())
+                (
+                    state.upkeep.chunks.starting_at(from).next(),
+                    state.index.first_index(),
+                )
             };
             let Some(chunk) = chunk else { return Ok(Vec::new()) };
             let read = self.read_files(first_index, move |reader| reader.messages_in_chunk(chunk));

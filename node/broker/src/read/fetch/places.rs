@@ -35,7 +35,7 @@ impl Replica {
         loop {
             let (found, first) = {
                 let state = self.state.read();
-                (state.note(log_index), state.first_index())
+                (state.note(log_index), state.index.first_index())
             };
             let tables = match found {
                 NoteAt::Here(note) => return Ok(Ok(note)),
@@ -60,7 +60,7 @@ impl Replica {
         loop {
             let (found, first) = {
                 let state = self.state.read();
-                (state.entry_after(lamport), state.first_index())
+                (state.index.entry_after(lamport), state.index.first_index())
             };
             let segments = match found {
                 EntryAt::Here(index) => return Ok(index),
@@ -96,7 +96,7 @@ impl Replica {
     }
 
     pub(super) fn first_kept(&self) -> u64 {
-        self.state.read().first_index()
+        self.state.read().index.first_index()
     }
 }
 

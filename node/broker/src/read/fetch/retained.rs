@@ -23,7 +23,7 @@ impl Replica {
         pattern: &Pattern,
         place: &mut LogPlace,
     ) -> Result<(), FetchError> {
-        let expired = self.complete_state().await?.ages.expired;
+        let expired = self.complete_state().await?.upkeep.ages.expired;
         if let Some(age) = expired
             && expired != place.checked
             && place.next_index <= age.last_index

@@ -54,7 +54,7 @@ impl Round {
     fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
         let places: Vec<_> = {
             let state = self.reader.state.read();
-            let places = state.chunks.starting_at(self.next_address);
+            let places = state.upkeep.chunks.starting_at(self.next_address);
             places
                 .skip_while(|place| place.entry > self.last_index)
                 .take(READS_PER_CHUNK)
@@ -80,7 +80,7 @@ impl Round {
     }
 
     fn copy_entries(&self) -> io::Result<Option<Chunk>> {
-        let first_index = self.reader.state.read().chunks.uncleaned;
+        let first_index = self.reader.state.read().upkeep.chunks.uncleaned;
         let (mut next, mut records, mut bytes, mut read_bytes) = (first_index, Vec::new(), 0, 0);
         while next <= self.last_index
             && bytes < self.chunk_bytes

@@ -55,7 +55,7 @@ impl JetStream {
                 let state = replica.state();
                 (
                     [state.streams.streams_revision, state.streams.consumers_revision],
-                    state.leader_tasks.in_order().next().is_some(),
+                    state.streams.tasks.in_order().next().is_some(),
                     state.consumers.pushing().next().is_some(),
                 )
             };

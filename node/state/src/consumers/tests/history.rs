@@ -5,7 +5,8 @@ use wiber_protocol::life::{GroupLife, LifeStepKind as Step};
 use super::*;
 
 fn life(case: &Case, offset: u64) -> GroupLife {
-    case.state.life(&Key::group("t", "g"), case.group(), offset)
+    case.group()
+        .life(&Key::group("t", "g"), &case.state.topics, offset)
 }
 
 fn kinds(case: &Case, offset: u64) -> Vec<Step> {
@@ -74,7 +75,10 @@ fn a_purged_dead_letter_does_not_make_a_dropped_one_open() {
             ..Extras::default()
         },
     )]);
-    let open = |case: &Case| case.state.open_letters(&Key::group("t", "g"), case.group());
+    let open = |case: &Case| {
+        case.group()
+            .open_letters(&Key::group("t", "g"), &case.state.topics)
+    };
     assert_eq!(open(&case), 1);
     case.settle(false, 2, 2);
     assert_eq!(open(&case), 0);

@@ -12,7 +12,7 @@ fn the_backlog_of_a_locked_key_costs_neither_entries_nor_state() {
         let end = backlog as u64;
         assert_eq!(case.held(1), [(1, 1), (end + 1, 1), (end + 2, 1), (end + 3, 1)]);
         assert_eq!(
-            case.state.consumer_line(&Key::group("t", "g"), case.group()).lag,
+            case.group().line(&Key::group("t", "g"), &case.state.topics).lag,
             end + 3
         );
         (case.state.next_index(), case.group().encoded_bytes())
@@ -34,7 +34,7 @@ fn a_waiting_group_with_a_filter_rests_until_a_record_matches() {
     case.fill("ab-");
     let (key, group) = (Key::group("t", "g"), case.group());
     assert_eq!((group.next, case.state.position(&key, group)), (2, 5));
-    assert_eq!(case.state.consumer_line(&key, group).lag, 0);
+    assert_eq!(group.line(&key, &case.state.topics).lag, 0);
     case.fill("atbt");
     assert_eq!(case.held(1), [(6, 1), (8, 1)]);
 }
@@ -92,7 +92,7 @@ proptest! {
             for (offset, _) in (0..3).flat_map(|token| case.held(token)).filter(|_| !changes_order) {
                 prop_assert!(open.range(..offset).all(|(_, key)| *key != open[&offset]), "{offset} overtakes");
             }
-            prop_assert_eq!(case.state.consumer_line(&Key::group("t", "g"), case.group()).lag, open.len() as u64);
+            prop_assert_eq!(case.group().line(&Key::group("t", "g"), &case.state.topics).lag, open.len() as u64);
         }
         prop_assert!(open.is_empty() && case.group().locks.is_empty(), "{open:?}");
     }

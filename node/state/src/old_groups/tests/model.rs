@@ -192,7 +192,7 @@ proptest! {
                 prop_assert_eq!(group.deliveries(offset), count, "{} after {:?}", offset, step);
                 undone += u64::from(*status != Status::Done);
             }
-            prop_assert_eq!(group.lag(log.state.offsets(TOPIC)), undone);
+            prop_assert_eq!(group.lag(log.state.topics.offsets(TOPIC)), undone);
         }
         // A node that restarts from a checkpoint or a snapshot has the same groups as before.
         let checkpoint = log.state.checkpoint();

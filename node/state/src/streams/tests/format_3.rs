@@ -145,7 +145,7 @@ fn a_long_window_outlives_the_ids_of_the_cluster() {
     case.after(24 * HOUR_MS);
     assert_eq!(case.publish("s.b", "id"), PublishOutcome::Duplicate { offset: 1 });
     case.after(1);
-    assert!(case.state.long_ids.by_age.is_empty());
+    assert!(case.state.ids.long().is_empty());
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn many_lost_messages_and_schedules_are_forgotten_in_steps() {
     let open = |case: &Case| {
         (
             case.consumer().pending_count(),
-            case.state.leader_tasks.in_order().count(),
+            case.state.streams.tasks.in_order().count(),
         )
     };
     assert_eq!(open(&case), (40, 40));
@@ -233,10 +233,13 @@ fn a_wrong_clock_after_a_start_neither_prolongs_nor_shortens_a_life() {
 #[test]
 fn the_limit_of_tracked_records_counts_the_subjects_of_a_stream() {
     let mut case = Case::switched(|_, _| {});
-    case.state.format_2 = Some(ClusterLimits {
-        tracked_records: 2,
-        ..ClusterLimits::default()
-    });
+    case.state.format.raise(
+        3,
+        ClusterLimits {
+            tracked_records: 2,
+            ..ClusterLimits::default()
+        },
+    );
     case.fill("aaaababab");
     assert_eq!(case.after(1).len(), 9);
     assert_eq!(case.publish("s.c", ""), PublishOutcome::TooManyTracked);

@@ -56,7 +56,7 @@ impl Case {
     }
 
     fn lag(&self) -> u64 {
-        self.group().lag(self.state.offsets("t"))
+        self.group().lag(self.state.topics.offsets("t"))
     }
 }
 

@@ -276,7 +276,7 @@ impl Oracle {
         }
         // Skip the entries before the retention cut. After a snapshot, old entries that were never committed may still
         // be there.
-        let cut = replica.state().cut.map_or(0, |cut| cut.index + 1);
+        let cut = replica.state().upkeep.cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
             // The node's process has ended. After its restart, the oracle compares the log from the beginning.
@@ -300,7 +300,7 @@ impl Oracle {
                 inner.compare_topics(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
             {
-                inner.window.compare(world, who, &state.dedup);
+                inner.window.compare(world, who, &state.ids.window);
             }
         }
         let end = log.last().map_or(0, |(_, index)| index + 1);

@@ -170,7 +170,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
         });
         (
             topics,
-            state.leader_tasks.in_order().collect::<Vec<_>>(),
+            state.streams.tasks.in_order().collect::<Vec<_>>(),
             &state.streams,
         )
     });

@@ -100,7 +100,7 @@ impl Oracle {
     pub fn expects_window(&self, limits: WindowLimits) {
         let mut inner = self.0.lock();
         inner.window.limits = limits;
-        inner.reference.dedup = DedupWindow::new(limits);
+        inner.reference.ids.window = DedupWindow::new(limits);
         inner.reference.limits = StateLimits {
             window: limits,
             ..STATE_LIMITS

@@ -1,25 +1,34 @@
 //! Applies a batch of records. Refused records, delayed records and changes to topics and consumer groups get no offset,
 //! and readers skip them. Dead letters are the exception: they are stored like messages.
+//!
+//! This module coordinates the parts of the state. What concerns one part alone is a method of that part.
+
+mod admission;
+mod finish;
+mod stream_changes;
+mod stream_messages;
+mod sweeps;
+mod topic_changes;
 
 use std::sync::Arc;
 
 use wiber_protocol::{
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
-    topic_op::TopicSettings,
+    work_op::WorkOp,
 };
 
-use super::{
-    Applied, Command, Delivery, Due, Offsets, State, Topic, Waiting,
-    admission::Claims,
-    consumers::Finish,
-    dedup::content,
+use self::{admission::Claims, finish::Finish};
+use crate::{
+    AdvisoryKind, Applied, Command, Delivery, Due, Key, State, Topic, Waiting,
+    ids::content,
+    index::RecentRun,
+    mutant::{self, Mutant},
     next_lamport,
     sweeps::work_per_entry,
-    topic::{Keys, Now, Purge, Work},
+    topic::{Arrival, Keys, Purge, Work},
     weight::{share, weight},
 };
-use crate::mutant::{self, Mutant};
 
 impl State {
     pub(super) fn apply_batch(&mut self, log_index: u64, entry_bytes: u64, batch: &Batch) -> Applied {
@@ -28,20 +37,23 @@ impl State {
             ..Applied::default()
         };
         self.advance_clock(batch.clock_ms);
-        self.observe_time(log_index, &batch.records);
-        self.expire_long_ids();
+        let now = self.now();
+        if now.format.at_least(3) {
+            self.streams.observe_time(&batch.records, &mut self.topics, now);
+        }
+        self.ids.expire_long(self.streams.longest_window_ms, now);
         self.expire_records(&mut applied.trimmed);
         self.forget_deleted_topics(&mut applied.trimmed);
         self.sweep(&mut applied.trimmed);
-        self.work = work_per_entry();
+        self.sweeps.work = work_per_entry();
         let mut origin = Origin {
             log_index,
             ordinal: 0,
         };
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
-            let is_single = atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic);
             let finish = Finish::of(atomic);
-            let is_single = is_single && finish.is_none();
+            let is_single =
+                finish.is_none() && (atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic));
             let refusals = match &finish {
                 Some(finish) => self.finish_refusal(finish),
                 None if is_single => None,
@@ -50,11 +62,11 @@ impl State {
             for (at, record) in atomic.iter().enumerate() {
                 let outcome = match &refusals {
                     Some(refusals) => refusals[at],
-                    None if is_single => self.apply_record(origin, record, &mut applied.deliveries),
-                    None if let Some(finish) = finish.as_ref().filter(|_| at == 0) => {
-                        self.begin_finish(finish)
+                    // The first record of a finish acknowledges its job.
+                    None if is_single || (finish.is_some() && at == 0) => {
+                        self.apply_record(origin, record, &mut applied.deliveries)
                     }
-                    None => self.store(log_index, record),
+                    None => self.store(record),
                 };
                 if matches!(
                     outcome,
@@ -63,7 +75,7 @@ impl State {
                     applied.trimmed.push(record.topic.clone());
                 }
                 if !matches!(outcome, PublishOutcome::Published { .. }) {
-                    self.growing.reject(log_index, origin.ordinal);
+                    self.index.growing.reject(log_index, origin.ordinal);
                 }
                 applied.outcomes.push(outcome);
                 origin.ordinal += 1;
@@ -80,38 +92,43 @@ impl State {
         self.expire_consumers(log_index);
         self.review_losses();
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
-        self.dispatch(runs.map(|run| &run[0].topic).chain(&applied.trimmed));
-        applied.trimmed.append(&mut self.touched_topics);
+        let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
+        for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
+            self.streams.advise(AdvisoryKind::MaxDeliveries, &key, grant, "");
+        }
+        self.consumers
+            .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
+        applied.woken = self.consumers.end_entry(&mut applied.trimmed);
         applied.trimmed.dedup();
-        applied.woken = self.consumers.take_woken();
-        applied.news = std::mem::take(&mut self.news);
+        applied.news = std::mem::take(&mut self.streams.news);
         self.weigh(entry_bytes, batch);
         applied
     }
 
     pub(super) fn advance_clock(&mut self, clock_ms: u64) {
         self.clock_ms = self.clock_ms.max(clock_ms);
-        self.dedup.expire(self.clock_ms);
+        self.ids.window.expire(self.clock_ms);
     }
 
     fn expire_records(&mut self, trimmed: &mut Vec<Arc<str>>) {
-        for _ in 0..self.expiries_per_entry() {
-            let Some((name, key)) =
-                self.topics
-                    .expire_next(self.clock_ms, self.streams.time.downtime_ms, self.is_format_3)
-            else {
+        for _ in 0..self.format.expiries_per_entry() {
+            let Some((name, key)) = self.topics.expire_next(
+                self.clock_ms,
+                self.streams.time.downtime_ms,
+                self.format.at_least(3),
+            ) else {
                 return;
             };
             if let Some(key) = key {
-                self.mark_expired(&name, key);
+                self.streams.mark_expired(&name, key, &self.topics);
             }
             trimmed.push(name);
         }
     }
 
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
-        let limit = self.cluster_limits().topics;
-        for _ in 0..self.expiries_per_entry() {
+        let limit = self.format.limits.topics;
+        for _ in 0..self.format.expiries_per_entry() {
             let Some(name) = self.topics.forget_next(self.clock_ms, limit) else {
                 return;
             };
@@ -133,8 +150,9 @@ impl State {
                 retained += of_run;
             }
         }
-        self.growing.weight += all;
-        self.growing.retained_bytes += self.retained_bytes(entry_bytes, share(entry_bytes, retained, all));
+        self.index.growing.weight += all;
+        let retained = share(entry_bytes, retained, all);
+        self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, retained);
     }
 
     fn apply_record(
@@ -147,17 +165,47 @@ impl State {
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
             Command::Work(op) => self.change_work(origin, record, op),
-            Command::Group(op) if self.is_format_3 => self.change_group(origin, &record.topic, op),
-            Command::Group(op) => {
-                let stored = Offsets::of(self.topics.get(&record.topic));
-                self.groups.change(&record.topic, op, stored)
+            Command::Group(op) if self.format.at_least(3) => {
+                let env = self.now().with(&self.topics);
+                self.consumers.change_group(origin, &record.topic, op, env)
             }
+            Command::Group(op) => self
+                .groups
+                .change(&record.topic, op, self.topics.offsets(&record.topic)),
             Command::Publish | Command::Release | Command::DeadLetter { .. } => self.admit(origin, record),
         }
     }
 
+    fn change_work(&mut self, origin: Origin, record: &Record, op: &WorkOp) -> PublishOutcome {
+        if !self.format.at_least(3) {
+            return PublishOutcome::NeedsFormat3;
+        }
+        let (key, env) = (
+            Key::listed(record.topic.clone(), &op.group),
+            self.now().with(&self.topics),
+        );
+        let (outcome, done) = self.consumers.change_work(origin, record, &key, &op.action, env);
+        self.consumed(&key, done.as_slice());
+        outcome
+    }
+
+    /// Notes that the dead letter of the record at `offset` was just stored.
+    fn dead_letter_stored(&mut self, key: &Key, offset: u64) {
+        // A rejected message is no longer open, and has had its advisory.
+        if let Some(grant) = self
+            .consumers
+            .get(key)
+            .and_then(|consumer| consumer.last_grant(offset))
+        {
+            self.streams.advise(AdvisoryKind::MaxDeliveries, key, grant, "");
+        }
+        self.consumers
+            .dead_letter_stored(key, offset, self.now().with(&self.topics));
+        self.consumed(key, &[offset]);
+    }
+
     fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
-        if !self.fulfil(record) {
+        if !self.streams.fulfil(record, &self.topics) {
             return PublishOutcome::NotDelayed;
         }
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
@@ -165,14 +213,16 @@ impl State {
         }
         match record.extras().delay {
             Some(delay) => self.delay(origin, record, delay),
-            None => self.store(origin.log_index, record),
+            None => self.store(record),
         }
     }
 
-    fn store(&mut self, log_index: u64, record: &Record) -> PublishOutcome {
+    fn store(&mut self, record: &Record) -> PublishOutcome {
+        let now = self.now();
+        let log_index = now.log_index;
         if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
             self.groups
-                .dead_lettered(topic, group, offset, Offsets::of(self.topics.get(topic)));
+                .dead_lettered(topic, group, offset, self.topics.offsets(topic));
         }
         if record.extras().releases.is_some() {
             self.delayed
@@ -180,36 +230,36 @@ impl State {
         }
         let swept_key = record.extras().key.as_ref().filter(|key| {
             record.extras().ends_key
-                && self.is_format_3
+                && self.format.at_least(3)
                 && !self.sweeps.is_full()
                 && self
                     .topics
                     .get(&record.topic)
                     .is_some_and(|topic| topic.ends_many(key))
         });
-        let now = Now {
+        let arrival = Arrival {
             log_index,
-            segment: self.growing.first_index,
+            segment: self.index.growing.first_index,
             clock_ms: self.clock_ms,
-            downtime_ms: self.downtime_before(record),
+            downtime_ms: self.streams.time.downtime_before(record, now),
             is_unsure: self.streams.time.is_unsure(),
-            is_hurried: self.is_format_3 && self.work.0 == 0,
+            is_hurried: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
             is_light: self.is_light(record),
         };
-        self.announce(record);
-        self.wake_resting_groups(record);
+        self.streams.announce(record, &self.topics);
+        self.consumers.wake_resting_groups(record, now.with(&self.topics));
         let tracked = self.topics.totals().tracked_records;
-        let (is_row, is_first, offset, scope) = self.open_topic(&record.topic, log_index, |topic| {
+        let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
             (
-                topic.tracks(record, now.is_unsure),
-                topic.add(record, now),
+                topic.tracks(record, arrival.is_unsure),
+                topic.add(record, arrival),
                 topic.high_watermark,
                 topic.id_scope(),
             )
         });
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
-        self.work.spend(displaced * Work::REMOVAL);
+        self.sweeps.work.spend(displaced * Work::REMOVAL);
         if let Some(key) = swept_key {
             self.purge(
                 &record.topic,
@@ -218,17 +268,21 @@ impl State {
             );
         }
         if is_first {
-            self.growing.add_run(log_index, offset, record.topic.clone());
+            self.index.growing.recent.push(RecentRun {
+                log_index,
+                base_offset: offset,
+                topic: record.topic.clone(),
+            });
         }
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
-        self.growing.rows += usize::from(is_row);
-        self.remember(record, scope, offset);
+        self.index.growing.rows += usize::from(is_row);
+        self.ids.remember(record, scope, offset, self.clock_ms);
         self.stored_in_stream(record, scope, offset);
-        if self.is_format_3
+        if self.format.at_least(3)
             && let Command::DeadLetter { topic, group, offset } = Command::of(record)
         {
-            self.dead_letter_stored(topic, group, offset);
+            self.dead_letter_stored(&Key::listed(topic, group), offset);
         }
         PublishOutcome::Published {
             offset,
@@ -237,7 +291,9 @@ impl State {
     }
 
     fn delay(&mut self, origin: Origin, record: &Record, delay: Delay) -> PublishOutcome {
-        let scope = self.open_topic(&record.topic, origin.log_index, |topic| topic.id_scope());
+        let scope = self
+            .topics
+            .open(&record.topic, self.now(), |topic| topic.id_scope());
         let waiting = Waiting {
             due: match delay {
                 Delay::ForMs(ms) => Due::ClockMs(self.clock_ms.saturating_add(ms)),
@@ -249,26 +305,7 @@ impl State {
         };
         self.delayed
             .insert((record.topic.clone(), record.id.as_str().into()), waiting);
-        self.remember(record, scope, 0);
+        self.ids.remember(record, scope, 0, self.clock_ms);
         PublishOutcome::Delayed
-    }
-
-    /// Changes the topic of a message, and creates it first if necessary.
-    fn open_topic<T>(&mut self, name: &Arc<str>, log_index: u64, change: impl FnOnce(&mut Topic) -> T) -> T {
-        let (is_conversation, created_index) = (self.is_conversation(name), self.created_index(log_index));
-        self.topics.edit(name, created_index, |topic| {
-            topic.revive();
-            if is_conversation && topic.settings().is_none() {
-                topic.configure(TopicSettings::default());
-            }
-            change(topic)
-        })
-    }
-
-    pub(super) fn remember(&mut self, record: &Record, scope: u64, offset: u64) {
-        if record.client_id {
-            self.dedup.remember(record, scope, offset, self.clock_ms);
-            self.growing.ids += 1;
-        }
     }
 }

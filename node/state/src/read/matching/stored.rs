@@ -52,7 +52,7 @@ impl State {
     /// Counts the matching records from the address `from` on. The result is an estimate if `from` is in the middle of a
     /// sealed segment or a chunk. Returns `None` if too many topics would have to be visited.
     pub fn matching_records(&self, pattern: &Pattern, from: u64) -> Option<u64> {
-        let is_cleaned = from < self.chunks.uncleaned;
+        let is_cleaned = from < self.upkeep.chunks.uncleaned;
         let topics = self.written_since(pattern, from)?;
         let count = |topic: &&Topic| {
             let first = if is_cleaned {
@@ -67,7 +67,7 @@ impl State {
 
     /// Returns the first chunk that may contain matching records from the address `from` on.
     pub(super) fn next_matching_chunk(&self, pattern: &Pattern, from: u64) -> Option<ChunkPlace> {
-        let next = self.chunks.starting_at(from).next()?;
+        let next = self.upkeep.chunks.starting_at(from).next()?;
         match self.written_since(pattern, from) {
             Some(topics) if topics.len() <= MAX_SEARCHED_TOPICS => topics
                 .into_iter()
@@ -92,7 +92,8 @@ impl State {
 
     /// Returns the chunk with the topic's first stored record from `offset` on.
     fn chunk_from(&self, topic: &Topic, offset: u64) -> Option<ChunkPlace> {
-        self.chunks
+        self.upkeep
+            .chunks
             .covering(topic.chunk_index(topic.next_stored(offset)?)?)
     }
 
@@ -115,7 +116,7 @@ impl State {
 
     /// Returns the topic's first offset from the log entry `from` on. Interpolates within a sealed segment.
     fn offset_near(&self, topic: &Topic, from: u64) -> u64 {
-        let segment = self.segment_at(from).map(|at| &self.segments[at].meta);
+        let segment = self.index.segment_at(from).map(|segment| &segment.meta);
         match segment.and_then(|segment| Some((segment, topic.segment_range_from(segment.first_index)?))) {
             Some((segment, range)) if from > range.segment => {
                 let records = topic.offset_after(range.segment) - range.base_offset;

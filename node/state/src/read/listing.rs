@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{GroupLine, TopicDetails, TopicLine};
 
-use super::{GroupState, State, Table, Topic};
+use crate::{GroupState, State, Table, Topic};
 
 /// The records and the bytes of their bodies per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -41,7 +41,7 @@ impl State {
             group: name.to_owned(),
             next_offset: group.next_offset(),
             outstanding: group.outstanding(),
-            lag: group.lag(self.offsets(topic)),
+            lag: group.lag(self.topics.offsets(topic)),
             redelivered: group.redelivered(),
             dead_letters: group.dead_letters(),
             ack_timeout_ms: group.settings.ack_timeout_ms,

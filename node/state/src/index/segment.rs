@@ -16,14 +16,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::DecodeError;
 
-use super::{
-    RunRange, SegmentMeta,
-    checkpoint::Checkpoint,
-    dedup::{Remembered, WindowLimits},
-    delta::Delta,
-    extent::Run,
-    recent::Recent,
-};
+use super::recent::Recent;
+use crate::{Checkpoint, Delta, Remembered, RunRange, SegmentMeta, SegmentRange, WindowLimits, extent::Run};
 
 /// The limits of the replicated state. They must be the same on every node, so that all nodes make the same decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +61,9 @@ pub struct Position {
     pub note: EntryNote,
 }
 
-/// The newest index segment, which still grows. Its runs are in [`super::Topic`].
+/// The newest index segment, which still grows. Its runs are in [`crate::Topic`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct GrowingSegment {
+pub(crate) struct GrowingSegment {
     pub first_index: u64,
     pub bytes: u64,
     pub weight: u64,
@@ -77,8 +71,7 @@ pub(super) struct GrowingSegment {
     pub retained_bytes: u64,
     /// The first log entry that was not cleaned when the segment began.
     pub uncleaned: u64,
-    /// The number of message ids that this segment added to the dedup window.
-    pub ids: usize,
+
     /// The number of tracked records that were stored in this segment.
     pub rows: usize,
     pub recent: Recent,
@@ -90,7 +83,7 @@ pub(super) struct GrowingSegment {
 
 impl GrowingSegment {
     /// Creates an empty segment that begins at the log index `first_index`.
-    pub(super) fn starting_at(first_index: u64) -> Self {
+    pub(crate) fn starting_at(first_index: u64) -> Self {
         Self {
             first_index,
             recent: Recent::starting_at(first_index),
@@ -98,31 +91,36 @@ impl GrowingSegment {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.lamport_before.is_empty()
     }
 
-    pub(super) fn is_full(&self, limits: StateLimits) -> bool {
+    pub(crate) fn is_full(&self, limits: StateLimits) -> bool {
         self.bytes >= limits.segment_bytes || self.lamport_before.len() >= limits.segment_entries as usize
     }
 
+    /// Returns the log index after the last entry.
+    pub(crate) fn end_index(&self) -> u64 {
+        self.first_index + self.lamport_before.len() as u64
+    }
+
     /// Adds the next log entry.
-    pub(super) fn push(&mut self, log_index: u64, entry_bytes: u64, lamport_before: u64) {
+    pub(crate) fn push(&mut self, log_index: u64, entry_bytes: u64, lamport_before: u64) {
         if self.is_empty() {
             self.first_index = log_index;
             self.recent = Recent::starting_at(log_index);
         }
-        debug_assert_eq!(log_index, self.first_index + self.lamport_before.len() as u64);
+        debug_assert_eq!(log_index, self.end_index());
         self.bytes += entry_bytes;
         self.lamport_before.push(lamport_before);
     }
 
     /// Marks the record at position `ordinal` of the newest entry as rejected. A rejected record has no offset.
-    pub(super) fn reject(&mut self, log_index: u64, ordinal: u32) {
+    pub(crate) fn reject(&mut self, log_index: u64, ordinal: u32) {
         self.rejected.push((log_index, ordinal));
     }
 
-    pub(super) fn note(&self, log_index: u64) -> Option<EntryNote> {
+    pub(crate) fn note(&self, log_index: u64) -> Option<EntryNote> {
         let at = usize::try_from(log_index.checked_sub(self.first_index)?).ok()?;
         let lamport_before = *self.lamport_before.get(at)?;
         let first = self.rejected.partition_point(|(index, _)| *index < log_index);
@@ -137,13 +135,13 @@ impl GrowingSegment {
 
     /// Finds the first record after the Lamport time `lamport`, and returns the log index of its entry. Returns the
     /// last entry if there is no such record yet, and `None` if the record is in an earlier segment.
-    pub(super) fn entry_after(&self, lamport: u64) -> Option<u64> {
+    pub(crate) fn entry_after(&self, lamport: u64) -> Option<u64> {
         let beyond = self.lamport_before.partition_point(|before| *before <= lamport);
         Some(self.first_index + beyond.checked_sub(1)? as u64)
     }
 
     /// Encodes the tables of the segment. `runs` contains the first offset and the log index of each run.
-    pub(super) fn tables(&self, runs: impl ExactSizeIterator<Item = (u32, u64)>) -> Tables {
+    pub(crate) fn tables(&self, runs: impl ExactSizeIterator<Item = (u32, u64)>) -> Tables {
         let size = self.lamport_before.len() * NOTE_BYTES
             + self.rejected.len() * REJECTED_BYTES
             + runs.len() * RUN_BYTES;
@@ -251,7 +249,7 @@ impl Tables {
     }
 
     /// Returns the offset of a topic's first record in the log entry `log_index`.
-    pub(super) fn base_offset(&self, range: super::SegmentRange, log_index: u64) -> Option<u64> {
+    pub(crate) fn base_offset(&self, range: SegmentRange, log_index: u64) -> Option<u64> {
         let mut first = range.runs.first as usize;
         let mut beyond = first + self.rows_in(range.runs);
         while first < beyond {
@@ -267,22 +265,22 @@ impl Tables {
     }
 
     /// Returns the log index of the segment's first entry.
-    pub(super) fn first_index(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.first_index
     }
 
     /// Returns the number of rows in `runs`, without rows beyond the end of the table.
-    pub(super) fn rows_in(&self, runs: RunRange) -> usize {
+    pub(crate) fn rows_in(&self, runs: RunRange) -> usize {
         let left = self.run_count.saturating_sub(runs.first as usize);
         left.min(runs.count as usize)
     }
 
     /// Returns the log index after the segment's last entry.
-    pub(super) fn end_index(&self) -> u64 {
+    pub(crate) fn end_index(&self) -> u64 {
         self.first_index + self.entry_count as u64
     }
 
-    pub(super) fn run(&self, row: usize, base_offset: u64) -> Run {
+    pub(crate) fn run(&self, row: usize, base_offset: u64) -> Run {
         let at = self.entry_count * NOTE_BYTES + self.rejected_count * REJECTED_BYTES + row * RUN_BYTES;
         let mut row = &self.bytes[at..at + RUN_BYTES];
         Run {

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use super::{ChunkPlace, Filter, Position, Row, State, Topic, filter::Stored};
+use crate::{ChunkPlace, Filter, Position, Row, State, Topic, filter::Stored};
 
 /// One selection visits at most this many rows or spans, so that it holds the lock only briefly. Then it ends early.
 pub fn selection_steps() -> u64 {
@@ -237,7 +237,7 @@ impl State {
     pub fn chunk_of_next(&self, topic: &str, selection: &Selection) -> Option<ChunkPlace> {
         let next = selection.unread.front()?;
         match next.address {
-            Some(address) => self.chunks.covering(address),
+            Some(address) => self.upkeep.chunks.covering(address),
             None => self.chunk_of(topic, next.offsets.start),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::ids::LogId;
 
-use super::{IndexSegment, SealedSegment, State};
+use super::{Index, IndexSegment, SealedSegment};
 
 /// A change to the index files. The node's index writer does the jobs in order, while the node continues to
 /// apply log entries.
@@ -19,7 +19,7 @@ pub enum Job {
     /// kind.
     Cut {
         at: LogId,
-        /// See [`State::cut_entry`].
+        /// See [`crate::UpkeepState::cut_entry`].
         cut_entry: Option<u64>,
         /// The segments that retention deleted before their files were written, oldest first. The snapshot needs their
         /// contents.
@@ -57,7 +57,7 @@ impl Job {
     }
 }
 
-impl State {
+impl Index {
     /// Returns the number of waiting jobs, and the first waiting job.
     pub fn jobs(&self) -> (usize, Option<&Job>) {
         (self.jobs.len(), self.jobs.front())

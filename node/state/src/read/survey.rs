@@ -7,7 +7,7 @@ use std::{ops::Bound, sync::Arc};
 
 use wiber_protocol::record::Origin;
 
-use super::{
+use crate::{
     Due, SegmentMeta, State,
     weight::{Home, share, weight},
 };
@@ -52,7 +52,7 @@ pub struct Survey {
 impl Survey {
     pub fn new(state: &State) -> Self {
         Self {
-            segments: state.segments().map(|meta| (meta.clone(), 0)).collect(),
+            segments: state.index.segments().map(|meta| (meta.clone(), 0)).collect(),
             next: Next::Topic {
                 name: "".into(),
                 offset: 0,
@@ -104,6 +104,7 @@ impl Survey {
     fn add(&mut self, state: &State, home: Home, weight: u64) {
         let entry = match home {
             Home::Origin(log_index) => state
+                .upkeep
                 .chunks
                 .covering(log_index)
                 .map_or(log_index, |chunk| chunk.entry),
@@ -127,23 +128,8 @@ impl Survey {
 impl State {
     /// Estimates the usage of the whole log, without a survey.
     pub fn usage(&self) -> Usage {
-        let bytes = self.growing.bytes + self.segments().map(|meta| meta.bytes).sum::<u64>();
-        let weight = self.growing.weight + self.segments().map(|meta| meta.weight).sum::<u64>();
+        let bytes = self.index.growing.bytes + self.index.segments().map(|meta| meta.bytes).sum::<u64>();
+        let weight = self.index.growing.weight + self.index.segments().map(|meta| meta.weight).sum::<u64>();
         Usage::of(bytes, self.topics.totals().weight + self.delayed.weight, weight)
-    }
-
-    /// Returns a generous estimate of the size of the topics, chunks and delayed records in a snapshot.
-    pub fn delta_bytes(&self) -> u64 {
-        let rows = self.chunks.by_last_index.len() + self.ages.kept.len();
-        self.topics.totals().encoded_bytes
-            + self.delayed.encoded_bytes
-            + self.leader_tasks.encoded_bytes
-            + self.long_ids.encoded_bytes()
-            + rows as u64 * 24
-            + if self.is_format_3 {
-                self.consumers.encoded_bytes()
-            } else {
-                0
-            }
     }
 }

@@ -43,7 +43,7 @@ impl Default for WindowLimits {
     }
 }
 
-pub(super) type Key = [u64; 2];
+pub(crate) type Key = [u64; 2];
 /// This bit is set in the second word of a key if the word contains a sequence number.
 const NUMBERED: u64 = 1 << 63;
 
@@ -52,7 +52,7 @@ const NUMBERED: u64 = 1 << 63;
 pub struct Remembered {
     key: Key,
     content: u64,
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The time of the replicated clock when the record was stored, in milliseconds.
     clock_ms: u64,
 }
@@ -128,7 +128,7 @@ impl DedupWindow {
     }
 
     /// Returns the id of `record` if it is remembered, whatever the content was.
-    pub(super) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
+    pub(crate) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
         self.get(key(record, scope))
     }
 
@@ -228,7 +228,7 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
     (number - forgotten) as usize
 }
 
-pub(super) fn key(record: &Record, scope: u64) -> Key {
+pub(crate) fn key(record: &Record, scope: u64) -> Key {
     let numbered = numbered(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
     let scope_bytes = scope.to_le_bytes();
@@ -276,7 +276,7 @@ fn hash_key(key: Key) -> u64 {
 }
 
 /// Hashes what a retry must repeat. That does not include the expectations, or the other records of an atomic batch.
-pub(super) fn content(record: &Record) -> u64 {
+pub(crate) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {
         let repeated = Extras {

@@ -8,8 +8,8 @@ use wiber_protocol::{
     topic_op::{TopicOp, TopicSettings},
 };
 
-use super::{
-    State, Table, Topic,
+use crate::{
+    State, Topic, format_refusal,
     sweeps::{Task, Unfinished},
     topic::{Keys, Purge},
 };
@@ -20,11 +20,12 @@ const CHANGES: u64 = u64::MAX;
 
 impl State {
     pub(super) fn change_topic(&mut self, log_index: u64, record: &Record, op: &TopicOp) -> PublishOutcome {
-        if let Some(refusal) = self.format_refusal(record) {
+        if let Some(refusal) = format_refusal(record, self.format.number) {
             return refusal;
         }
         match self
-            .dedup
+            .ids
+            .window
             .known_outcome(record, CHANGES)
             .filter(|_| record.client_id)
         {
@@ -42,7 +43,8 @@ impl State {
             Err(refusal) => return refusal,
         };
         let removed = before - self.records_of(name);
-        self.remember(record, CHANGES, removed + unfinished.unwrap_or(0));
+        self.ids
+            .remember(record, CHANGES, removed + unfinished.unwrap_or(0), self.clock_ms);
         self.change_outcome(removed, unfinished)
     }
 
@@ -85,30 +87,16 @@ impl State {
                 }
 
                 let (mark, scope) = self.cancellation(name, id);
-                self.remember(&mark, scope, 0);
+                self.ids.remember(&mark, scope, 0, self.clock_ms);
             }
         }
         Ok(None)
     }
 
-    /// Deletes a topic that has neither delayed records nor consumers, with its stream.
-    pub(super) fn delete_topic(&mut self, log_index: u64, name: &Arc<str>) {
-        if self.topics.existing(name).is_some() {
-            self.topics.edit(name, log_index, |topic| {
-                self.garbage.extend(topic.purge(u64::MAX));
-                topic.delete(self.clock_ms);
-            });
-        }
-        self.sweeps.forget_topic(name);
-        self.groups.delete_topic(name);
-
-        self.streams.remove(log_index, name);
-    }
-
     /// Returns whether a delayed record with this id was cancelled within the dedup window.
     pub(super) fn is_cancelled(&self, name: &Arc<str>, id: &str) -> bool {
         let (mark, scope) = self.cancellation(name, id);
-        self.dedup.known_outcome(&mark, scope).is_some()
+        self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
     /// Returns the record and the scope by which the dedup window remembers a cancellation. No message id has a space.
@@ -153,6 +141,12 @@ impl State {
         Ok(())
     }
 
+    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    pub(super) fn restart_groups(&mut self, name: &Arc<str>) {
+        self.groups.restart_topic(name);
+        self.consumers.restart_groups(name, self.now().with(&self.topics));
+    }
+
     /// Fails unless the topic's records may be deleted now.
     pub(super) fn check_purge(&self, name: &str) -> Result<(), PublishOutcome> {
         let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
@@ -163,10 +157,5 @@ impl State {
             return Err(PublishOutcome::TopicBusy);
         }
         Ok(())
-    }
-
-    /// Returns the tables of purged topics. Freeing millions of rows takes seconds, so it must not hold the lock.
-    pub fn take_garbage(&mut self) -> Vec<Table> {
-        std::mem::take(&mut self.garbage)
     }
 }

@@ -17,11 +17,11 @@ use wiber_protocol::codec::{DecodeError, Reader, put_varint};
 const MAX_PRODUCERS: usize = 10_000;
 
 /// The hash of a topic and a producer.
-pub(super) type Producer = u64;
+pub(crate) type Producer = u64;
 
 /// Splits an id into producer and sequence number. Returns `None` unless the id consists of 16 lower-case hexadecimal
 /// digits, `-`, and a number from 1 to 2^63 - 1 without leading zeros.
-pub(super) fn numbered(id: &str) -> Option<(&str, u64)> {
+pub(crate) fn numbered(id: &str) -> Option<(&str, u64)> {
     let (producer, number) = id.split_once('-')?;
     let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     let is_plain = !number.starts_with('0') && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -52,14 +52,14 @@ struct Entry {
 
 impl Forgotten {
     /// Returns true if the message may already be stored, because its id may have been forgotten.
-    pub(super) fn covers(&self, producer: Producer, number: u64) -> bool {
+    pub(crate) fn covers(&self, producer: Producer, number: u64) -> bool {
         self.producers
             .get(&producer)
             .is_some_and(|entry| number <= entry.number)
     }
 
     /// Call this when the id of the producer's message `number` is forgotten.
-    pub(super) fn put(&mut self, producer: Producer, number: u64) {
+    pub(crate) fn put(&mut self, producer: Producer, number: u64) {
         let known = self.producers.get_mut(&producer);
         if let Some(entry) = known {
             entry.number = entry.number.max(number);
@@ -90,7 +90,7 @@ impl Forgotten {
     }
 
     /// Encodes the producers in the order of their last updates, which [`Self::read`] restores.
-    pub(super) fn encode(&self, out: &mut BytesMut) {
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
         put_varint(out, self.producers.len() as u64);
         for producer in self.oldest_first.values() {
             let number = self.producers.get(producer).map_or(0, |entry| entry.number);
@@ -99,7 +99,7 @@ impl Forgotten {
         }
     }
 
-    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut forgotten = Self::default();
         for _ in 0..reader.count("forgotten producers")? {
             forgotten.put(reader.varint("producer")?, reader.varint("producer number")?);

@@ -2,8 +2,7 @@
 
 use wiber_protocol::upkeep::Copied;
 
-use super::{ChunkPlace, SegmentRange, Selection, State, Tables};
-use crate::{extent::Run, index_segment::Position};
+use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, extent::Run};
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +17,9 @@ pub enum Found {
 impl State {
     /// Returns the chunk that contains the stored record at `offset`, or `None` if the record is in its original entry.
     pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
-        self.chunks.covering(self.topics.get(topic)?.chunk_index(offset)?)
+        self.upkeep
+            .chunks
+            .covering(self.topics.get(topic)?.chunk_index(offset)?)
     }
 
     /// Returns whether a record from the log is still stored or delayed.
@@ -82,22 +83,23 @@ impl State {
             let position = |run: &Run| {
                 Some(Position {
                     base_offset: run.base_offset,
-                    note: self.growing.note(run.log_index)?,
+                    note: self.index.growing.note(run.log_index)?,
                 })
             };
             return Found::Positions(runs.filter_map(position).collect());
         };
-        let at = self
-            .segments
-            .partition_point(|segment| segment.meta.first_index < segment_range.segment);
-        match self.segments.get(at).map(|segment| &segment.unsaved) {
-            Some(Some(segment)) => Found::Positions(segment.tables.positions(
-                segment_range.runs,
-                segment_range.base_offset,
-                offset,
-                limit,
-            )),
-            _ => Found::InFile(segment_range),
+        let SegmentRange {
+            segment,
+            base_offset,
+            runs,
+        } = segment_range;
+        match self
+            .index
+            .segment_at(segment)
+            .and_then(|segment| segment.tables().unsaved)
+        {
+            Some(tables) => Found::Positions(tables.positions(runs, base_offset, offset, limit)),
+            None => Found::InFile(segment_range),
         }
     }
 }

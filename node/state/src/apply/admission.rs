@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
 
-use super::{Command, State, Topic, dedup::content};
+use crate::{Command, Key, State, Topic, format_refusal, ids::content};
 
 /// What the earlier records of an atomic batch will take once they are stored.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl State {
     /// that a retry of a stored message counts as a duplicate.
     pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
         let extras = record.extras();
-        if let Some(refusal) = self.format_refusal(record) {
+        if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
         }
         if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {
@@ -84,6 +84,15 @@ impl State {
             .or_else(|| self.exceeded_limit(record, topic, claims))
     }
 
+    fn dead_letter_refusal(&self, topic: &str, group: &str, offset: u64) -> Option<PublishOutcome> {
+        if self.format.at_least(3) {
+            self.consumers
+                .dead_letter_refusal(&Key::listed(topic, group), offset, self.clock_ms)
+        } else {
+            self.groups.dead_letter_refusal(topic, group, offset)
+        }
+    }
+
     fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         if record.extras().delay.is_some()
             && let Some(waiting) = self.delayed.get(&record.topic, &record.id)
@@ -102,13 +111,13 @@ impl State {
         let scope = topic?.id_scope();
         record
             .client_id
-            .then(|| self.dedup.known_outcome(record, scope))?
+            .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
     /// See [`crate::Row::is_light`].
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
-        self.is_format_3
+        self.format.at_least(3)
             && extras.key.is_some()
             && extras.ttl_ms.is_none()
             && !extras.ends_key

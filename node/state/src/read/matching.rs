@@ -1,6 +1,6 @@
 //! Finds the log entries that a subscription to a pattern of topics must read.
 //!
-//! The newest entries are in one list for all topics ([`super::recent::Recent`]). Older entries are in one list for
+//! The newest entries are in one list for all topics (`index/recent.rs`). Older entries are in one list for
 //! each topic, and this module merges these lists.
 
 mod stored;
@@ -9,8 +9,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use super::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables};
-use crate::{extent::Run, index_segment::GrowingSegment};
+use crate::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables, extent::Run};
 
 /// A lookup visits at most this many topics under the lock. If more topics may match, the reader scans the log instead.
 pub const MAX_CANDIDATES: usize = 10_000;
@@ -46,23 +45,25 @@ impl State {
         if let Some(chunk) = self.next_matching_chunk(pattern, from) {
             return Matching::InChunk(chunk);
         }
-        let from = from.max(self.first_index()).max(self.chunks.uncleaned);
-        let is_recent = self.segment_at(from).is_none() && self.growing.recent.rows_from(from).is_some();
+        let from = from
+            .max(self.index.first_index())
+            .max(self.upkeep.chunks.uncleaned);
+        let is_recent =
+            self.index.segment_at(from).is_none() && self.index.growing.recent.rows_from(from).is_some();
         if from < self.next_index() && !is_recent && self.has_many_candidates(pattern) {
             return Matching::Unindexed {
                 first: from,
                 last: self.next_index() - 1,
             };
         }
-        if let Some(segment) = self.segment_at(from) {
-            let segment_ranges = self.ranges_from(pattern, self.segments[segment].meta.first_index);
-            if let Some(tables) = segment_ranges
+        if let Some(segment) = self.index.segment_at(from) {
+            let segment_ranges = self.ranges_from(pattern, segment.meta.first_index);
+            if let Some(segment) = segment_ranges
                 .first()
-                .and_then(|(_, segment_range)| self.segment_at(segment_range.segment))
+                .and_then(|(_, segment_range)| self.index.segment_at(segment_range.segment))
             {
-                let tables = self.tables_of(tables);
                 return Matching::InSegment {
-                    tables,
+                    tables: segment.tables(),
                     segment_ranges,
                 };
             }
@@ -71,8 +72,8 @@ impl State {
         let (entries, is_all) = if from >= next {
             (Vec::new(), true)
         } else {
-            let from = from.max(self.growing.first_index);
-            match self.growing.recent.rows_from(from) {
+            let from = from.max(self.index.growing.first_index);
+            match self.index.growing.recent.rows_from(from) {
                 Some(rows) => {
                     let rows = rows.filter(|row| pattern.matches(&row.topic));
                     gather(
@@ -88,7 +89,7 @@ impl State {
             _ => next.max(from),
         };
         Matching::Here {
-            entries: with_notes(entries, |index| self.growing.note(index)),
+            entries: with_notes(entries, |index| self.index.growing.note(index)),
             next,
         }
     }
@@ -153,18 +154,6 @@ impl Tables {
             _ => self.end_index(),
         };
         (with_notes(entries, |index| self.note(index)), next)
-    }
-}
-
-impl GrowingSegment {
-    /// Adds a log entry with records of `topic` to the list of recent entries. `base_offset` is the offset of the first
-    /// of these records.
-    pub(super) fn add_run(&mut self, log_index: u64, base_offset: u64, topic: Arc<str>) {
-        self.recent.push(super::recent::RecentRun {
-            log_index,
-            base_offset,
-            topic,
-        });
     }
 }
 
@@ -360,7 +349,7 @@ mod tests {
             }
             if without_recent {
                 // Empty the list of recent entries, so that the search must merge the lists of the topics.
-                state.growing.recent = super::super::recent::Recent::starting_at(u64::MAX);
+                state.index.growing.recent = crate::index::Recent::starting_at(u64::MAX);
             }
             let pattern = Pattern::new(pattern).expect("a valid pattern");
             let found: Vec<_> = merged(&state, &pattern, from, limit)
@@ -372,7 +361,7 @@ mod tests {
             prop_assert_eq!(&found, &expected);
             let records: u64 = log.iter().skip(usize::try_from(from).unwrap_or(0)).flatten()
                 .filter(|topic| pattern.matches(TOPICS[**topic])).count() as u64;
-            if state.segment_at(from).is_none() {
+            if state.index.segment_at(from).is_none() {
                 prop_assert_eq!(state.matching_records(&pattern, from), Some(records));
             }
             prop_assert_eq!(state.matching_records(&pattern, 0), Some(scanned_records(&log, &pattern)));

@@ -8,9 +8,8 @@ use wiber_protocol::{
     record::Record,
 };
 
+use super::window::{Key, key};
 use crate::{
-    State,
-    dedup::{Key, key},
     journal::{Changes, Journaled},
     mutant::{self, Mutant},
 };
@@ -24,7 +23,7 @@ pub(crate) type LongId = (u64, Key);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LongIds {
     /// The offset of each message.
-    pub by_age: Journaled<LongId, u64>,
+    pub(super) by_age: Journaled<LongId, u64>,
     stored_ms: BTreeMap<Key, u64>,
 }
 
@@ -53,7 +52,7 @@ impl LongIds {
     }
 
     /// Forgets up to `most` ids that were stored before `before_ms`.
-    fn forget(&mut self, most: usize, before_ms: u64) {
+    pub(super) fn forget(&mut self, most: usize, before_ms: u64) {
         let oldest = self
             .by_age
             .keys()
@@ -63,10 +62,6 @@ impl LongIds {
             self.by_age.remove(&id);
             self.stored_ms.remove(&id.1);
         }
-    }
-
-    pub(crate) fn encoded_bytes(&self) -> u64 {
-        self.by_age.len() as u64 * 36
     }
 
     pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<LongId, u64>) {
@@ -90,12 +85,5 @@ impl LongIds {
             );
             Ok((id, reader.option("id offset")?))
         })
-    }
-}
-
-impl State {
-    pub(crate) fn expire_long_ids(&mut self) {
-        let before_ms = self.clock_ms.saturating_sub(self.streams.longest_window_ms);
-        self.long_ids.forget(self.expiries_per_entry(), before_ms);
     }
 }

@@ -9,7 +9,7 @@ const ROWS: usize = 16_384;
 
 /// A topic's records in one log entry.
 #[derive(Clone, Debug)]
-pub(super) struct RecentRun {
+pub(crate) struct RecentRun {
     pub log_index: u64,
     /// The offset of the first record.
     pub base_offset: u64,
@@ -18,7 +18,7 @@ pub(super) struct RecentRun {
 
 /// The topics of the newest log entries, one row for each entry and topic.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Recent {
+pub(crate) struct Recent {
     rows: VecDeque<RecentRun>,
     /// Rows before this log index may be missing.
     from: u64,
@@ -26,14 +26,14 @@ pub(super) struct Recent {
 
 impl Recent {
     /// Creates an empty list for the log entries from the index `from` on.
-    pub(super) fn starting_at(from: u64) -> Self {
+    pub(crate) fn starting_at(from: u64) -> Self {
         Self {
             rows: VecDeque::new(),
             from,
         }
     }
 
-    pub(super) fn push(&mut self, row: RecentRun) {
+    pub(crate) fn push(&mut self, row: RecentRun) {
         if self.rows.len() >= ROWS
             && let Some(oldest) = self.rows.pop_front()
         {
@@ -43,7 +43,7 @@ impl Recent {
     }
 
     /// Returns the rows from the log index `log_index` on, or `None` if some of them are missing.
-    pub(super) fn rows_from(&self, log_index: u64) -> Option<impl Iterator<Item = &RecentRun>> {
+    pub(crate) fn rows_from(&self, log_index: u64) -> Option<impl Iterator<Item = &RecentRun>> {
         if log_index < self.from {
             return None;
         }

@@ -8,10 +8,10 @@ use wiber_protocol::{
     topic_op::Discard,
 };
 
+use super::admission::Claims;
 use crate::{
     Command, LeaderAction, State, Topic,
-    admission::Claims,
-    topic::{Keys, Purge},
+    topic::{Keys, Purge, Work},
 };
 
 /// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
@@ -22,7 +22,7 @@ const MARKER_BYTES: u64 = 384;
 impl State {
     /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
     /// so that a retry of a stored message counts as a duplicate.
-    pub(crate) fn stream_refusal<'a>(
+    pub(super) fn stream_refusal<'a>(
         &self,
         record: &'a Record,
         message: &StreamMessage,
@@ -35,7 +35,9 @@ impl State {
         let rules = &stream.definition;
         // Unlike Wiber's own clients, NATS clients may repeat an id with other content.
         if record.client_id
-            && let Some(offset) = self.first_with_id(record, topic.id_scope(), rules.duplicate_window_ms)
+            && let Some(offset) =
+                self.ids
+                    .offset_of(record, topic.id_scope(), rules.duplicate_window_ms, self.clock_ms)
         {
             return Some(PublishOutcome::Duplicate { offset });
         }
@@ -50,7 +52,7 @@ impl State {
             refused(StreamRefusal::WrongLastId)
                 .filter(|_| message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id))
         };
-        if mismatch.is_some() && !self.is_format_3 {
+        if mismatch.is_some() && !self.format.at_least(3) {
             return mismatch;
         }
         let key = record.extras().key.as_deref();
@@ -131,20 +133,8 @@ impl State {
         }
     }
 
-    /// Returns the offset of the message that has the id of `record` and is at most `window_ms` old.
-    fn first_with_id(&self, record: &Record, scope: u64, window_ms: u64) -> Option<u64> {
-        let recent = self
-            .dedup
-            .find(record, scope)
-            .filter(|seen| !seen.is_expired(window_ms, self.clock_ms));
-        recent.map(|seen| seen.offset).or_else(|| {
-            self.long_ids
-                .find(record, scope, self.clock_ms.saturating_sub(window_ms))
-        })
-    }
-
     /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
-    pub(crate) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
+    pub(super) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         let is_refused = self.streams.deletes_consumed(&record.topic)
             && record.extras().key.is_none()
             && !Command::of(record).is_dead_letter();
@@ -152,32 +142,28 @@ impl State {
     }
 
     /// Updates the stream of a record that was just stored at `offset`, if its topic is one.
-    pub(crate) fn stored_in_stream(&mut self, record: &Record, scope: u64, offset: u64) {
-        let Some(stream) = self.streams.by_name.get_mut(&record.topic) else {
+    pub(super) fn stored_in_stream(&mut self, record: &Record, scope: u64, offset: u64) {
+        let Some(definition) = self.streams.note_stored(record) else {
             return;
         };
-        stream.last_us = Some(record.corrected_us);
-        stream.last_id.clear();
-        if record.client_id {
-            stream.last_id.push_str(&record.id);
-            if self.is_format_3 && stream.definition.duplicate_window_ms > self.limits.window.age_ms {
-                self.long_ids.remember(record, scope, offset, self.clock_ms);
-            }
+        let (by_interest, window_ms) = (definition.rules.by_interest, definition.duplicate_window_ms);
+        if record.client_id && self.format.at_least(3) && window_ms > self.limits.window.age_ms {
+            self.ids.remember_long(record, scope, offset, self.clock_ms);
         }
-        let by_interest = stream.definition.rules.by_interest;
         self.roll_up(record, offset);
         // Any message to the subject of a schedule ends that schedule.
         if let Some(key) = record
             .extras()
             .key
             .as_ref()
-            .filter(|_| !self.leader_tasks.by_name.is_empty())
+            .filter(|_| !self.streams.tasks.by_name.is_empty())
         {
             let previous = self
                 .topics
                 .get(&record.topic)
                 .and_then(|topic| topic.table()?.versions_in(key, 0..offset).next_back());
-            self.leader_tasks
+            self.streams
+                .tasks
                 .end_schedules(&record.topic, previous.as_slice());
         }
         if let Some(timing) = record.extras().timing() {
@@ -190,11 +176,14 @@ impl State {
                 );
             }
             if let Some(due_us) = timing.due_us.filter(|_| timing.fulfils.is_none()) {
-                self.add_leader_task(&record.topic, LeaderAction::Schedule { offset, due_us });
+                self.streams
+                    .add_leader_task(&record.topic, LeaderAction::Schedule { offset, due_us });
             }
         }
-        if by_interest {
-            self.delete_if_unwanted(&record.topic, offset);
+        if by_interest && self.topics.deletable(&record.topic).is_some() {
+            let (message, work) = ((&record.topic, offset), &mut Work(0));
+            self.streams
+                .delete_if_unwanted(message, None, &mut self.topics, &self.consumers, work);
         }
     }
 

@@ -3,7 +3,7 @@
 //! For an entry in a sealed segment, the result is only the segment. The caller searches the segment, because this may
 //! need a read from disk.
 
-use super::{EntryNote, State, Tables};
+use super::{EntryNote, Index, IndexSegment, Tables};
 
 /// A sealed segment, with its tables if they are in memory.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct SegmentTables {
     pub unsaved: Option<Tables>,
 }
 
-/// The result of [`State::note`], which looks up the [`EntryNote`] of a log entry.
+/// The result of [`crate::State::note`], which looks up the [`EntryNote`] of a log entry.
 #[derive(Clone, Debug)]
 pub enum NoteAt {
     /// The note itself.
@@ -25,7 +25,7 @@ pub enum NoteAt {
     Beyond { lamport: u64 },
 }
 
-/// The result of [`State::entry_after`]: a log entry, or where to search for it.
+/// The result of [`Index::entry_after`]: a log entry, or where to search for it.
 #[derive(Clone, Debug)]
 pub enum EntryAt {
     /// The log index of the entry.
@@ -34,32 +34,24 @@ pub enum EntryAt {
     Segments(Vec<SegmentTables>),
 }
 
-impl State {
-    /// Returns the log index of the oldest entry that is not deleted, or [`Self::next_index`] if there is none.
+impl Index {
+    /// Returns the log index of the oldest entry that is not deleted, or that of the next entry if there is none.
     pub fn first_index(&self) -> u64 {
-        match self.segments.front() {
-            Some(segment) => segment.meta.first_index,
-            None if self.growing.is_empty() => self.next_index(),
-            None => self.growing.first_index,
-        }
-    }
-
-    /// Returns the log index after the last applied entry.
-    pub fn next_index(&self) -> u64 {
-        self.applied.map_or(0, |at| at.index + 1)
+        self.segments
+            .front()
+            .map_or(self.growing.first_index, |segment| segment.meta.first_index)
     }
 
     /// Looks up the [`EntryNote`] of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
-    pub fn note(&self, log_index: u64) -> NoteAt {
+    /// `lamport` is the Lamport time of the newest record.
+    pub(crate) fn note(&self, log_index: u64, lamport: u64) -> NoteAt {
         let log_index = log_index.max(self.first_index());
         if let Some(note) = self.growing.note(log_index) {
             return NoteAt::Here(note);
         }
         match self.segment_at(log_index) {
-            Some(at) => NoteAt::IndexSegment(self.tables_of(at)),
-            None => NoteAt::Beyond {
-                lamport: self.lamport,
-            },
+            Some(segment) => NoteAt::IndexSegment(segment.tables()),
+            None => NoteAt::Beyond { lamport },
         }
     }
 
@@ -72,24 +64,24 @@ impl State {
         if self.segments.is_empty() {
             return EntryAt::Here(self.first_index());
         }
-        let segments = 0..self.segments.len();
-        EntryAt::Segments(segments.map(|at| self.tables_of(at)).collect())
+        EntryAt::Segments(self.segments.iter().map(IndexSegment::tables).collect())
     }
 
-    /// Returns the position in `segments` of the segment that contains the log entry, or 0 if the entry was deleted.
+    /// Returns the segment that contains the log entry, or the oldest one if the entry was deleted.
     /// Returns `None` if the entry is not in a sealed segment yet.
-    pub(super) fn segment_at(&self, log_index: u64) -> Option<usize> {
+    pub(crate) fn segment_at(&self, log_index: u64) -> Option<&IndexSegment> {
         let at = self
             .segments
             .partition_point(|segment| segment.meta.last.index < log_index);
-        (at < self.segments.len()).then_some(at)
+        self.segments.get(at)
     }
+}
 
-    pub(super) fn tables_of(&self, at: usize) -> SegmentTables {
-        let segment = &self.segments[at];
+impl IndexSegment {
+    pub(crate) fn tables(&self) -> SegmentTables {
         SegmentTables {
-            segment: segment.meta.first_index,
-            unsaved: segment.unsaved.as_ref().map(|segment| segment.tables.clone()),
+            segment: self.meta.first_index,
+            unsaved: self.unsaved.as_ref().map(|segment| segment.tables.clone()),
         }
     }
 }

@@ -1,0 +1,233 @@
+//! Applies changes to streams and to their consumers, and passes on what these mean for the other parts.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    pattern::Pattern,
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::{Ack, ConsumerOp, StreamOp, StreamRefusal},
+    topic_op::{TopicOp, TopicSettings},
+};
+
+use crate::{
+    Delivery, Key, State, Topic, format_refusal,
+    streams::{Changed, require},
+    sweeps::Unfinished,
+    topic::{Keys, Purge},
+};
+
+impl State {
+    /// Applies a change. The result of a request for messages is added to `deliveries`.
+    pub(super) fn change_stream(
+        &mut self,
+        log_index: u64,
+        record: &Record,
+        op: &StreamOp,
+        deliveries: &mut Vec<Delivery>,
+    ) -> PublishOutcome {
+        if let Some(refusal) = format_refusal(record, self.format.number) {
+            return refusal;
+        }
+        let name = &record.topic;
+        let count = |state: &Self| state.topics.get(name).map_or(0, Topic::records);
+        let before = count(self);
+        let changed = match op {
+            StreamOp::Tick => {
+                self.streams.time.tick(record, self.clock_ms);
+                Ok(None)
+            }
+            _ if self.sweeps.is_deleting(name) && !matches!(op, StreamOp::Delete) => {
+                Err(PublishOutcome::TopicBusy)
+            }
+            StreamOp::Define {
+                definition,
+                settings,
+                first_offset,
+                replaces,
+            } => self
+                .streams
+                .check_definition(name, definition, *replaces, &self.topics, self.max_streams())
+                .and_then(|()| self.define_topic(log_index, name, settings, *first_offset))
+                .map(|()| {
+                    let now = self.now();
+                    if self.streams.define(record, definition, &mut self.topics, now) {
+                        self.review_interest(name);
+                    }
+                    None
+                }),
+            _ if self.streams.get(name).is_none() => Err(PublishOutcome::NoSuchTopic),
+            StreamOp::Delete => self.try_change(log_index, name, &TopicOp::Delete),
+            StreamOp::Purge { filter, before, keep } => {
+                self.purge_stream(name, filter.as_ref(), *before, *keep)
+            }
+            StreamOp::DeleteMessage { offset } => self.delete_message(name, *offset).map(|()| None),
+            StreamOp::Consumer(consumer, op) => self
+                .change_consumer(record, consumer, op, deliveries)
+                .map(|()| None),
+        };
+        match changed {
+            Ok(unfinished) => self.change_outcome(before - count(self), unfinished),
+            Err(refusal) => refusal,
+        }
+    }
+
+    fn define_topic(
+        &mut self,
+        log_index: u64,
+        name: &Arc<str>,
+        settings: &TopicSettings,
+        first_offset: u64,
+    ) -> Changed {
+        let Some(topic) = self.topics.existing(name) else {
+            let (settings, from_one) = (settings.clone(), true);
+            self.try_change(log_index, name, &TopicOp::Create { settings, from_one })?;
+            self.topics
+                .edit(name, log_index, |topic| topic.begin_at(first_offset));
+            return Ok(());
+        };
+        // A stream that has the name of a topic by accident must not delete the topic's records.
+        let limits = |of: &TopicSettings| {
+            let discard = of.max_bytes.or(of.max_records).map(|_| of.discard);
+            (
+                [of.max_age_ms, of.max_bytes, of.max_records, of.keep_per_key],
+                discard,
+            )
+        };
+        let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
+        require(
+            !is_takeover || limits(settings) == limits(topic.bounds()),
+            StreamRefusal::TopicHasOtherLimits,
+        )?;
+        let settings = TopicSettings {
+            // NATS has no such setting, so a NATS client must not lift it.
+            deny_delete: topic.bounds().deny_delete,
+            ..settings.clone()
+        };
+        self.topics
+            .edit(name, log_index, |topic| topic.configure(settings));
+        Ok(())
+    }
+
+    fn purge_stream(
+        &mut self,
+        name: &Arc<str>,
+        filter: Option<&Pattern>,
+        before: u64,
+        keep: u64,
+    ) -> Result<Unfinished, PublishOutcome> {
+        self.check_purge(name)?;
+        let before = before.max(self.topics.log_start_offset(name));
+        let keys = filter.cloned().map_or(Keys::All, Keys::Matching);
+        Ok(self.purge(name, Purge::new(keys, before, keep), true))
+    }
+
+    fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {
+        let topic = self.topics.deletable(name).ok_or(PublishOutcome::DeleteDenied)?;
+        require(topic.size_of(offset).is_some(), StreamRefusal::NoSuchMessage)?;
+        require(
+            self.topics.edit(name, 0, |topic| topic.remove(offset)),
+            StreamRefusal::MessageHasNoKey,
+        )?;
+        if !self.format.at_least(3) {
+            let env = self.now().with(&self.topics);
+            for key in self.consumers.busy(name).cloned().collect::<Vec<_>>() {
+                self.consumers.edit(&key, env, |consumer, context| {
+                    consumer.finish(offset, context.source)
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn change_consumer(
+        &mut self,
+        record: &Record,
+        name: &str,
+        op: &ConsumerOp,
+        deliveries: &mut Vec<Delivery>,
+    ) -> Changed {
+        let key = Key::nats(record.topic.clone(), name);
+        let (gone, env) = (PublishOutcome::NoSuchGroup, self.now().with(&self.topics));
+        let may_free = match op {
+            ConsumerOp::Deliver(request) => {
+                let by_interest = self.streams.keeps_by_interest(&key.topic);
+                let delivery = self.consumers.deliver(&key, record, request, by_interest, env);
+                deliveries.push(delivery.ok_or(gone)?);
+                return Ok(());
+            }
+            ConsumerOp::Acknowledge(acks) => return self.acknowledge(&key, record, acks, ""),
+            ConsumerOp::Terminate { offset, reason } => {
+                return self.acknowledge(&key, record, &[(*offset, Ack::Terminate)], reason);
+            }
+            ConsumerOp::Define {
+                definition,
+                start,
+                replaces,
+                stream_revision,
+            } => {
+                let (revisions, most) = ([*stream_revision, *replaces], self.max_consumers());
+                self.streams
+                    .check_consumer(&key, definition, revisions, &self.consumers, most)?;
+                let may_free = self
+                    .consumers
+                    .get(&key)
+                    .is_some_and(|old| old.definition.filters != definition.filters);
+                self.consumers.define(key, record, definition, *start, env);
+                may_free
+            }
+            ConsumerOp::Reset { offset, replaces } => {
+                require(
+                    self.consumers.get(&key).ok_or(gone)?.revision == *replaces,
+                    StreamRefusal::Outdated,
+                )?;
+                self.consumers
+                    .edit(&key, env, |consumer, context| consumer.restart(*offset, context));
+                // A sequence that the stream has not reached is probably a mistake.
+                *offset <= self.topics.next_offset(&key.topic)
+            }
+            ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,
+        };
+        self.streams.consumers_revision = env.now.log_index;
+        if may_free {
+            self.review_interest(&record.topic);
+        }
+        Ok(())
+    }
+
+    /// Applies answers by offset. `reason` is that of a termination.
+    fn acknowledge(&mut self, key: &Key, record: &Record, acks: &[(u64, Ack)], reason: &str) -> Changed {
+        let (by_interest, env) = (
+            self.streams.keeps_by_interest(&key.topic),
+            self.now().with(&self.topics),
+        );
+        let answered = self
+            .consumers
+            .acknowledge(key, record, (acks, reason), by_interest, env);
+        let (done, events) = answered.ok_or(PublishOutcome::NoSuchGroup)?;
+        self.consumed(key, &done);
+        for (kind, grant) in events.into_iter().filter(|_| self.format.at_least(3)) {
+            self.streams.advise(kind, key, grant, reason);
+        }
+        Ok(())
+    }
+
+    /// Notes that a consumer is done with these messages.
+    pub(super) fn consumed(&mut self, key: &Key, offsets: &[u64]) {
+        if !self
+            .streams
+            .delete_consumed(key, offsets, &mut self.topics, &self.consumers)
+        {
+            self.review_interest(&key.topic);
+        }
+    }
+
+    /// Deletes the NATS consumers that were unused for too long.
+    pub(super) fn expire_consumers(&mut self, log_index: u64) {
+        for key in self.consumers.expired(self.now()) {
+            self.consumers.remove(&key);
+            self.streams.consumers_revision = log_index;
+            self.review_interest(&key.topic);
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Carries out the sweeps (`crate::sweeps`), which delete from topics, consumers and streams alike.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    pattern::Pattern, record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp,
+};
+
+use crate::{
+    AdvisoryKind, Command, State, Topic,
+    sweeps::{Sweep, Task, Unfinished, least_work, small_records, work_per_entry},
+    topic::{Keys, Purge, Work},
+};
+
+/// A stream that loses messages all the time is swept at this interval.
+const REVIEW_MS: u64 = 1_000;
+
+impl State {
+    /// Returns `None` until the sweeps of the request for `topic` in the entry `log_index` have ended. Then returns the
+    /// number of deleted records that the request's outcome did not count.
+    pub fn swept(&self, topic: &str, log_index: u64) -> Option<u64> {
+        self.sweeps
+            .uncounted(topic, log_index)
+            .filter(|_| log_index < self.next_index())
+    }
+
+    /// Returns whether `record` asks for a deletion that is too large for one entry.
+    pub fn needs_sweep(&self, record: &Record) -> bool {
+        let name = &*record.topic;
+        let purge = match Command::of(record) {
+            Command::Topic(TopicOp::Delete) | Command::Stream(StreamOp::Delete) => {
+                return self.delayed.count_in(name) > small_records();
+            }
+            Command::Topic(TopicOp::Purge { before, key }) => Purge::new(
+                key.clone().map_or(Keys::All, Keys::One),
+                before.unwrap_or(u64::MAX),
+                0,
+            ),
+            Command::Stream(StreamOp::Purge { filter, before, keep }) => {
+                Purge::new(filter.clone().map_or(Keys::All, Keys::Matching), *before, *keep)
+            }
+            _ => return false,
+        };
+        self.topics
+            .get(name)
+            .is_some_and(|topic| topic.purges_more_than(&purge, small_records()))
+    }
+
+    /// Returns the outcome of a request that has deleted `removed` records so far.
+    pub(super) fn change_outcome(&self, removed: u64, unfinished: Unfinished) -> PublishOutcome {
+        match unfinished {
+            None => PublishOutcome::TopicChanged { removed },
+            Some(rest) => PublishOutcome::Sweeping {
+                removed: removed + rest,
+                log_index: self.next_index() - 1,
+            },
+        }
+    }
+
+    /// Does as much of a task as the current entry allows, and leaves the rest to later ones. The topic must be known.
+    fn begin_sweep(&mut self, topic: &Arc<str>, mut task: Task, log_index: u64) -> Unfinished {
+        if let Task::Records(purge, _) = &mut task {
+            purge.before = purge.before.min(self.topics.next_offset(topic));
+        }
+        let mut work = Work(self.sweeps.work.0.max(least_work().0));
+        let is_complete = self.sweep_some(topic, &mut task, &mut work);
+        self.sweeps.work = Work(work.0.min(self.sweeps.work.0));
+        if is_complete {
+            return None;
+        }
+        let promised = self.left_to_sweep(topic, &task);
+        self.sweeps.push(Sweep {
+            topic: topic.clone(),
+            log_index,
+            uncounted: promised.is_none().then_some(0),
+            task,
+        });
+        Some(promised.unwrap_or(0))
+    }
+
+    /// Does one entry's work on the sweeps that wait.
+    pub(super) fn sweep(&mut self, trimmed: &mut Vec<Arc<str>>) {
+        let mut work = work_per_entry();
+        while work.take(Work::REMOVAL)
+            && let Some(mut sweep) = self.sweeps.pop()
+        {
+            let before = self.records_of(&sweep.topic);
+            let is_complete = self.sweep_some(&sweep.topic, &mut sweep.task, &mut work);
+            let removed = before - self.records_of(&sweep.topic);
+            sweep.uncounted = sweep.uncounted.map(|earlier| earlier + removed);
+            trimmed.push(sweep.topic.clone());
+            if !is_complete {
+                return self.sweeps.push(sweep);
+            }
+            self.sweeps.end(sweep);
+        }
+    }
+
+    /// Returns the number of a topic's records, including the delayed ones.
+    pub(super) fn records_of(&self, name: &str) -> u64 {
+        self.topics.get(name).map_or(0, Topic::records) + self.delayed.count_in(name)
+    }
+
+    fn left_to_sweep(&self, name: &str, task: &Task) -> Option<u64> {
+        match task {
+            Task::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
+            Task::Pending(..) | Task::Unwanted(..) | Task::Schedules => Some(0),
+            Task::Deletion => Some(self.records_of(name)),
+        }
+    }
+
+    /// Returns whether the task is complete.
+    fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut Work) -> bool {
+        match task {
+            Task::Records(purge, has_consumers) => {
+                let is_complete = self.topics.purge_some(name, purge, work);
+                if !is_complete || !*has_consumers {
+                    return is_complete;
+                }
+                let subjects = if let Keys::Matching(subjects) = &purge.keys {
+                    Some(subjects.clone())
+                } else {
+                    Pattern::new(">").ok()
+                };
+                *task = Task::Pending("".into(), 0, subjects.filter(|_| self.format.at_least(3)));
+                self.sweep_some(name, task, work)
+            }
+            Task::Pending(consumer, offset, purged) => {
+                let env = self.now().with(&self.topics);
+                self.consumers
+                    .forget_deleted_pending(name, consumer, offset, purged.as_ref(), work, env)
+            }
+            Task::Unwanted(next, again) => {
+                let is_complete =
+                    self.streams
+                        .delete_unwanted(name, next, &mut self.topics, &self.consumers, work);
+                if is_complete && std::mem::take(again) {
+                    *next = 0;
+                    return false;
+                }
+                is_complete
+            }
+            Task::Schedules => {
+                self.streams
+                    .tasks
+                    .remove_some(name, Some(self.topics.log_start_offset(name)), work)
+            }
+            Task::Deletion => {
+                let is_complete = self.delayed.remove_some(name, work)
+                    && self.consumers.remove_some(name, work)
+                    && self.streams.tasks.remove_some(name, None, work);
+                if is_complete {
+                    self.topics.delete(name, self.clock_ms);
+                    self.sweeps.forget_topic(name);
+                    self.groups.delete_topic(name);
+                    self.streams.remove(self.next_index() - 1, name);
+                }
+                is_complete
+            }
+        }
+    }
+
+    /// Deletes the selected records: in log format 3 as a sweep, and before that at once.
+    pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> Unfinished {
+        self.start_task(name, Task::Records(purge, has_consumers))
+    }
+
+    /// Starts a task that no request waits for. Returns false if the stream has one of this kind already.
+    fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
+        let is_new = !self.sweeps.repeat(name, &task);
+        if is_new {
+            self.begin_sweep(name, task, u64::MAX);
+        }
+        is_new
+    }
+
+    /// Deletes the messages that no consumer needs any more, if the stream keeps them by interest.
+    pub(super) fn review_interest(&mut self, name: &Arc<str>) {
+        if self.streams.keeps_by_interest(name) {
+            self.start_upkeep(name, Task::Unwanted(0, false));
+        }
+    }
+
+    /// Makes the schedules and the consumers of streams follow the deletions of the current entry.
+    pub(super) fn review_losses(&mut self) {
+        let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
+        for (name, offsets) in self.topics.take_losses() {
+            if !self.format.at_least(3) || self.streams.get(&name).is_none() {
+                continue;
+            }
+            self.streams.tasks.end_schedules(&name, &offsets);
+            if !self.sweep_some(&name, &mut Task::Schedules, &mut work) {
+                self.start_upkeep(&name, Task::Schedules);
+            }
+            if self.streams.reviews.contains_key(&name) {
+                continue;
+            }
+            let env = self.now().with(&self.topics);
+            let Some(lost) = self.consumers.forget_lost(&name, &offsets, &mut work, env) else {
+                self.streams.reviews.insert(name, review_ms);
+                continue;
+            };
+            for (key, grant) in lost {
+                let reason = "Unacknowledged message was deleted";
+                self.streams.advise(AdvisoryKind::Terminated, &key, grant, reason);
+            }
+        }
+        let due = self
+            .streams
+            .reviews
+            .extract_if(.., |_, due_ms| *due_ms <= self.clock_ms);
+        for (name, _) in due.collect::<Vec<_>>() {
+            if !self.start_upkeep(&name, Task::Pending("".into(), 0, None)) {
+                self.streams.reviews.insert(name.clone(), review_ms);
+            }
+            self.consumers.touch(&name);
+        }
+    }
+
+    pub(super) fn start_task(&mut self, name: &Arc<str>, mut task: Task) -> Unfinished {
+        if self.format.at_least(3) {
+            return self.begin_sweep(name, task, self.next_index() - 1);
+        }
+        self.sweep_some(name, &mut task, &mut Work(u64::MAX));
+        None
+    }
+}

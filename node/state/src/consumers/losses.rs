@@ -1,0 +1,113 @@
+//! Makes the consumers of a stream follow the deletion of its messages.
+//!
+//! A deleted message must not count for `max_ack_pending`. So at the end of each entry, the consumers with pending messages
+//! look at the deleted offsets. If that is too much work, a sweep does it a moment later.
+
+use std::{ops::Bound, sync::Arc};
+
+use wiber_protocol::pattern::Pattern;
+
+use super::{Consumers, Env, Grant, Key, Selector};
+use crate::{Topics, topic::Work};
+
+impl Consumers {
+    /// Makes the consumers stop waiting for `offsets` and those below the stream's start, and returns their last
+    /// deliveries. Does nothing and returns `None` if `work` is not enough.
+    pub(crate) fn forget_lost(
+        &mut self,
+        name: &Arc<str>,
+        offsets: &[u64],
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> Option<Vec<(Key, Grant)>> {
+        let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
+        for key in self.busy(name) {
+            work.take(Work::REMOVAL + offsets.len() as u64).then_some(())?;
+            for offset in self
+                .get(key)
+                .into_iter()
+                .flat_map(|consumer| consumer.lost(start, offsets))
+            {
+                work.take(2 * Work::REMOVAL).then_some(())?;
+                lost.push((key.clone(), offset));
+            }
+        }
+        let forget = |(key, offset)| {
+            let grant = self.edit(&key, env, |consumer, context| {
+                consumer.forget(offset, context.source)
+            })??;
+            Some((key, grant))
+        };
+        Some(lost.into_iter().filter_map(forget).collect())
+    }
+
+    /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.
+    /// Returns false if `work` is used up first. Then the two say where to go on. If a purge of the subjects `purged` has deleted the
+    /// messages, the positions of the consumers also move past them.
+    pub(crate) fn forget_deleted_pending(
+        &mut self,
+        stream: &Arc<str>,
+        next: &mut Arc<str>,
+        offset: &mut u64,
+        purged: Option<&Pattern>,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let firsts =
+            purged.and_then(|subjects| Some((subjects, first_offsets(env.topics, stream, subjects)?)));
+        let mut from = Bound::Included(Key::nats(stream.clone(), next.clone()));
+        loop {
+            let following = self
+                .starting_at(from.as_ref())
+                .next()
+                .map(|(key, consumer)| (key.clone(), consumer.pending_count() + consumer.kept_count()));
+            let Some((key, pending)) = following.filter(|(key, _)| key.topic == *stream) else {
+                break;
+            };
+            from = Bound::Excluded(key.clone());
+            if pending == 0 && firsts.is_none() && work.take(Work::SEARCH) {
+                continue;
+            }
+            let first = if key.name == *next { *offset } else { 0 };
+            if !work.take(Work::REMOVAL) {
+                (*next, *offset) = (key.name, first);
+                return false;
+            }
+
+            let rest = self.edit(&key, env, |consumer, context| {
+                let filters = &consumer.definition.filters;
+                let moved = firsts.and_then(|(subjects, [of_all, of_subjects])| {
+                    let is_covered =
+                        !filters.is_empty() && filters.iter().all(|filter| subjects.covers(filter.as_str()));
+                    let is_touched =
+                        filters.is_empty() || filters.iter().any(|filter| filter.overlaps(subjects));
+                    let to = if is_covered { of_subjects } else { of_all };
+                    is_touched.then(|| (to, consumer.floor_below(to, context.source)))
+                });
+                let rest = consumer.forget_deleted(context.source, first, work);
+                if let Some((to, floor)) = moved.filter(|_| rest.is_none()) {
+                    consumer.follow_purge(to, floor);
+                }
+                rest
+            });
+            if let Some(rest) = rest.flatten() {
+                (*next, *offset) = (key.name, rest);
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// Returns the offsets below which a stream has no message at all, and none with these subjects.
+fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
+    const MOST_VISITS: usize = 1_024;
+    let topic = topics.get(stream)?;
+    let mut visits = Selector::of(stream, std::slice::from_ref(subjects))
+        .scan(topic, 0)
+        .enumerate();
+    let matching = visits
+        .find(|(at, (_, size))| size.is_some() || *at == MOST_VISITS)
+        .map(|(_, (offset, _))| offset);
+    Some([topic.next_stored(0), matching].map(|first| first.unwrap_or(topic.high_watermark + 1)))
+}

@@ -1,0 +1,87 @@
+//! The message ids that the cluster remembers, so that a retry is stored only once: the dedup window (`window.rs`), what
+//! it has forgotten (`forgotten.rs`), and the ids of streams with a longer window (`long.rs`).
+
+mod forgotten;
+mod long;
+mod window;
+
+use wiber_protocol::record::Record;
+
+pub use self::{
+    forgotten::Forgotten,
+    window::{DedupWindow, Remembered, WindowLimits},
+};
+pub(crate) use self::{
+    long::{LongId, LongIds},
+    window::content,
+};
+use crate::{
+    journal::{Changes, Journaled},
+    now::Now,
+};
+
+#[derive(Clone, Debug, Default)]
+pub struct Ids {
+    pub window: DedupWindow,
+    long: LongIds,
+    /// The number of ids that the growing index segment has added to the window.
+    added: usize,
+}
+
+impl Ids {
+    pub(crate) fn new(window: DedupWindow, long: Journaled<LongId, u64>) -> Self {
+        Self {
+            window,
+            long: LongIds::new(long),
+            added: 0,
+        }
+    }
+
+    /// Remembers the id of a record that was stored at `offset`, if its publisher chose one.
+    pub(crate) fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
+        if record.client_id {
+            self.window.remember(record, scope, offset, clock_ms);
+            self.added += 1;
+        }
+    }
+
+    /// Remembers the id of a stream's message beyond the dedup window.
+    pub(crate) fn remember_long(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
+        self.long.remember(record, scope, offset, clock_ms);
+    }
+
+    /// Returns the offset of the message that has the id of `record` and is at most `window_ms` old.
+    pub(crate) fn offset_of(
+        &self,
+        record: &Record,
+        scope: u64,
+        window_ms: u64,
+        clock_ms: u64,
+    ) -> Option<u64> {
+        match self.window.find(record, scope) {
+            Some(seen) if !seen.is_expired(window_ms, clock_ms) => Some(seen.offset),
+            _ => self.long.find(record, scope, clock_ms.saturating_sub(window_ms)),
+        }
+    }
+
+    /// Forgets some of the ids that are older than the longest window of all streams.
+    pub(crate) fn expire_long(&mut self, longest_window_ms: u64, now: Now) {
+        let before_ms = now.clock_ms.saturating_sub(longest_window_ms);
+        self.long.forget(now.format.expiries_per_entry(), before_ms);
+    }
+
+    pub(crate) fn long(&self) -> &Journaled<LongId, u64> {
+        &self.long.by_age
+    }
+
+    /// Returns this part's share of [`crate::State::is_segment_full`].
+    pub(crate) fn sealing_cost(&self) -> usize {
+        self.long.by_age.changed() / 2 + self.added / 8
+    }
+
+    /// Returns the ids that the growing segment has added to the window, and its changes to the long ids.
+    pub(crate) fn seal(&mut self) -> (Vec<Remembered>, Changes<LongId, u64>) {
+        let added = self.window.newest(std::mem::take(&mut self.added));
+        (added.collect(), self.long.by_age.take_changes())
+    }
+}

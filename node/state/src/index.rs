@@ -1,0 +1,94 @@
+//! The index of the log: its segments (`segment.rs`), lookups in them (`places.rs`), and the jobs that keep their files up
+//! to date (`jobs.rs`).
+
+mod jobs;
+mod places;
+mod recent;
+mod segment;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use wiber_protocol::ids::LogId;
+
+#[cfg(test)]
+pub(crate) use self::recent::Recent;
+pub use self::{
+    jobs::Job,
+    places::{EntryAt, NoteAt, SegmentTables},
+    segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},
+};
+pub(crate) use self::{recent::RecentRun, segment::GrowingSegment};
+use crate::SegmentMeta;
+
+/// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct IndexSegment {
+    pub meta: SegmentMeta,
+    /// The complete segment, or `None` once its file is written.
+    unsaved: Option<Arc<SealedSegment>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Index {
+    pub(crate) growing: GrowingSegment,
+    /// The sealed segments, oldest first.
+    segments: VecDeque<IndexSegment>,
+    /// The changes to the index files that are not written yet, in order.
+    jobs: VecDeque<Job>,
+}
+
+impl Index {
+    /// Creates an index whose `segments` are saved, and which goes on with the entry `next_index`.
+    pub(crate) fn new(segments: impl Iterator<Item = SegmentMeta>, next_index: u64) -> Self {
+        Self {
+            growing: GrowingSegment::starting_at(next_index),
+            segments: segments
+                .map(|meta| IndexSegment { meta, unsaved: None })
+                .collect(),
+            jobs: VecDeque::new(),
+        }
+    }
+
+    /// Returns the sealed segments, oldest first.
+    pub fn segments(&self) -> impl Iterator<Item = &SegmentMeta> + Clone {
+        self.segments.iter().map(|segment| &segment.meta)
+    }
+
+    /// Returns the bytes in the growing segment that count for the cluster's `retention`.
+    pub fn growing_bytes(&self) -> u64 {
+        self.growing.retained_bytes
+    }
+
+    /// Adds a sealed segment, and queues the job that saves it.
+    pub(crate) fn push(&mut self, segment: Arc<SealedSegment>) {
+        self.segments.push_back(IndexSegment {
+            meta: segment.meta.clone(),
+            unsaved: Some(segment.clone()),
+        });
+        self.jobs.push_back(Job::Save(segment));
+    }
+
+    /// Deletes the segments up to the one that ends at `last_index`, queues the job that deletes their files, and returns
+    /// that entry. Returns `None` on a node that started from a snapshot, and so never had these segments.
+    pub(crate) fn cut(&mut self, last_index: u64, cut_entry: Option<u64>) -> Option<LogId> {
+        let count = self.segments().position(|meta| meta.last.index == last_index)? + 1;
+        let at = self.segments.drain(..count).next_back()?.meta.last;
+        let mut unsaved = Vec::new();
+        self.jobs.retain(|job| {
+            let is_covered = match job {
+                Job::Save(segment) => segment.meta.last <= at,
+                Job::Cut { .. } => true,
+            };
+            if is_covered {
+                unsaved.extend_from_slice(job.segments());
+            }
+            !is_covered
+        });
+        self.jobs.push_front(Job::Cut {
+            at,
+            cut_entry,
+            unsaved,
+        });
+        Some(at)
+    }
+}

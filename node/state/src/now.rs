@@ -1,0 +1,62 @@
+//! What every part of the state may know about the entry that is being applied.
+
+use wiber_protocol::upkeep::ClusterLimits;
+
+/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
+/// leader appends further entries until nothing is overdue.
+const EXPIRIES_PER_ENTRY: usize = 2_048;
+/// The same before log format 3.
+const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
+
+/// The log entry that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Now {
+    pub log_index: u64,
+    pub term: u64,
+    /// The replicated clock, which stands while the cluster is down.
+    pub clock_ms: u64,
+    /// Cluster time in Unix milliseconds, for what is only shown.
+    pub date_ms: u64,
+    pub format: Format,
+}
+
+/// The format of the log, and the limits that the cluster has agreed on. An entry keeps the rules of its format for good.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Format {
+    pub number: u32,
+    pub limits: ClusterLimits,
+}
+
+impl Default for Format {
+    fn default() -> Self {
+        Self {
+            number: 1,
+            limits: ClusterLimits::FORMAT_1,
+        }
+    }
+}
+
+impl Format {
+    pub(crate) fn at_least(self, number: u32) -> bool {
+        self.number >= number
+    }
+
+    /// Sets the limits, and enters the format `number` unless the log has a later one.
+    pub(crate) fn raise(&mut self, number: u32, limits: ClusterLimits) {
+        (self.number, self.limits) = (self.number.max(number), limits);
+    }
+
+    pub(crate) fn expiries_per_entry(self) -> usize {
+        if self.at_least(3) {
+            EXPIRIES_PER_ENTRY
+        } else {
+            EARLIER_EXPIRIES_PER_ENTRY
+        }
+    }
+
+    /// Returns how much of an entry counts for the cluster's `retention`, if `of_topics` bytes of it belong to topics without
+    /// settings. In format 1, every entry counts whole.
+    pub(crate) fn retained_bytes(self, entry_bytes: u64, of_topics: u64) -> u64 {
+        if self.at_least(2) { of_topics } else { entry_bytes }
+    }
+}

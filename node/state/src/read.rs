@@ -1,0 +1,72 @@
+//! Answers the questions that need several parts of the state. Nothing here changes it.
+
+pub(crate) mod find;
+pub(crate) mod listing;
+pub(crate) mod matching;
+pub(crate) mod selection;
+pub(crate) mod survey;
+
+use std::sync::Arc;
+
+use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted, consumers::Source};
+
+impl State {
+    /// Returns whether this node has all records of its state. After a snapshot, it lacks some until it has applied the
+    /// chunks with their copies. It must not answer reads until then.
+    pub fn has_all_records(&self) -> bool {
+        self.upkeep
+            .cut_entry
+            .is_none_or(|entry| entry < self.next_index())
+    }
+
+    /// Returns whether records may be read: this node has them all, and is not in the middle of an entry.
+    pub fn is_complete(&self) -> bool {
+        self.has_all_records() && !self.is_walking()
+    }
+
+    /// Returns the time of the replicated clock at which the next record expires, a deleted topic is forgotten, an
+    /// unused consumer is deleted, or a sweep goes on.
+    pub fn due_ms(&self) -> Option<u64> {
+        self.topics
+            .due_ms(self.streams.time.downtime_ms)
+            .into_iter()
+            .chain(self.streams.reviews.values().copied())
+            .chain(self.consumers.expiry_ms())
+            .chain((!self.sweeps.is_empty()).then_some(0))
+            .min()
+    }
+
+    /// Returns a stream for which the leader must write the cluster time, which is `time_us` at `clock_ms`.
+    pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
+        self.topics
+            .any_aging()
+            .filter(|_| !self.streams.time.is_known(clock_ms, time_us, error_us))
+    }
+
+    /// Looks up the note of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
+    pub fn note(&self, log_index: u64) -> NoteAt {
+        self.index.note(log_index, self.lamport)
+    }
+
+    /// Returns a stream and its topic.
+    pub fn stream(&self, name: &str) -> Option<(&Stream, &Topic)> {
+        self.streams.get(name).zip(self.topics.get(name))
+    }
+
+    /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
+    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
+        let source = Source::of(&self.topics, key, consumer);
+        consumer.plan(source, now_ms, wanted, self.consumers.pending_room())
+    }
+
+    /// Returns the offset at which a consumer's search for new records stands.
+    pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
+        consumer.position(Source::of(&self.topics, key, consumer))
+    }
+
+    /// Counts the records that wait for their keys behind the search of a consumer.
+    pub fn passed_count(&self, key: &Key) -> u64 {
+        let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
+        self.consumers.get(key).map_or(0, passed)
+    }
+}

@@ -1,0 +1,253 @@
+//! Turns the parts of the state into what is saved, and back: sealed index segments, checkpoints and snapshots.
+
+use std::{ops::Bound, sync::Arc};
+
+use bytes::BytesMut;
+use wiber_protocol::{codec::DecodeError, ids::LogId};
+
+use crate::{
+    Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
+    Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, UpkeepState,
+    delta::Sum,
+    index::GrowingSegment,
+    journal::Journaled,
+    mutant::{self, Mutant},
+    now::Format,
+    topic::Since,
+    topics::put_topic,
+};
+
+/// An index segment is also sealed after this many changes, so that sealing takes only milliseconds.
+const CHANGES_PER_SEGMENT: usize = 32_768;
+/// Bytes reserved for the small parts of a snapshot, such as the checksum.
+const SLACK_BYTES: usize = 64;
+
+impl State {
+    /// Restores the state from a snapshot and the saved index.
+    ///
+    /// `segments` is the saved index, oldest segment first. It must cover every log entry from the cut up to the
+    /// snapshot's last entry.
+    pub fn restore(
+        limits: StateLimits,
+        snapshot: Snapshot,
+        segments: impl IntoIterator<Item = SegmentMeta>,
+    ) -> Result<Self, DecodeError> {
+        let Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        } = snapshot;
+        let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
+        drop(deltas);
+        let is_format_3 = checkpoint.sweeps.is_some();
+        let consumers = if is_format_3 {
+            std::mem::take(&mut sum.consumers)
+        } else {
+            Journaled::replay(checkpoint.consumers.iter())
+        };
+        let mut format = Format::default();
+        if let Some(limits) = checkpoint.format_2 {
+            format.raise(if is_format_3 { 3 } else { 2 }, limits);
+        }
+        let topics = std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
+        // The files of the first release lack this. In format 1, the log is cleaned exactly as far as it is expired.
+        let uncleaned = if format.at_least(2) {
+            checkpoint.uncleaned
+        } else {
+            sum.ages.expired_index().map_or(0, |index| index + 1)
+        };
+        let mut window = DedupWindow::new(limits.window);
+        window.producers = checkpoint.producers;
+        for id in ids {
+            window.put(id);
+        }
+        window.expire(checkpoint.clock_ms);
+        let mut streams = checkpoint.streams;
+        streams.tasks = LeaderTasks::new(sum.leader_tasks);
+        Ok(Self {
+            applied: checkpoint.applied,
+            membership: checkpoint.membership,
+            format,
+            lamport: checkpoint.lamport,
+            clock_ms: checkpoint.clock_ms,
+            record_count: checkpoint.record_count,
+            limits,
+            topics,
+            delayed: Delayed::new(sum.delayed),
+            ids: Ids::new(window, sum.long_ids),
+            consumers: Consumers::new(consumers),
+            groups: checkpoint.groups,
+            streams,
+            sweeps: checkpoint.sweeps.unwrap_or_default(),
+            upkeep: UpkeepState {
+                cut: checkpoint.cut,
+                cut_entry: checkpoint.cut_entry,
+                erase_index: checkpoint.erase_index,
+                copied_bytes: checkpoint.copied_bytes,
+                chunks: Chunks {
+                    uncleaned,
+                    by_last_index: sum.chunks,
+                },
+                ages: sum.ages,
+                walk: None,
+            },
+            index: Index::new(
+                segments.into_iter(),
+                checkpoint.applied.map_or(0, |at| at.index + 1),
+            ),
+        })
+    }
+
+    pub fn is_segment_full(&self) -> bool {
+        let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
+        let changes = if self.format.at_least(3) {
+            // Each part counts by the time that sealing needs for it.
+            topics * 4
+                + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
+                + self.ids.sealing_cost()
+                + self.index.growing.rows / 2
+        } else {
+            topics + delayed
+        };
+        self.index.growing.is_full(self.limits)
+            || changes >= CHANGES_PER_SEGMENT
+            || self.upkeep.erase_index >= Some(self.index.growing.first_index)
+    }
+
+    /// Seals the growing segment, which ends with the log entry `last`, and begins a new one.
+    pub(crate) fn seal(&mut self, last: LogId) {
+        let grown = std::mem::replace(
+            &mut self.index.growing,
+            GrowingSegment::starting_at(last.index + 1),
+        );
+        let since = Since {
+            segment: grown.first_index,
+            uncleaned: grown.uncleaned,
+        };
+        // Format 1 gives all records of a sealed segment one time.
+        let rounded_ms = (!self.is_format_2()).then_some(self.clock_ms);
+        let (topics, runs) = self.topics.seal(since, rounded_ms);
+        let (ids, long_ids) = self.ids.seal();
+        let age = (grown.retained_bytes > 0).then_some(Age {
+            last_index: last.index,
+            bytes: grown.retained_bytes,
+            clock_ms: self.clock_ms,
+            lamport: self.lamport,
+        });
+        self.upkeep.ages.kept.extend(age);
+        let segment = Arc::new(SealedSegment {
+            meta: SegmentMeta {
+                first_index: grown.first_index,
+                last,
+                bytes: grown.bytes,
+                weight: grown.weight,
+                clock_ms: self.clock_ms,
+            },
+            delta: Delta {
+                expired: self.upkeep.ages.expired_index(),
+                ages: age.into_iter().collect(),
+                chunks: self.upkeep.chunks.by_last_index.take_changes(),
+                delayed: self.delayed.by_name.take_changes(),
+                leader_tasks: self.streams.tasks.by_name.take_changes(),
+                long_ids,
+                consumers: Some(self.consumers.take_changes())
+                    .filter(|_| self.format.at_least(3))
+                    .unwrap_or_default(),
+                topics,
+            },
+            tables: grown.tables(runs.into_iter()),
+            ids,
+            bytes_after_checkpoint: self.bytes_after_checkpoint(),
+            after: self.checkpoint(),
+        });
+        self.index.push(segment);
+    }
+
+    /// Returns the small parts of the state.
+    pub fn checkpoint(&self) -> Checkpoint {
+        Checkpoint {
+            applied: self.applied,
+            membership: self.membership.clone(),
+            cut: self.upkeep.cut,
+            lamport: self.lamport,
+            clock_ms: self.clock_ms,
+            record_count: self.record_count,
+            cut_entry: self.upkeep.cut_entry,
+            erase_index: self.upkeep.erase_index,
+            format_2: self.is_format_2().then_some(self.format.limits),
+            uncleaned: self.upkeep.chunks.uncleaned,
+            copied_bytes: self.upkeep.copied_bytes,
+            producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
+                Forgotten::default()
+            } else {
+                self.ids.window.producers.clone()
+            },
+            groups: self.groups.clone(),
+            streams: self.streams.without_tasks(),
+            consumers: if self.format.at_least(3) {
+                Vec::new()
+            } else {
+                self.consumers.whole()
+            },
+            sweeps: self.format.at_least(3).then(|| {
+                if mutant::is_broken(Mutant::SweepsNotInCheckpoint) {
+                    Sweeps::default()
+                } else {
+                    self.sweeps.unfinished()
+                }
+            }),
+        }
+    }
+
+    /// Returns a generous estimate of the size of the topics, chunks and delayed records in a snapshot.
+    pub fn delta_bytes(&self) -> u64 {
+        let rows = self.upkeep.chunks.by_last_index.len() + self.upkeep.ages.kept.len();
+        self.topics.totals().encoded_bytes
+            + self.delayed.encoded_bytes
+            + self.streams.tasks.encoded_bytes
+            + self.ids.long().len() as u64 * 36
+            + rows as u64 * 24
+            + if self.format.at_least(3) {
+                self.consumers.encoded_bytes()
+            } else {
+                0
+            }
+    }
+
+    /// Returns the disk space to reserve for a snapshot of this state.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.checkpoint().encode().len() as u64 + self.bytes_after_checkpoint()
+    }
+
+    /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
+    pub fn bytes_after_checkpoint(&self) -> u64 {
+        (self.ids.window.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
+    }
+
+    /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.
+    pub fn snapshot(&self) -> Snapshot {
+        let mut topics = BytesMut::new();
+        for (name, topic) in self.topics.starting_at(Bound::Unbounded) {
+            put_topic(&mut topics, name, Some(topic), Since::START);
+        }
+        let whole = Delta {
+            expired: self.upkeep.ages.expired_index(),
+            ages: self.upkeep.ages.all(),
+            chunks: self.upkeep.chunks.by_last_index.whole(),
+            delayed: self.delayed.by_name.whole(),
+            leader_tasks: self.streams.tasks.by_name.whole(),
+            long_ids: self.ids.long().whole(),
+            consumers: if self.format.at_least(3) {
+                self.consumers.whole()
+            } else {
+                Vec::new()
+            },
+            topics: topics.freeze(),
+        };
+        Snapshot {
+            checkpoint: self.checkpoint(),
+            ids: self.ids.window.newest(usize::MAX).collect(),
+            deltas: vec![whole],
+        }
+    }
+}
