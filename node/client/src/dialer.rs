@@ -26,7 +26,7 @@ use wiber_protocol::{
 };
 
 pub(crate) use self::greeting::NotOpened;
-use crate::{ClientOptions, Incoming, Outgoing, Outside, reasons::Reason};
+use crate::{ClientOptions, Incoming, Outgoing, Outside, connection_error::ConnectionError};
 
 /// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
@@ -108,10 +108,7 @@ impl Dialer {
     pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec) -> Result<Opened, NotOpened> {
         let (incoming, outgoing, line) = greeting::greet(&*self.outside, node, &self.options).await?;
         let cluster = match line {
-            Some(line) => {
-                let admitted = self.admit(node, line).await;
-                Some(admitted.map_err(|text| NotOpened::Failed(Reason::Said(text)))?)
-            }
+            Some(line) => Some(self.admit(node, line).await.map_err(NotOpened::Failed)?),
             None => None,
         };
         Ok(Opened {
@@ -128,7 +125,7 @@ impl Dialer {
     }
 
     /// Returns the client's cluster if `line`, the answer of `node`, names it. Otherwise returns why the node is refused.
-    async fn admit(self: &Arc<Self>, node: &NodeSpec, line: NodesLine) -> Result<ClusterId, String> {
+    async fn admit(self: &Arc<Self>, node: &NodeSpec, line: NodesLine) -> Result<ClusterId, ConnectionError> {
         let named = line.cluster_id.clone();
         let own = || self.cluster().filter(|own| **own == *named);
         if let Some(own) = own() {
@@ -152,13 +149,13 @@ impl Dialer {
         };
         let (census, _) = last.insert(recent);
         own().ok_or_else(|| match (census.check(&named), self.cluster()) {
-            (Err(doubt), _) => doubt.to_string(),
-            (Ok(()), Some(own)) => format!(
+            (Err(doubt), _) => ConnectionError::Refused(doubt.to_string()),
+            (Ok(()), Some(own)) => ConnectionError::Refused(format!(
                 "the node at this address is in another cluster ({named}) than before ({own}). The client changes to it \
                  when most of its addresses lead there: start the other nodes, or correct the addresses and restart the \
                  program"
-            ),
-            (Ok(()), None) => "the client no longer uses this node".to_owned(),
+)),
+            (Ok(()), None) => ConnectionError::Refused(ConnectionError::NodeUnused.to_string()),
         })
     }
 

@@ -43,6 +43,7 @@ mod attempts;
 mod backoff;
 mod batch;
 mod connect;
+mod connection_error;
 mod detailed;
 mod dialer;
 mod group;

@@ -25,9 +25,10 @@ use wiber_protocol::{
 };
 
 use crate::{
+    connection_error::ConnectionError,
     dialer::{ClusterId, Dialer, NotOpened, Opened},
     outside::Incoming,
-    reasons::Failure,
+    reasons::{Failure, Reason},
     sender::Sender,
 };
 
@@ -94,7 +95,6 @@ impl Request {
     }
 }
 
-pub(crate) const CLUSTER_REPLACED: &str = "the client has changed to a new cluster";
 pub(crate) const ENDED: &str = "the connection's task has ended";
 
 /// Sends commands over the persistent connection to one node. The connection belongs to a task, and callers share this
@@ -151,7 +151,7 @@ impl Link {
             .await
         {
             Ok(()) => Ok(answered),
-            Err(_) => Err(Failure::NotSent(ENDED.to_owned())),
+            Err(_) => Err(Failure::NotSent(Reason::Unreached(ENDED.to_owned()))),
         }
     }
 }
@@ -174,7 +174,7 @@ impl LinkTask {
                     connection.send(first);
                     let reason = connection.serve(&mut self.queue, self.stall_timeout, left).await;
                     let NodeSpec { host, port, .. } = &self.node;
-                    tracing::debug!(host, port, reason, "connection ended");
+                    tracing::debug!(host, port, %reason, "connection ended");
                     connection.fail(&reason);
                 }
                 Err(reason) => {
@@ -182,12 +182,12 @@ impl LinkTask {
                     // connect.
                     let rest = std::iter::from_fn(|| self.queue.try_recv().ok());
                     for request in std::iter::once(first).chain(rest) {
-                        request.settle(|| match reason.clone() {
+                        request.settle(|| match &reason {
                             NotOpened::Unavailable(reply) => Ok(Answer {
-                                reply,
+                                reply: reply.clone(),
                                 ..Answer::default()
                             }),
-                            NotOpened::Failed(reason) => Err(Failure::NotOpened(reason)),
+                            NotOpened::Failed(error) => Err(Failure::NotSent(error.unsent())),
                         });
                     }
                 }
@@ -195,9 +195,6 @@ impl LinkTask {
         }
     }
 }
-
-/// Why a connection ended.
-type Reason = String;
 
 /// Whether the node of a connection accepts `BATCH`.
 enum Batches {
@@ -260,7 +257,7 @@ impl Connection {
             return;
         }
         if request.only_in.is_some() && self.cluster.is_some() && request.only_in != self.cluster {
-            return request.settle(|| Err(Failure::NotSent(CLUSTER_REPLACED.to_owned())));
+            return request.settle(|| Err(Failure::NotSent(ConnectionError::ClusterReplaced.unsent())));
         }
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
@@ -283,7 +280,7 @@ impl Connection {
         queue: &mut mpsc::Receiver<Request>,
         stall_timeout: Duration,
         left: impl Future<Output = ()>,
-    ) -> Reason {
+    ) -> ConnectionError {
         let mut left = pin!(left);
         loop {
             let room = self.waiting.len() < MAX_IN_FLIGHT
@@ -297,36 +294,38 @@ impl Connection {
                 // data in flight is limited.
                 biased;
                 read = self.incoming.read_buf(received) => match read {
-                    Ok(0) => return "the node closed the connection".to_owned(),
+                    Ok(0) => return ConnectionError::Closed,
                     Ok(_) => if let Err(reason) = self.take_lines() { return reason },
-                    Err(e) => return format!("receiving failed: {e}"),
+                    Err(e) => return ConnectionError::Receive(e),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
                     return reason;
                 },
-                () = &mut left => return CLUSTER_REPLACED.to_owned(),
+                () = &mut left => return ConnectionError::ClusterReplaced,
                 request = queue.recv(), if room => match request {
                     Some(request) => self.send(request),
-                    None => return "the client was dropped".to_owned(),
+                    None => return ConnectionError::ClientDropped,
                 },
                 () = sleep_until(stalled_at), if !self.waiting.is_empty() => {
-                    return format!("no answer in {stall_timeout:?}");
+                    return ConnectionError::NoAnswer(stall_timeout);
                 }
             }
         }
     }
 
-    fn take_lines(&mut self) -> Result<(), Reason> {
+    fn take_lines(&mut self) -> Result<(), ConnectionError> {
         self.alive_at = Instant::now();
         while let Some(line) = self.lines.next_line() {
             let Line::Text(line) = line else {
-                return Err(format!("a line of more than {MAX_ANSWER_LINE_BYTES} bytes"));
+                return Err(ConnectionError::LineTooLong(MAX_ANSWER_LINE_BYTES));
             };
-            let line = std::str::from_utf8(&line).map_err(|_| "a line that is not UTF-8".to_owned())?;
-            if self.arriving.take(line).map_err(|e| e.to_string())? {
+            let line = std::str::from_utf8(&line)?;
+            if self.arriving.take(line)? {
                 self.arrived_bytes += line.len();
                 if self.arrived_bytes > MAX_ANSWER_BYTES {
-                    return Err(format!("an answer of more than {MAX_ANSWER_BYTES} bytes"));
+                    return Err(ConnectionError::Unexpected(format!(
+                        "an answer of more than {MAX_ANSWER_BYTES} bytes"
+                    )));
                 }
                 continue;
             }
@@ -334,13 +333,15 @@ impl Connection {
                 .strip_prefix("ERR ")
                 .filter(|text| denial::is_of_connection(text))
             {
-                return Err(text.to_owned());
+                return Err(ConnectionError::Denied(text.to_owned()));
             }
             if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {
                 continue;
             }
             let Some(waiting) = self.waiting.pop_front() else {
-                return Err(format!("an answer without a command: `{line}`"));
+                return Err(ConnectionError::Unexpected(format!(
+                    "an answer without a command: `{line}`"
+                )));
             };
             self.arrived_bytes = 0;
             let mut answer = std::mem::take(&mut self.arriving);
@@ -351,7 +352,9 @@ impl Connection {
             let _ = waiting.answer.send(Ok(answer));
             if is_refused_batch {
                 // The client cannot tell whether the node still expects the messages, or answers them.
-                return Err(format!("refused a batch with `{line}`"));
+                return Err(ConnectionError::Unexpected(format!(
+                    "refused a batch with `{line}`"
+                )));
             }
         }
         Ok(())
@@ -371,20 +374,20 @@ impl Connection {
         self.missing_parts > 0
     }
 
-    fn fail(&mut self, reason: &str) {
+    fn fail(&mut self, error: &ConnectionError) {
         if matches!(self.batches, Batches::Asked(_))
+            && !matches!(error, ConnectionError::Denied(_))
             && let Some(batch) = self.waiting.pop_back()
         {
-            let _ = batch.answer.send(Err(Failure::NotSent(reason.to_owned())));
+            let _ = batch
+                .answer
+                .send(Err(Failure::NotSent(Reason::Unreached(error.to_string()))));
         }
-        // A node that denies a connection executes none of its commands.
-        let failure = if denial::is_of_connection(reason) {
-            Failure::NotSent
-        } else {
-            Failure::Lost
-        };
         for Waiting { answer, .. } in self.waiting.drain(..) {
-            let _ = answer.send(Err(failure(reason.to_owned())));
+            let _ = answer.send(Err(match error {
+                ConnectionError::Denied(_) => Failure::NotSent(error.unsent()),
+                _ => Failure::Lost(error.to_string()),
+            }));
         }
     }
 }

@@ -11,8 +11,7 @@ use tokio::{
 };
 use wiber_protocol::{config::NodeSpec, denial};
 
-/// The start of the error for a node that cannot be reached.
-pub(crate) const CANNOT_CONNECT: &str = "cannot connect to";
+use crate::connection_error::ConnectionError;
 
 /// The receiving half of a connection to a node.
 pub type Incoming = Box<dyn AsyncRead + Send + Unpin>;
@@ -56,17 +55,17 @@ impl Outside for Machine {
     }
 }
 
-/// Connects to `node`, with `limit` as the timeout. The error is a [`denial`], or a message with the node's address.
+/// Connects to `node`, with `limit` as the timeout.
 pub(crate) async fn connect(
     outside: &dyn Outside,
     node: &NodeSpec,
     limit: Duration,
-) -> Result<(Incoming, Outgoing), String> {
+) -> Result<(Incoming, Outgoing), ConnectionError> {
     timeout(limit, outside.connect(node))
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|error| match error.to_string() {
-            text if denial::is_of_connection(&text) => text,
-            text => format!("{CANNOT_CONNECT} {}:{}: {text}", node.host, node.port),
+            text if denial::is_of_connection(&text) => ConnectionError::Denied(text),
+            _ => ConnectionError::Connect(format!("{}:{}", node.host, node.port), error),
         })
 }

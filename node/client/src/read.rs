@@ -11,8 +11,9 @@ use wiber_protocol::line::{
 
 use crate::{
     Client, DetailedPage, Inner,
+    connection_error::ConnectionError,
     dialer::ClusterId,
-    link::{Answer, CLUSTER_REPLACED},
+    link::Answer,
     reasons::{Reason, Reasons},
     refusal::explained,
 };
@@ -256,7 +257,9 @@ impl Inner {
             .ask_node(source.node, &command.into(), Consistency::Local, longest)
             .await
         {
-            Ok(answer) if answer.cluster != source.cluster => Reason::Said(CLUSTER_REPLACED.to_owned()),
+            Ok(answer) if answer.cluster != source.cluster => {
+                Reason::Said(ConnectionError::ClusterReplaced.to_string())
+            }
             Ok(answer) => match OriginLine::parse(&answer.reply) {
                 None if answer.reply != "ERR unknown" => Reason::said(&answer.reply),
                 origin => return Ok(origin),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 
 use wiber_protocol::{denial, line::Reply};
 
-use crate::outside::CANNOT_CONNECT;
+use crate::connection_error::ConnectionError;
 
 /// Why one node did not execute a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,9 +41,7 @@ impl Reason {
 impl From<Failure> for Reason {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::NotSent(reason) if denial::is_of_connection(&reason) => Self::Said(reason),
-            Failure::NotSent(reason) => Self::Unreached(reason),
-            Failure::NotOpened(reason) => reason,
+            Failure::NotSent(reason) => reason,
             Failure::Lost(reason) => Self::Silent(reason),
         }
     }
@@ -131,9 +129,9 @@ impl Reasons {
     }
 
     /// Stores why the connection of a subscription or of a group member ended, and returns [`Self::denial`].
-    pub(crate) fn note_end(&mut self, node: usize, reason: &str, count: usize) -> Option<String> {
-        if denial::is_of_connection(reason) || reason.starts_with(CANNOT_CONNECT) {
-            self.note(node, Failure::NotSent(reason.to_owned()).into());
+    pub(crate) fn note_end(&mut self, node: usize, error: &ConnectionError, count: usize) -> Option<String> {
+        if matches!(error, ConnectionError::Denied(_) | ConnectionError::Connect(..)) {
+            self.note(node, error.unsent());
         } else {
             self.clear();
         }
@@ -183,9 +181,7 @@ impl Reasons {
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The command was not sent, so it had no effect.
-    NotSent(String),
-    /// The command was not sent, because the node could not be used.
-    NotOpened(Reason),
+    NotSent(Reason),
     /// The command was sent and may have taken effect.
     Lost(String),
 }

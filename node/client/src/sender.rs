@@ -3,7 +3,7 @@
 use bytes::{Buf as _, BytesMut};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::Outgoing;
+use crate::{Outgoing, connection_error::ConnectionError};
 
 pub(crate) struct Sender {
     outgoing: Outgoing,
@@ -35,15 +35,18 @@ impl Sender {
     }
 
     /// Sends some of the queued bytes. Cancel safe.
-    pub(crate) async fn send_some(&mut self) -> Result<(), String> {
-        let failed = |error| format!("sending failed: {error}");
+    pub(crate) async fn send_some(&mut self) -> Result<(), ConnectionError> {
         if !self.unsent.is_empty() {
-            let count = self.outgoing.write(&self.unsent).await.map_err(failed)?;
+            let count = self
+                .outgoing
+                .write(&self.unsent)
+                .await
+                .map_err(ConnectionError::Send)?;
             self.unsent.advance(count);
         }
         if self.unsent.is_empty() {
             // TLS keeps the bytes that a full socket did not take, until the next write or flush.
-            self.outgoing.flush().await.map_err(failed)?;
+            self.outgoing.flush().await.map_err(ConnectionError::Send)?;
             self.is_flushed = true;
         }
         Ok(())

@@ -174,7 +174,7 @@ impl Subscription {
             position: Position::new(pattern.is_literal(), subscribe.start),
             origin: Origin::new(!pattern.is_literal()),
             unconfirmed: None,
-            untold: None,
+            pending_restart: None,
             is_table: subscribe.table,
             pattern,
             order: subscribe.order.map(Order::new),

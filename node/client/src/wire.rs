@@ -15,11 +15,10 @@ use wiber_protocol::{
 
 use crate::{
     ClientOptions, Inner,
+    connection_error::ConnectionError,
     dialer::{ClusterId, NotOpened, Opened},
-    link::CLUSTER_REPLACED,
     nodes::Node,
     outside::Incoming,
-    reasons::Reason,
     sender::Sender,
 };
 
@@ -45,7 +44,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) async fn connect(client: &Inner, node: &Node) -> Result<Self, String> {
+    pub(crate) async fn connect(client: &Inner, node: &Node) -> Result<Self, ConnectionError> {
         let options = client.options;
         let opened = client.dialer.open(&node.spec).await;
         let Opened {
@@ -53,8 +52,8 @@ impl Wire {
             outgoing,
             cluster,
         } = opened.map_err(|failure| match failure {
-            NotOpened::Unavailable(line) => Reason::said(&line).to_string(),
-            NotOpened::Failed(reason) => reason.to_string(),
+            NotOpened::Unavailable(line) => ConnectionError::of_answer(&line),
+            NotOpened::Failed(error) => error,
         })?;
         Ok(Self {
             left: Box::pin(client.dialer.left(cluster.clone())),
@@ -71,31 +70,31 @@ impl Wire {
 
     /// Asks for the origin of `topic`, before any other command. Returns `None` if the node is too old to tell, or if the
     /// user lacks the right to the topic: then the next command is refused, too.
-    pub(crate) async fn origin(&mut self, topic: &str) -> Result<Option<OriginLine>, String> {
+    pub(crate) async fn origin(&mut self, topic: &str) -> Result<Option<OriginLine>, ConnectionError> {
         if self.cluster.is_none() {
             return Ok(None);
         }
-        self.say(&Command::Origin { topic })?;
+        self.queue(&Command::Origin { topic })?;
         let line = self.next().await?;
         let line = String::from_utf8_lossy(&line);
         match OriginLine::parse(&line) {
             None if line != "ERR unknown" && !denial::is_of_command(&line) => {
-                Err(Reason::said(&line).to_string())
+                Err(ConnectionError::of_answer(&line))
             }
             origin => Ok(origin),
         }
     }
 
     /// Queues a command. [`Self::next`] and [`Self::send`] send the queued commands.
-    pub(crate) fn say(&mut self, command: &Command<'_>) -> Result<(), String> {
+    pub(crate) fn queue(&mut self, command: &Command<'_>) -> Result<(), ConnectionError> {
         let mut line = Vec::new();
-        command.write(&mut line).map_err(|e| e.to_string())?;
+        command.write(&mut line)?;
         self.sender.queue(&line);
         Ok(())
     }
 
     /// Sends the queued commands, and then waits forever. Returns only if sending fails, with the reason. Cancel safe.
-    pub(crate) async fn send(&mut self) -> String {
+    pub(crate) async fn send(&mut self) -> ConnectionError {
         while !self.sender.is_flushed() {
             if let Err(reason) = self.sender.send_some().await {
                 return reason;
@@ -108,7 +107,7 @@ impl Wire {
     ///
     /// Sends a `PING` if no data arrives for the time `keepalive`. Returns an error if no data arrives for the same
     /// time again.
-    pub(crate) async fn next(&mut self) -> Result<Bytes, String> {
+    pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
         let keepalive = self.options.keepalive;
         loop {
             match self.splitter.next_line() {
@@ -118,7 +117,7 @@ impl Wire {
                 }
                 Some(Line::Text(line)) => return Ok(line),
                 Some(Line::TooLong | Line::Body(_)) => {
-                    return Err(format!("a line of more than {MAX_ANSWER_LINE_BYTES} bytes"));
+                    return Err(ConnectionError::LineTooLong(MAX_ANSWER_LINE_BYTES));
                 }
                 None => {}
             }
@@ -129,21 +128,21 @@ impl Wire {
                 // Read data that has already arrived before checking the timeout: it shows that the connection is
                 // alive.
                 biased;
-                () = &mut self.left => return Err(CLUSTER_REPLACED.to_owned()),
+                () = &mut self.left => return Err(ConnectionError::ClusterReplaced),
                 read = self.incoming.read_buf(received) => match read {
-                    Ok(0) => return Err("the node closed the connection".to_owned()),
+                    Ok(0) => return Err(ConnectionError::Closed),
                     Ok(_) => self.silent_since = None,
-                    Err(e) => return Err(format!("receiving failed: {e}")),
+                    Err(e) => return Err(ConnectionError::Receive(e)),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => sent?,
-                () = dropped(&mut self.is_used) => return Err("the client no longer uses this node".to_owned()),
+                () = dropped(&mut self.is_used) => return Err(ConnectionError::NodeUnused),
                 () = sleep_until(silent_since + keepalive) => {
                     if self.asked {
-                        return Err(format!("no data for {:?}", keepalive * 2));
+                        return Err(ConnectionError::NoData(keepalive * 2));
                     }
                     self.asked = true;
                     self.silent_since = Some(Instant::now());
-                    self.say(&Command::Ping)?;
+                    self.queue(&Command::Ping)?;
                 }
             }
         }

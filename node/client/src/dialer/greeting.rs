@@ -6,21 +6,20 @@ use tokio::{
 };
 use wiber_protocol::{
     config::NodeSpec,
-    denial,
     line::{NodesLine, Reply},
 };
 
-use crate::{ClientOptions, Incoming, Outgoing, Outside, outside, reasons::Reason};
+use crate::{ClientOptions, Incoming, Outgoing, Outside, connection_error::ConnectionError, outside};
 
 /// The connection is given up if the answer has more bytes than this.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// Why no command can be sent to a node.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum NotOpened {
     /// The node does not serve clients now. It would answer each command with this line.
     Unavailable(String),
-    Failed(Reason),
+    Failed(ConnectionError),
 }
 
 /// Returns the connection and the node's answer to `NODES`, which is `None` for a node of the first release.
@@ -30,45 +29,44 @@ pub(super) async fn greet(
     options: &ClientOptions,
 ) -> Result<(Incoming, Outgoing, Option<NodesLine>), NotOpened> {
     let connected = outside::connect(outside, node, options.connect_timeout).await;
-    let (mut incoming, mut outgoing) = connected.map_err(|text| {
-        NotOpened::Failed(if denial::is_of_connection(&text) {
-            Reason::Said(text)
-        } else {
-            Reason::Unreached(text)
-        })
-    })?;
+    let (mut incoming, mut outgoing) = connected.map_err(NotOpened::Failed)?;
     let limit = options.attempt_timeout.saturating_mul(2);
     let line = timeout(limit, ask(&mut incoming, &mut outgoing))
         .await
-        .unwrap_or_else(|_| Err(format!("no answer in {limit:?}")))
-        .map_err(|text| NotOpened::Failed(Reason::Silent(text)))?;
+        .unwrap_or(Err(ConnectionError::NoAnswer(limit)))
+        .map_err(NotOpened::Failed)?;
     match NodesLine::parse(&line) {
         Some(nodes) => Ok((incoming, outgoing, Some(nodes))),
         None if line == "ERR unknown" => Ok((incoming, outgoing, None)),
         None if matches!(Reply::parse(&line), Some(Reply::Unavailable { .. })) => {
             Err(NotOpened::Unavailable(line))
         }
-        None => Err(NotOpened::Failed(Reason::said(&line))),
+        None => Err(NotOpened::Failed(ConnectionError::of_answer(&line))),
     }
 }
 
 /// Sends `NODES` and returns the answer. A node sends nothing after it, so no later bytes are lost.
-async fn ask(incoming: &mut Incoming, outgoing: &mut Outgoing) -> Result<String, String> {
-    let failed = |error| format!("sending failed: {error}");
-    outgoing.write_all(b"NODES\n").await.map_err(failed)?;
-    outgoing.flush().await.map_err(failed)?;
+async fn ask(incoming: &mut Incoming, outgoing: &mut Outgoing) -> Result<String, ConnectionError> {
+    outgoing
+        .write_all(b"NODES\n")
+        .await
+        .map_err(ConnectionError::Send)?;
+    outgoing.flush().await.map_err(ConnectionError::Send)?;
     let mut received = Vec::with_capacity(512);
     while received.len() <= MAX_LINE_BYTES {
         let searched = received.len();
-        match incoming.read_buf(&mut received).await {
-            Ok(0) => return Err("the node closed the connection".to_owned()),
-            Ok(_) => {}
-            Err(error) => return Err(format!("receiving failed: {error}")),
+        if incoming
+            .read_buf(&mut received)
+            .await
+            .map_err(ConnectionError::Receive)?
+            == 0
+        {
+            return Err(ConnectionError::Closed);
         }
         if let Some(end) = received[searched..].iter().position(|byte| *byte == b'\n') {
             let line = String::from_utf8_lossy(&received[..searched + end]);
             return Ok(line.trim_end().to_owned());
         }
     }
-    Err(format!("a line of more than {MAX_LINE_BYTES} bytes"))
+    Err(ConnectionError::LineTooLong(MAX_LINE_BYTES))
 }

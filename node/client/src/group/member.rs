@@ -14,10 +14,7 @@ use wiber_protocol::{
 
 use super::{GroupOptions, MemberEvent, deliveries::Deliveries, lease::Leases};
 use crate::{
-    Detailed, Inner, Restart,
-    origin::Origin,
-    reasons::{Reason, Reasons},
-    wire::Wire,
+    Detailed, Inner, Restart, connection_error::ConnectionError, origin::Origin, reasons::Reasons, wire::Wire,
 };
 
 pub(super) struct MemberTask {
@@ -39,15 +36,18 @@ pub(super) struct MemberTask {
 /// Why a connection ended.
 enum Disconnect {
     /// The connection failed, or the node is not the leader. The task tries `leader` next, if that is known.
-    Lost { reason: String, leader: Option<usize> },
+    Lost {
+        reason: ConnectionError,
+        leader: Option<usize>,
+    },
     /// The group was deleted or cannot be joined, so the task ends.
     Ended(String),
     /// The member was dropped, so the task ends.
     Dropped,
 }
 
-impl From<String> for Disconnect {
-    fn from(reason: String) -> Self {
+impl From<ConnectionError> for Disconnect {
+    fn from(reason: ConnectionError) -> Self {
         Self::Lost { reason, leader: None }
     }
 }
@@ -77,22 +77,22 @@ impl MemberTask {
                 Disconnect::Lost { reason, leader } => (reason, leader),
                 Disconnect::Ended(reason) => {
                     let reason = self.client.named(node, &reason);
-                    let _ = self.tell(MemberEvent::Ended { reason }).await;
+                    let _ = self.emit(MemberEvent::Ended { reason }).await;
                     return;
                 }
                 Disconnect::Dropped => return,
             };
             // A node that is down may accept the login again. So a former member ends only if every node denies it.
-            if self.was_member && !wiber_protocol::denial::is_of_connection(&reason) {
+            if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
-                let _ = self.tell(MemberEvent::Ended { reason }).await;
+                let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
             // Do not report a redirect to the leader: it is normal.
             if leader.is_none() {
-                let reason = self.client.named(node, &reason);
-                if self.tell(MemberEvent::Disconnected { reason }).await.is_err() {
+                let reason = self.client.named(node, &reason.to_string());
+                if self.emit(MemberEvent::Disconnected { reason }).await.is_err() {
                     return;
                 }
             }
@@ -125,7 +125,7 @@ impl MemberTask {
         }
     }
 
-    async fn tell(&self, event: MemberEvent) -> Result<(), Disconnect> {
+    async fn emit(&self, event: MemberEvent) -> Result<(), Disconnect> {
         self.events
             .send((Detailed::Other(event), None))
             .await
@@ -134,7 +134,11 @@ impl MemberTask {
 
     /// Waits until the program takes `event`, and sends the program's nacks meanwhile. Otherwise, a program that waits
     /// in `nack` would never take the event.
-    async fn tell_by(&mut self, wire: &mut Wire, event: Detailed<MemberEvent>) -> Result<(), Disconnect> {
+    async fn emit_and_send_nacks(
+        &mut self,
+        wire: &mut Wire,
+        event: Detailed<MemberEvent>,
+    ) -> Result<(), Disconnect> {
         loop {
             tokio::select! {
                 biased;
@@ -194,7 +198,7 @@ impl MemberTask {
         self.check_origin(&mut wire, &spec.id).await?;
         let mut drain = self.drain.clone();
         let max_in_flight = self.options.in_flight() as u64;
-        wire.say(&match drain {
+        wire.queue(&match drain {
             Some(_) => self.work_command(WorkRequest::Work { max_in_flight }),
             None => self.options.command(&self.topic, &self.group),
         })?;
@@ -203,7 +207,7 @@ impl MemberTask {
                 biased;
                 Some(()) = OptionFuture::from(drain.clone().map(CancellationToken::cancelled_owned)) => {
                     drain = None;
-                    wire.say(&self.work_command(WorkRequest::Drain))?;
+                    wire.queue(&self.work_command(WorkRequest::Drain))?;
                     continue;
                 }
                 line = wire.next() => line?,
@@ -212,14 +216,14 @@ impl MemberTask {
                     continue;
                 }
             };
-            let line = std::str::from_utf8(&line).map_err(|_| "a line that is not UTF-8".to_owned())?;
+            let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
             if !*joined && let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(line) {
                 let event = Detailed::Other(self.skip_to(start)?);
-                wire.say(&self.options.command(&self.topic, &self.group))?;
-                self.tell_by(&mut wire, event).await?;
+                wire.queue(&self.options.command(&self.topic, &self.group))?;
+                self.emit_and_send_nacks(&mut wire, event).await?;
                 continue;
             }
-            if let Some(event) = self.understand(line, spec, joined)? {
+            if let Some(event) = self.parse_event(line, spec, joined)? {
                 if let Detailed::Record(record) = &event {
                     self.origin.note_record(record);
                     self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));
@@ -227,7 +231,7 @@ impl MemberTask {
                         continue;
                     }
                 }
-                self.tell_by(&mut wire, event).await?;
+                self.emit_and_send_nacks(&mut wire, event).await?;
             }
         }
     }
@@ -242,7 +246,7 @@ impl MemberTask {
 
     /// Handles a requested start that retention has deleted: the new group starts at `start`, the oldest remaining
     /// offset.
-    fn skip_to(&mut self, start: u64) -> Result<MemberEvent, String> {
+    fn skip_to(&mut self, start: u64) -> Result<MemberEvent, ConnectionError> {
         match self.options.start {
             SubscribeStart::From(from) if from.max(1) < start => {
                 self.options.start = SubscribeStart::From(start);
@@ -251,13 +255,13 @@ impl MemberTask {
                     last: start - 1,
                 })
             }
-            asked => Err(format!(
+            asked => Err(ConnectionError::Unexpected(format!(
                 "rejected the start {asked:?}, although its oldest offset is {start}"
-            )),
+            ))),
         }
     }
 
-    fn understand(
+    fn parse_event(
         &self,
         line: &str,
         spec: &NodeSpec,
@@ -272,7 +276,7 @@ impl MemberTask {
             }
             Some(Reply::Redirect { host, port }) if !*joined => {
                 return Err(Disconnect::Lost {
-                    reason: line.to_owned(),
+                    reason: ConnectionError::Refused(line.to_owned()),
                     leader: self.client.nodes.position_of(host, port),
                 });
             }
@@ -295,23 +299,23 @@ impl MemberTask {
             None if *joined && !line.starts_with("ENDED ") => {
                 return Ok(Some(Detailed::Record(Box::new(self.record(line)?))));
             }
-            _ => return Err(Reason::said(line).to_string().into()),
+            _ => return Err(ConnectionError::of_answer(line).into()),
         };
         Ok(Some(Detailed::Other(event)))
     }
 
-    fn record(&self, line: &str) -> Result<RecordDetails, String> {
-        let record = RecordDetails::parse(line).map_err(|e| e.to_string())?;
+    fn record(&self, line: &str) -> Result<RecordDetails, ConnectionError> {
+        let record = RecordDetails::parse(line)?;
         if record.topic != self.topic || record.group.as_ref() != Some(&self.group) {
-            return Err(format!(
+            return Err(ConnectionError::Unexpected(format!(
                 "sent offset {} of `{}` instead of the group's",
                 record.offset, record.topic
-            ));
+            )));
         }
         Ok(record)
     }
 }
 
-fn nack(wire: &mut Wire, topic: &str, group: &str, offset: u64) -> Result<(), String> {
-    wire.say(&Command::Nack { topic, group, offset })
+fn nack(wire: &mut Wire, topic: &str, group: &str, offset: u64) -> Result<(), ConnectionError> {
+    wire.queue(&Command::Nack { topic, group, offset })
 }

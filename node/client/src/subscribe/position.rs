@@ -4,6 +4,8 @@ use std::fmt;
 
 use wiber_protocol::line::{RecordLine, SubscribeStart};
 
+use crate::connection_error::ConnectionError;
+
 /// The position of a subscription. It only moves forward, until a [`crate::Restart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
@@ -42,19 +44,23 @@ impl Position {
     }
 
     /// Accepts the start position that a node reports. Returns an error if the client expected another one.
-    pub(super) fn begin(&mut self, node: Self) -> Result<(), String> {
+    pub(super) fn begin(&mut self, node: Self) -> Result<(), ConnectionError> {
         match (*self, node) {
             (Self::Asked { is_topic: true, .. }, Self::Offset(_))
             | (Self::Asked { is_topic: false, .. }, Self::After(_)) => *self = node,
             (expected, node) if expected == node => {}
-            (expected, node) => return Err(format!("starts at {node} instead of {expected}")),
+            (expected, node) => {
+                return Err(ConnectionError::Unexpected(format!(
+                    "starts at {node} instead of {expected}"
+                )));
+            }
         }
         Ok(())
     }
 
     /// Moves the position to `start`, because retention has deleted the records before it. Returns the old position, or
     /// `None` if no node had reported one yet.
-    pub(super) fn skip_to(&mut self, start: u64) -> Result<Option<u64>, String> {
+    pub(super) fn skip_to(&mut self, start: u64) -> Result<Option<u64>, ConnectionError> {
         let (here, next) = match *self {
             Self::Asked { is_topic: true, .. } => (None, Self::Offset(start)),
             Self::Asked { is_topic: false, .. } => (None, Self::After(start)),
@@ -62,7 +68,9 @@ impl Position {
             Self::After(logical_time) => (Some(logical_time), Self::After(start)),
         };
         if here.is_some_and(|here| start <= here) {
-            return Err(format!("skipped from {self} back to {start}"));
+            return Err(ConnectionError::Unexpected(format!(
+                "skipped from {self} back to {start}"
+            )));
         }
         *self = next;
         Ok(here)
@@ -77,7 +85,7 @@ impl Position {
 
     /// Moves the position past `record`. Returns an error if the record lies before the position. Offsets may be
     /// missing, because nodes skip replaced, purged and expired records.
-    pub(super) fn accept(&mut self, record: &RecordLine) -> Result<(), String> {
+    pub(super) fn accept(&mut self, record: &RecordLine) -> Result<(), ConnectionError> {
         match self {
             Self::Offset(next) if record.offset >= *next => *next = record.offset.saturating_add(1),
             Self::After(last) if record.logical_time > *last => *last = record.logical_time,
@@ -88,9 +96,9 @@ impl Position {
                     topic,
                     ..
                 } = record;
-                return Err(format!(
+                return Err(ConnectionError::Unexpected(format!(
                     "sent offset {offset} of `{topic}` (Lamport {logical_time}) instead of {expected}"
-                ));
+                )));
             }
         }
         Ok(())
@@ -140,11 +148,11 @@ mod tests {
     #[test]
     fn deleted_records_move_the_position_forward_and_never_back() {
         let mut topic = Position::new(true, SubscribeStart::From(0));
-        assert_eq!(topic.skip_to(10), Ok(Some(1)));
+        assert_eq!(topic.skip_to(10).unwrap(), Some(1));
         assert!(topic.skip_to(10).is_err());
         assert_eq!(topic, Position::Offset(10));
         let mut pattern = Position::new(false, SubscribeStart::Since(5));
-        assert_eq!(pattern.skip_to(10), Ok(None));
+        assert_eq!(pattern.skip_to(10).unwrap(), None);
         assert_eq!(pattern, Position::After(10));
     }
 }

@@ -8,10 +8,10 @@ use super::{
     position::Position,
     task::{Disconnect, SubscriptionTask},
 };
-use crate::{Detailed, Restart, wire::Wire};
+use crate::{Detailed, Restart, connection_error::ConnectionError, wire::Wire};
 
 /// A restart that is told as soon as a node has named the new position.
-pub(super) struct Untold {
+pub(super) struct PendingRestart {
     restart: Restart,
     /// The position in the earlier cluster. A restored cluster may have the records from there on, too.
     earlier: Option<Position>,
@@ -19,12 +19,18 @@ pub(super) struct Untold {
 
 impl SubscriptionTask {
     /// Checks on a new connection that the position still has its meaning.
-    pub(super) fn check_origin(&mut self, wire: &Wire, line: Option<OriginLine>) -> Result<(), String> {
+    pub(super) fn check_origin(
+        &mut self,
+        wire: &Wire,
+        line: Option<OriginLine>,
+    ) -> Result<(), ConnectionError> {
         let cluster = wire.cluster.as_ref();
         if line.is_some_and(|line| self.origin.is_outdated(cluster, line)) {
-            return Err("still has an earlier topic of this name".to_owned());
+            return Err(ConnectionError::Unexpected(
+                "still has an earlier topic of this name".to_owned(),
+            ));
         }
-        if matches!(self.position, Position::Asked { .. }) && self.untold.is_none() {
+        if matches!(self.position, Position::Asked { .. }) && self.pending_restart.is_none() {
             self.origin.clear();
         }
         if let Some((restart, start)) = self.origin.check(cluster, line) {
@@ -39,30 +45,30 @@ impl SubscriptionTask {
         let earlier = matches!(start, SubscribeStart::Since(_)).then_some(self.position);
         self.table_end = self.is_table.then_some(0);
         self.position = Position::new(self.pattern.is_literal(), start);
-        self.untold = Some(Untold { restart, earlier });
+        self.pending_restart = Some(PendingRestart { restart, earlier });
     }
 
     /// Accepts the position at which a node begins to deliver. Tells a restart first.
     pub(super) async fn begin(&mut self, node: Position) -> Result<(), Disconnect> {
         self.position.begin(node)?;
-        let Some(Untold { restart, earlier }) = self.untold.take() else {
+        let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {
             return Ok(());
         };
         let earlier =
             earlier.filter(|earlier| earlier.number().is_some() && earlier.number() < node.number());
         self.position = earlier.unwrap_or(node);
-        self.tell_restart(restart).await?;
+        self.emit_restart(restart).await?;
         earlier.map_or(Ok(()), |_| Err(Disconnect::Moved))
     }
 
     /// Delivers all held-back records, and then reports `restart` with the new position.
-    pub(super) async fn tell_restart(&mut self, restart: Restart) -> Result<(), Disconnect> {
+    pub(super) async fn emit_restart(&mut self, restart: Restart) -> Result<(), Disconnect> {
         tracing::warn!(
             "the subscription to {} starts anew: {restart}",
             self.pattern.as_str()
         );
         while let Some(record) = self.order.as_mut().and_then(Order::pop_any) {
-            self.tell(Detailed::Record(record)).await?;
+            self.emit(Detailed::Record(record)).await?;
         }
         self.order = self.order.as_ref().map(Order::renewed);
         let to = self.position.number().unwrap_or_default();

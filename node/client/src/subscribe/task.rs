@@ -12,12 +12,13 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{SubscriptionEvent, order::Order, position::Position, restart::Untold};
+use super::{SubscriptionEvent, order::Order, position::Position, restart::PendingRestart};
 use crate::{
     Detailed, Inner, Refusal, Restart,
+    connection_error::ConnectionError,
     nodes::Node,
     origin::Origin,
-    reasons::{Reason, Reasons},
+    reasons::Reasons,
     refusal::{explained, is_from_old_node},
     wire::Wire,
 };
@@ -29,7 +30,7 @@ const MAX_CHECK_KEEPALIVES: u32 = 4;
 /// Why a connection ended.
 pub(super) enum Disconnect {
     /// The connection failed, so the task connects to the next node.
-    Lost(String),
+    Lost(ConnectionError),
     /// The node does not receive the newest records, so the task connects to the node `better`, which does.
     Behind { reason: String, better: usize },
     /// The position has changed after a restart, so the task connects to the same node again.
@@ -38,8 +39,8 @@ pub(super) enum Disconnect {
     Dropped,
 }
 
-impl From<String> for Disconnect {
-    fn from(reason: String) -> Self {
+impl From<ConnectionError> for Disconnect {
+    fn from(reason: ConnectionError) -> Self {
         Self::Lost(reason)
     }
 }
@@ -49,7 +50,7 @@ impl From<String> for Disconnect {
 /// full or it is cut off from the others.
 ///
 /// Without a majority, no node is better, so the subscription stays where it is.
-async fn await_better(client: &Inner, node: usize, pattern: &str) -> Disconnect {
+async fn await_newer_node(client: &Inner, node: usize, pattern: &str) -> Disconnect {
     let mut pause = client.options.keepalive;
     loop {
         sleep(pause).await;
@@ -90,7 +91,7 @@ pub(super) struct SubscriptionTask {
     /// The origin at the last `SUBSCRIBE`, if the node answers `ORIGIN`. The question follows each `SUBSCRIBE` again,
     /// because the topic can begin anew just before the node starts the subscription.
     pub(super) unconfirmed: Option<Origin>,
-    pub(super) untold: Option<Untold>,
+    pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<Order>,
     pub(super) is_table: bool,
     /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
@@ -108,29 +109,30 @@ impl SubscriptionTask {
             let before = self.position;
             let (reason, next) = match self.follow(node).await {
                 Err(Disconnect::Lost(reason)) => (reason, self.client.after(node)),
-                Err(Disconnect::Behind { reason, better }) => (reason, better),
+                Err(Disconnect::Behind { reason, better }) => (ConnectionError::Refused(reason), better),
                 Err(Disconnect::Moved) => continue,
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
             let of_connection = reasons.note_end(node, &reason, self.client.nodes.count());
-            let is_refused = denial::is_of_command(&reason) || Refusal::of(&reason).is_some();
-            let of_command = is_refused.then(|| reason.clone());
+            let is_final = |text| denial::is_of_command(text) || Refusal::of(text).is_some();
+            let of_command = matches!(&reason, ConnectionError::Refused(text) if is_final(text))
+                .then(|| reason.to_string());
             self.denial.send_replace(of_connection.or(of_command));
-            let reason = self.client.named(node, &reason);
-            let told = self
-                .tell(Detailed::Other(SubscriptionEvent::Disconnected { reason }))
+            let reason = self.client.named(node, &reason.to_string());
+            let emitted = self
+                .emit(Detailed::Other(SubscriptionEvent::Disconnected { reason }))
                 .await;
             if self.position != before {
                 backoff.reset();
             }
             node = next;
-            if told.is_err() || self.meanwhile(sleep(backoff.next())).await.is_err() {
+            if emitted.is_err() || self.release_until(sleep(backoff.next())).await.is_err() {
                 return;
             }
         }
     }
 
-    pub(super) async fn tell(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
+    pub(super) async fn emit(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
         self.events
             .send((event, None))
             .await
@@ -140,7 +142,7 @@ impl SubscriptionTask {
     /// Delivers a record, or holds it back if the subscription is ordered.
     async fn pass(&mut self, record: Box<RecordDetails>) -> Result<(), Disconnect> {
         let Some(order) = &mut self.order else {
-            return self.tell(Detailed::Record(record)).await;
+            return self.emit(Detailed::Record(record)).await;
         };
         order.push(record);
         self.release().await
@@ -149,13 +151,13 @@ impl SubscriptionTask {
     /// Delivers the held-back records that are due.
     async fn release(&mut self) -> Result<(), Disconnect> {
         while let Some(record) = self.order.as_mut().and_then(Order::pop) {
-            self.tell(Detailed::Record(record)).await?;
+            self.emit(Detailed::Record(record)).await?;
         }
         Ok(())
     }
 
     /// Delivers held-back records until the future `what` completes, and returns its result.
-    async fn meanwhile<T>(&mut self, what: impl Future<Output = T>) -> Result<T, Disconnect> {
+    async fn release_until<T>(&mut self, what: impl Future<Output = T>) -> Result<T, Disconnect> {
         let mut what = pin!(what);
         loop {
             let Some(due) = self.order.as_ref().and_then(Order::next_due) else {
@@ -170,15 +172,15 @@ impl SubscriptionTask {
     }
 
     /// Subscribes at the current position.
-    fn subscribe(&mut self, wire: &mut Wire) -> Result<(), String> {
+    fn subscribe(&mut self, wire: &mut Wire) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
-        wire.say(&Command::Subscribe(SubscribeCommand {
+        wire.queue(&Command::Subscribe(SubscribeCommand {
             table: self.table_end.is_some(),
             ..SubscribeCommand::new(topic, self.position.start())
         }))?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.clone_from(&self.origin);
-            wire.say(&Command::Origin { topic })?;
+            wire.queue(&Command::Origin { topic })?;
         }
         Ok(())
     }
@@ -186,8 +188,8 @@ impl SubscriptionTask {
     /// Connects to a node and subscribes there.
     async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
         let pattern = self.pattern.as_str().to_owned();
-        let mut wire = self.meanwhile(Wire::connect(client, node)).await??;
-        let line = self.meanwhile(wire.origin(&pattern)).await??;
+        let mut wire = self.release_until(Wire::connect(client, node)).await??;
+        let line = self.release_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
         self.subscribe(&mut wire)?;
@@ -207,14 +209,18 @@ impl SubscriptionTask {
 
     /// Accepts the end of the table that a node names. An earlier node has left out the records that were replaced up to
     /// its own end. So the table would lack keys if it ended sooner.
-    fn end_table_at(&mut self, end: u64) -> Result<(), String> {
+    fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
-            Some(known) if end < known => Err(format!("has the table only up to offset {end} of {known}")),
+            Some(known) if end < known => Err(ConnectionError::Unexpected(format!(
+                "has the table only up to offset {end} of {known}"
+            ))),
             Some(_) => {
                 self.table_end = Some(end);
                 Ok(())
             }
-            None => Err("sent a table that was not requested".to_owned()),
+            None => Err(ConnectionError::Unexpected(
+                "sent a table that was not requested".to_owned(),
+            )),
         }
     }
 
@@ -233,11 +239,11 @@ impl SubscriptionTask {
                 tokio::select! {
                     biased;
                     line = wire.next() => Ok(line?),
-                    behind = await_better(&client, at, &pattern) => Err(behind),
+                    behind = await_newer_node(&client, at, &pattern) => Err(behind),
                 }
             };
-            let line = self.meanwhile(next).await??;
-            let line = std::str::from_utf8(&line).map_err(|_| "a line that is not UTF-8".to_owned())?;
+            let line = self.release_until(next).await??;
+            let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
             if let Some(origin) = OriginLine::parse(line) {
                 self.confirm(origin)?;
                 continue;
@@ -264,7 +270,7 @@ impl SubscriptionTask {
                 Some(Reply::Live { .. }) if connected && let Some(end) = self.table_end => {
                     self.table_end = None;
                     self.position.pass(end);
-                    self.tell(Detailed::Live).await?;
+                    self.emit(Detailed::Live).await?;
                     continue;
                 }
                 Some(Reply::SubscribedAfter { logical_time, .. }) if !connected => {
@@ -272,7 +278,7 @@ impl SubscriptionTask {
                     if let Some((from, to)) = deleted.take() {
                         self.position = Position::After(logical_time.max(from));
                         let (from, to) = (Some(from), to.max(logical_time));
-                        self.tell(Detailed::Other(SubscriptionEvent::Skipped { from, to }))
+                        self.emit(Detailed::Other(SubscriptionEvent::Skipped { from, to }))
                             .await?;
                     }
                     self.begin(Position::After(logical_time)).await?;
@@ -295,7 +301,7 @@ impl SubscriptionTask {
                     {
                         // Topics with settings may still have records before `start`.
                         deleted = Some((after, start));
-                        wire.say(&kept_after(&pattern, after))?;
+                        wire.queue(&kept_after(&pattern, after))?;
                     } else {
                         self.skip(&mut wire, start, was_connected).await?;
                     }
@@ -312,11 +318,13 @@ impl SubscriptionTask {
                     self.pass(record).await?;
                     continue;
                 }
-                _ if self.table_end.is_some() && is_from_old_node(line) => return Err(explained(line).into()),
-                _ => return Err(Reason::said(line).to_string().into()),
+                _ if self.table_end.is_some() && is_from_old_node(line) => {
+                    return Err(ConnectionError::Refused(explained(line)).into());
+                }
+                _ => return Err(ConnectionError::of_answer(line).into()),
             };
             self.denial.send_replace(None);
-            self.tell(Detailed::Other(event)).await?;
+            self.emit(Detailed::Other(event)).await?;
         }
     }
 
@@ -328,24 +336,24 @@ impl SubscriptionTask {
             self.position = Position::Offset(start);
             self.table_end = self.table_end.and(Some(0));
             self.origin.clear_topic();
-            self.tell_restart(Restart::Topic).await?;
+            self.emit_restart(Restart::Topic).await?;
         } else {
             let from = self.position.skip_to(start)?;
-            self.tell(Detailed::Other(SubscriptionEvent::Skipped { from, to: start }))
+            self.emit(Detailed::Other(SubscriptionEvent::Skipped { from, to: start }))
                 .await?;
         }
         Ok(self.subscribe(wire)?)
     }
 
     /// Parses a record from a line, and checks that it is the next record of the subscription.
-    fn accept(&mut self, line: &str) -> Result<RecordDetails, String> {
-        let record = RecordDetails::parse(line).map_err(|e| e.to_string())?;
+    fn accept(&mut self, line: &str) -> Result<RecordDetails, ConnectionError> {
+        let record = RecordDetails::parse(line)?;
         if !self.pattern.matches(&record.topic) {
             let (offset, topic) = (record.offset, &record.topic);
-            return Err(format!(
+            return Err(ConnectionError::Unexpected(format!(
                 "sent offset {offset} of `{topic}` instead of `{}`",
                 self.pattern.as_str()
-            ));
+            )));
         }
         self.position.accept(&record)?;
         self.origin.note_record(&record);

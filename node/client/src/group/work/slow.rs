@@ -13,6 +13,7 @@ use wiber_protocol::{
 use super::{Group, WorkError, millis};
 use crate::{
     attempts::{Outcome, Repeat},
+    connection_error::ConnectionError,
     reasons::Reason,
     wire::Wire,
 };
@@ -100,24 +101,23 @@ impl Group {
                     Ok(wire) => wire.into(),
                     Err(reason) => {
                         return Outcome::NotDone {
-                            reason: Reason::Said(reason),
+                            reason: Reason::Said(reason.to_string()),
                             hint: None,
                         };
                     }
                 },
             };
             let answer = timeout_at(until, exchange(&mut wire, command)).await;
-            let (records, line) =
-                match answer.unwrap_or_else(|_| Err(Reason::no_answer_in_time().to_string())) {
-                    Ok(answer) => answer,
-                    Err(reason) => {
-                        // The node's other connections have probably failed, too.
-                        node.spare.clear();
-                        return Outcome::Unknown {
-                            reason: Reason::Said(reason),
-                        };
-                    }
-                };
+            let (records, line) = match answer.unwrap_or(Err(ConnectionError::Timeout)) {
+                Ok(answer) => answer,
+                Err(reason) => {
+                    // The node's other connections have probably failed, too.
+                    node.spare.clear();
+                    return Outcome::Unknown {
+                        reason: Reason::Said(reason.to_string()),
+                    };
+                }
+            };
             let Some(reply) = WorkReply::parse(&line) else {
                 return self.judge_refusal(&line);
             };
@@ -129,8 +129,11 @@ impl Group {
 }
 
 /// Sends a command. Returns the records of the answer, and its last line.
-async fn exchange(wire: &mut Wire, command: &Command<'_>) -> Result<(Vec<RecordDetails>, String), String> {
-    wire.say(command)?;
+async fn exchange(
+    wire: &mut Wire,
+    command: &Command<'_>,
+) -> Result<(Vec<RecordDetails>, String), ConnectionError> {
+    wire.queue(command)?;
     let mut records = Vec::new();
     loop {
         let line = wire.next().await?;
@@ -138,6 +141,6 @@ async fn exchange(wire: &mut Wire, command: &Command<'_>) -> Result<(Vec<RecordD
         if !line.starts_with("RECORD ") {
             return Ok((records, line.into_owned()));
         }
-        records.push(RecordDetails::parse(&line).map_err(|error| error.to_string())?);
+        records.push(RecordDetails::parse(&line)?);
     }
 }
