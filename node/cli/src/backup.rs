@@ -5,11 +5,10 @@ use std::{
     io::{self, IsTerminal as _, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    process::ExitCode,
     time::Duration,
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
@@ -19,7 +18,8 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{
     end::End,
-    exit, exit_codes,
+    exit::{Interrupted, usage},
+    exit_codes,
     nodes::{NodesOptions, OwnCluster},
     output::print,
     runtime,
@@ -42,31 +42,21 @@ pub(crate) struct BackupOptions {
     nodes: NodesOptions,
 }
 
-pub(crate) fn run(options: &BackupOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    let to_stdout = options.file == Path::new("-");
-    if to_stdout && io::stdout().is_terminal() {
-        return exit::refuse("a backup is binary data: name a file, or send stdout to a file or a pipe");
+pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
+    let nodes = options.nodes.resolve()?;
+    if options.file != Path::new("-") {
+        return store(&nodes, &options.file);
     }
-    let done = if to_stdout {
-        runtime::block_on(download(&nodes, &mut io::stdout().lock())).map(Some)
-    } else {
-        store(&nodes, &options.file)
-    };
-    match done {
-        Ok(Some(())) => ExitCode::SUCCESS,
-        Ok(None) => exit::interrupted("nothing was stored"),
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    ensure!(
+        !io::stdout().is_terminal(),
+        usage("a backup is binary data: name a file, or send stdout to a file or a pipe")
+    );
+    runtime::block_on(download(&nodes, &mut io::stdout().lock()))
 }
 
 /// Writes the backup beside `path`, checks it, and then gives it its name. So an older backup is replaced only by a
-/// complete one. If `path` is a link to a file, that file is replaced. Returns `None` if Ctrl-C or another signal
-/// interrupted the command.
-fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
+/// complete one. If `path` is a link to a file, that file is replaced.
+fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     // Renaming would replace a device such as /dev/null.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         bail!(
@@ -96,20 +86,15 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
                 };
                 tokio::task::spawn_blocking(check).await?
             };
-            end.unless(whole).await.transpose()
+            let interrupted = || Interrupted("nothing was stored".to_owned());
+            end.unless(whole).await.ok_or_else(interrupted)?
         })?;
-        let Some(header) = header else {
-            return Ok(None);
-        };
+
         fs::rename(&partial, &target).with_context(|| format!("cannot create {}", path.display()))?;
-        Ok(Some(header))
+        Ok(header)
     };
-    let written = write();
-    let Ok(Some(header)) = written else {
-        // An incomplete backup is useless. If it cannot be deleted, the next backup overwrites it.
-        drop(fs::remove_file(&partial));
-        return written.map(|_| None);
-    };
+    // An incomplete backup is useless. If it cannot be deleted, the next backup overwrites it.
+    let header = write().inspect_err(|_| drop(fs::remove_file(&partial)))?;
     let size = fs::metadata(path)?.len();
     let line = format!(
         "stored cluster {} up to log entry {} in {} ({size} bytes)\n",
@@ -117,7 +102,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<Option<()>> {
         header.last_index,
         path.display()
     );
-    print(&line).map(|_| Some(()))
+    print(&line).map(drop)
 }
 
 /// Writes a backup from the first node of the cluster that can make one.
@@ -137,7 +122,7 @@ async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<()
 }
 
 async fn begin(node: &NodeSpec, own: &OwnCluster) -> anyhow::Result<AdminResponse> {
-    own.check(node).await.map_err(anyhow::Error::msg)?;
+    own.check(node).await?;
     let answer = admin::send(
         &node.host,
         node.admin_port(),

@@ -11,7 +11,6 @@ mod report;
 mod socket;
 
 use std::{
-    process::ExitCode,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -19,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use wiber_protocol::{line::check_topic, quantity, record::MAX_BODY_BYTES};
 
@@ -30,7 +29,8 @@ pub use self::{
     load::{Load, Outcome, publish, publish_to_nats},
 };
 use crate::{
-    exit, interrupt,
+    exit::{Interrupted, UsageError, usage},
+    interrupt,
     nodes::{self, NodesOptions},
 };
 
@@ -91,13 +91,13 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
 }
 
 impl BenchOptions {
-    fn load(&self) -> Result<Load, String> {
-        check_topic(&self.topic).map_err(|error| error.to_string())?;
+    fn load(&self) -> Result<Load, UsageError> {
+        check_topic(&self.topic).map_err(usage)?;
         if self.conns > self.inflight {
-            return Err(format!(
+            return Err(usage(format!(
                 "--conns {} needs at least that many messages in flight, but --inflight is {}",
                 self.conns, self.inflight
-            ));
+            )));
         }
         let small = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         Ok(Load {
@@ -127,40 +127,29 @@ impl Observer for UntilInterrupted {
     }
 }
 
-pub fn run(options: &BenchOptions) -> ExitCode {
-    let (load, nodes) = match (options.load(), options.nodes.resolve()) {
-        (Ok(load), Ok(nodes)) => (load, nodes),
-        (Err(error), _) => return exit::refuse(error),
-        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-    };
-    let chosen = if options.spread {
-        nodes::all_of_one_cluster(nodes)
+pub(crate) fn run(options: &BenchOptions) -> anyhow::Result<()> {
+    let (load, nodes) = (options.load()?, options.nodes.resolve()?);
+    let nodes = if options.spread {
+        nodes::all_of_one_cluster(nodes)?
     } else {
-        nodes::leader_or_any(&nodes).map(|node| vec![node])
+        vec![nodes::leader_or_any(&nodes)?]
     };
-    let published = chosen.and_then(|nodes| {
-        let mut observer = UntilInterrupted(interrupt::interrupted().context("cannot wait for signals")?);
-        let outcome = publish(&load, &nodes, &mut observer)?;
-        Ok((outcome, nodes, !observer.goes_on()))
-    });
-    let (outcome, nodes, is_interrupted) = match published {
-        Ok(published) => published,
-        Err(error) => return exit::fail(format!("{error:#}")),
-    };
+    let mut observer = UntilInterrupted(interrupt::interrupted().context("cannot wait for signals")?);
+    let outcome = publish(&load, &nodes, &mut observer)?;
     let report = report::Report::new(&load, &nodes, &outcome);
     if options.json {
         println!("{}", report.json());
     } else {
         println!("{}", report.line());
     }
-    match &outcome.first_error {
-        None if is_interrupted => exit::interrupted("this is the result until then"),
-        None => ExitCode::SUCCESS,
-        Some(error) => exit::fail(format!(
-            "{} messages failed; the first error: {error}",
-            outcome.errors
-        )),
+    if let Some(error) = &outcome.first_error {
+        bail!("{} messages failed; the first error: {error}", outcome.errors);
     }
+    ensure!(
+        observer.goes_on(),
+        Interrupted("this is the result until then".to_owned())
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -181,7 +170,7 @@ mod tests {
     }
 
     fn load(words: &[&str]) -> Result<Load, String> {
-        options(words).load()
+        options(words).load().map_err(|error| error.to_string())
     }
 
     #[test]

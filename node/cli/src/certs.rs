@@ -6,7 +6,6 @@ mod files;
 use std::{
     io::{BufRead as _, Read as _},
     path::{Path, PathBuf},
-    process::ExitCode,
 };
 
 use anyhow::{Context as _, ensure};
@@ -16,7 +15,8 @@ use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 
 use self::authority::Authority;
 use crate::{
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     nodes::{NodesOptions, read_config},
     output::print,
 };
@@ -55,28 +55,21 @@ fn user_name(text: &str) -> Result<String, CredentialsError> {
         .ok_or(CredentialsError::User)
 }
 
-pub(crate) fn run(options: &CertsOptions) -> ExitCode {
+pub(crate) fn run(options: &CertsOptions) -> anyhow::Result<()> {
     if let Some(user) = options.user.as_ref().filter(|_| options.password_stdin) {
-        return hash_chosen_password(user, options.renew)
-            .map_or_else(|error| exit::fail(format!("{error:#}")), |()| ExitCode::SUCCESS);
+        return hash_chosen_password(user, options.renew);
     }
     let mut nodes = NodesOptions::default();
     nodes.config.clone_from(&options.config);
-    let Some(path) = nodes.config_file() else {
-        return exit::refuse("name the cluster's configuration file with --config");
-    };
-    let config = match read_config(path) {
-        Ok(config) => config,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
+    let path = nodes
+        .config_file()
+        .ok_or_else(|| usage("name the cluster's configuration file with --config"))?;
+    let config = read_config(path).map_err(usage)?;
     let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
-    let made = files::create_dir(&dir.0).and_then(|()| match &options.user {
+    files::create_dir(&dir.0)?;
+    match &options.user {
         Some(user) => make_password(&dir, user, options.renew),
         None => make_certificates(&dir, &config, path, options),
-    });
-    match made {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `wiber clean`: makes everything that was deleted leave the disks, and waits until every member confirms that.
 
-use std::{cell::Cell, process::ExitCode, time::Duration};
+use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
 use clap::Args;
@@ -53,7 +53,7 @@ struct Progress {
     clean_before: u64,
 }
 
-pub(crate) fn run(options: &CleanOptions) -> ExitCode {
+pub(crate) fn run(options: &CleanOptions) -> anyhow::Result<()> {
     options
         .nodes
         .run(async |nodes| clean(nodes, options.timeout).await)

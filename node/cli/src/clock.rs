@@ -7,8 +7,7 @@ mod matrix;
 mod nodes;
 mod render;
 
-use std::process::ExitCode;
-
+use anyhow::ensure;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
@@ -20,7 +19,7 @@ use wiber_protocol::{
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard, StatusDocument},
-    exit, exit_codes,
+    exit_codes,
     grid::Style,
     nodes::NodesOptions,
     output::{self, print},
@@ -137,18 +136,12 @@ impl Form {
     }
 }
 
-pub(crate) fn run(options: &ClockOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
+pub(crate) fn run(options: &ClockOptions) -> anyhow::Result<()> {
     // With `--addr`, the nodes' names are unknown and cannot be checked.
-    let board = StatusBoard::new(nodes, options.nodes.config_file().is_some());
-    match runtime::block_on(show(options, board)) {
-        Ok(problems) if problems.is_empty() => ExitCode::SUCCESS,
-        Ok(problems) => exit::fail(problems.join("; ")),
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    let board = StatusBoard::new(options.nodes.resolve()?, options.nodes.config_file().is_some());
+    let problems = runtime::block_on(show(options, board))?;
+    ensure!(problems.is_empty(), problems.join("; "));
+    Ok(())
 }
 
 /// Prints the clocks, and returns the problems found. With `--watch`, returns no problems, because they may be outdated

@@ -1,11 +1,9 @@
 //! `wiber completions`: generates a script with which a shell completes `wiber`'s commands and options.
 
-use std::process::ExitCode;
-
 use clap::{Args, ValueEnum};
 use clap_complete::{Shell, generate};
 
-use crate::{exit, exit_codes, output::print};
+use crate::{exit_codes, output::print};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = exit_codes!("if the script was printed", "if not"))]
@@ -22,11 +20,8 @@ enum ForShell {
     Fish,
 }
 
-pub(crate) fn run(options: &CompletionsOptions, command: clap::Command) -> ExitCode {
-    match script(options.shell, command).and_then(|script| print(&script)) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+pub(crate) fn run(options: &CompletionsOptions, command: clap::Command) -> anyhow::Result<()> {
+    print(&script(options.shell, command)?).map(drop)
 }
 
 /// Generates the script in memory, because `generate` panics on a write error such as a closed pipe.

@@ -36,6 +36,32 @@ macro_rules! exit_codes {
     };
 }
 
+/// The command line or the configuration is wrong. The command ends with exit code 2.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct UsageError(String);
+
+pub(crate) fn usage(reason: impl Display) -> UsageError {
+    UsageError(format!("{reason:#}"))
+}
+
+/// Ctrl-C has interrupted the command. The text says how far it got.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Interrupted(pub(crate) String);
+
+/// Prints the error of a command; returns its exit code.
+pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
+    match (
+        error.downcast_ref::<UsageError>(),
+        error.downcast_ref::<Interrupted>(),
+    ) {
+        (Some(reason), _) => refuse(reason),
+        (_, Some(progress)) => interrupted(progress),
+        (None, None) => fail(format!("{error:#}")),
+    }
+}
+
 /// Prints why the command line or the configuration is wrong; returns exit code 2.
 pub fn refuse(reason: impl Display) -> ExitCode {
     print_error(reason);

@@ -14,6 +14,7 @@ use wiber_client::RecordDetails;
 use wiber_protocol::text::controls_terminal;
 
 use crate::{
+    exit::{UsageError, usage},
     grid::{FAINT, Style},
     output,
 };
@@ -47,7 +48,7 @@ pub(crate) struct FormatOptions {
 
 impl FormatOptions {
     /// Returns the selected format, or `template` if no option selects one.
-    pub(crate) fn resolve_or(&self, template: &str) -> Result<Format, String> {
+    pub(crate) fn resolve_or(&self, template: &str) -> Result<Format, UsageError> {
         if self.json || self.csv || self.headers || self.format.is_some() {
             return self.resolve();
         }
@@ -58,7 +59,7 @@ impl FormatOptions {
         .resolve()
     }
 
-    pub(crate) fn resolve(&self) -> Result<Format, String> {
+    pub(crate) fn resolve(&self) -> Result<Format, UsageError> {
         let form = match &self.format {
             Some(template) => Form::Template(parse(template)?),
             None if self.json => Form::Json,
@@ -146,7 +147,7 @@ impl Field {
 }
 
 /// Parses a template. An unknown placeholder or escape is an error.
-fn parse(template: &str) -> Result<Vec<Piece>, String> {
+fn parse(template: &str) -> Result<Vec<Piece>, UsageError> {
     let mut pieces = Vec::new();
     let mut literal = String::new();
     let mut chars = template.chars();
@@ -157,7 +158,7 @@ fn parse(template: &str) -> Result<Vec<Piece>, String> {
         }
         let next = chars
             .next()
-            .ok_or_else(|| format!("the template ends in a single `{c}`"))?;
+            .ok_or_else(|| usage(format!("the template ends in a single `{c}`")))?;
         match (c, next) {
             ('%', '%') | ('\\', '\\') => literal.push(c),
             ('\\', 'n') => literal.push('\n'),
@@ -170,9 +171,9 @@ fn parse(template: &str) -> Result<Vec<Piece>, String> {
                 pieces.push(Piece::Field(field));
             }
             _ => {
-                return Err(format!(
+                return Err(usage(format!(
                     "unknown placeholder or escape `{c}{next}` in the template"
-                ));
+                )));
             }
         }
     }

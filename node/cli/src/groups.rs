@@ -3,14 +3,13 @@
 mod change;
 pub(crate) mod settings;
 
-use std::process::ExitCode;
-
 use clap::Args;
 use wiber_client::{Client, GroupLine};
 
 use self::change::Change;
 use crate::{
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
@@ -75,25 +74,16 @@ fn row(group: &GroupLine) -> Vec<Cell> {
     ]
 }
 
-pub(crate) fn run(options: &GroupsOptions) -> ExitCode {
-    if let Some(Err(text)) = options.change.as_ref().map(Change::check) {
-        return exit::refuse(text);
-    }
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    let work = async {
+pub(crate) fn run(options: &GroupsOptions) -> anyhow::Result<()> {
+    options.change.iter().try_for_each(Change::check).map_err(usage)?;
+    let nodes = options.nodes.resolve()?;
+    runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.change {
             Some(change) => change.apply(&client, options.json).await,
             None => show(options, &client).await,
         }
-    };
-    match runtime::block_on(work) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    })
 }
 
 async fn show(options: &GroupsOptions, client: &Client) -> anyhow::Result<()> {

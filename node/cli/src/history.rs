@@ -1,14 +1,16 @@
 //! `wiber history`: prints a topic's newest records, or its records from a given offset or time on. The oldest of them
 //! is printed first.
 
-use std::{ops::RangeInclusive, process::ExitCode};
+use std::ops::RangeInclusive;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use wiber_client::{Consistency, Read, ReadError, ReadFrom};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
     output::{print_bytes, warn},
@@ -55,34 +57,14 @@ pub(crate) struct HistoryOptions {
     nodes: NodesOptions,
 }
 
-/// The result of a successful read.
-enum Outcome {
-    /// All requested records were printed.
-    Records,
-    /// The topic does not exist, and its name looks like a pattern. The user probably wanted a pattern, which this
-    /// command does not support.
-    NoTopicButPattern,
-}
-
-pub(crate) fn run(options: &HistoryOptions) -> ExitCode {
-    let (format, nodes) = match (options.format.resolve(), options.nodes.resolve()) {
-        (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return exit::refuse(error),
-        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(show(options, &format, nodes)) {
-        Ok(Outcome::Records) => ExitCode::SUCCESS,
-        Ok(Outcome::NoTopicButPattern) => exit::refuse(format!(
-            "`{}` is a pattern, but history needs a single topic; use: wiber sub '{0}' --from-start",
-            options.topic
-        )),
-        Err(error) => match error.downcast_ref() {
-            Some(ReadError::Unavailable(_)) if !options.local => {
-                exit::fail(format!("{error:#} (with --local, a single node is enough)"))
-            }
-            _ => exit::fail(format!("{error:#}")),
-        },
-    }
+pub(crate) fn run(options: &HistoryOptions) -> anyhow::Result<()> {
+    let (format, nodes) = (options.format.resolve()?, options.nodes.resolve()?);
+    runtime::block_on(show(options, &format, nodes)).map_err(|error| match error.downcast_ref() {
+        Some(ReadError::Unavailable(_)) if !options.local => {
+            anyhow!("{error:#} (with --local, a single node is enough)")
+        }
+        _ => error,
+    })
 }
 
 /// Returns a message if retention has already deleted some of the requested records. `first` is the first printed
@@ -104,7 +86,7 @@ fn deleted(options: &HistoryOptions, first: u64, kept: &RangeInclusive<u64>) -> 
 }
 
 /// Reads and prints the records one page at a time, so that memory stays bounded.
-async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -> anyhow::Result<Outcome> {
+async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let consistency = if options.local {
         Consistency::Local
     } else {
@@ -141,14 +123,17 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
         }
     }
     match pages.kept().map(RangeInclusive::into_inner) {
-        Some((1, 0)) if topic::is_pattern(&options.topic) => return Ok(Outcome::NoTopicButPattern),
+        Some((1, 0)) if topic::is_pattern(&options.topic) => bail!(usage(format!(
+            "`{}` is a pattern, but history needs a single topic; use: wiber sub '{0}' --from-start",
+            options.topic
+        ))),
         Some((start, end)) if start > end && end > 0 => warn(&format!(
             "retention already deleted offsets 1 to {end}; the next record of {} gets offset {start}",
             options.topic
         )),
         _ => {}
     }
-    Ok(Outcome::Records)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use wiber_client::RecordDetails;
 use wiber_protocol::{record::MAX_BODY_BYTES, work::MAX_ERROR_BYTES};
 
 use self::reaper::Reaper;
+use crate::exit::{UsageError, usage};
 
 /// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
@@ -42,8 +43,8 @@ pub(crate) enum Failure {
     OfWorker(String),
 }
 
-/// Fails with the text for the user unless `program` can be found, so that a typing mistake costs no job an attempt.
-pub(crate) fn check_program(program: &OsStr) -> Result<(), String> {
+/// Fails unless `program` can be found, so that a typing mistake costs no job an attempt.
+pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
     let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     let found = match std::env::var_os("PATH") {
         _ if program.as_encoded_bytes().contains(&b'/') => {
@@ -56,7 +57,9 @@ pub(crate) fn check_program(program: &OsStr) -> Result<(), String> {
     };
     let name = program.display();
     let path = found.ok_or_else(|| {
-        format!("`{name}` is no executable program; for a shell command, write -- sh -c '...'")
+        usage(format!(
+            "`{name}` is no executable program; for a shell command, write -- sh -c '...'"
+        ))
     })?;
     // A program need not be readable.
     let mut start = [0; 256];
@@ -69,10 +72,12 @@ pub(crate) fn check_program(program: &OsStr) -> Result<(), String> {
         .and_then(|rest| rest.split('\n').next())
         .unwrap_or_default();
     match line.split_whitespace().next() {
-        Some(_) if line.ends_with('\r') => Err(format!("`{name}` has Windows line ends; save it with LF")),
-        Some(interpreter) if !can_run(Path::new(interpreter)) => Err(format!(
+        Some(_) if line.ends_with('\r') => {
+            Err(usage(format!("`{name}` has Windows line ends; save it with LF")))
+        }
+        Some(interpreter) if !can_run(Path::new(interpreter)) => Err(usage(format!(
             "`{name}` needs the interpreter `{interpreter}`, which is missing"
-        )),
+        ))),
         _ => Ok(()),
     }
 }

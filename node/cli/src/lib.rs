@@ -56,8 +56,8 @@ pub fn main(commit: &str) -> ExitCode {
         Ok(args) => args,
         Err(code) => return code,
     };
-    match args.command {
-        cli::Command::Up(options) => up::run(&options),
+    let result = match args.command {
+        cli::Command::Up(options) => return up::run(&options).unwrap_or_else(|error| exit::report(&error)),
         cli::Command::Pub(options) => publish::run(&options),
         cli::Command::Batch(options) => publish::batch::run(&options),
         cli::Command::Export(options) => publish::export::run(&options),
@@ -81,6 +81,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Bench(options) => bench::run(&options),
         cli::Command::Clock(options) => clock::run(&options),
         cli::Command::Completions(options) => completions::run(&options, cli::Args::command()),
-        cli::Command::BenchSuite(options) => bench_suite::run(&options),
-    }
+        cli::Command::BenchSuite(options) => return bench_suite::run(&options),
+    };
+    result.map_or_else(|error| exit::report(&error), |()| ExitCode::SUCCESS)
 }

@@ -6,9 +6,9 @@
 mod request;
 mod text;
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Subcommand};
 use wiber_protocol::{
     config::{NodeSpec, is_node_id},
@@ -17,7 +17,8 @@ use wiber_protocol::{
 
 use crate::{
     end::Interrupt,
-    exit, exit_codes,
+    exit::{Interrupted, usage},
+    exit_codes,
     format::escaped,
     nodes::NodesOptions,
     output::{self, print},
@@ -99,61 +100,43 @@ impl Change {
     }
 }
 
-pub(crate) fn run(options: &MembersOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
+pub(crate) fn run(options: &MembersOptions) -> anyhow::Result<()> {
+    let nodes = options.nodes.resolve()?;
     let Some(change) = &options.change else {
-        let listed = runtime::block_on(async {
-            let members = request::list(&nodes, LIST_TIMEOUT).await?;
-            show(&members, options.json)?;
-            Ok(members)
-        });
-        return match listed {
-            Ok(members) => match members.lost_majority() {
-                Some(reason) => exit::fail(reason),
-                None if members.leader.is_none() => {
-                    exit::fail("there is no leader: this is the last known list")
-                }
-                None => ExitCode::SUCCESS,
-            },
-            Err(error) => exit::fail(format!("{error:#}")),
-        };
+        let members = runtime::block_on(request::list(&nodes, LIST_TIMEOUT))?;
+        show(&members, options.json)?;
+        if let Some(reason) = members.lost_majority() {
+            bail!(reason);
+        }
+        ensure!(
+            members.leader.is_some(),
+            "there is no leader: this is the last known list"
+        );
+        return Ok(());
     };
     let request = change.request();
-    let change = match request.change() {
-        Ok(change) => change,
-        Err(reason) => return exit::refuse(reason),
-    };
+    let change = request.change().map_err(usage)?;
     if let Some(id) = change.adds()
         && let Some(config) = options.nodes.config_file()
         && let Some(similar) = text::similar(id, &nodes)
     {
-        let config = config.display();
-        return exit::fail(format!("{config} does not name {id}; did you mean {similar}?"));
+        bail!("{} does not name {id}; did you mean {similar}?", config.display());
     }
     let hint = change
         .adds()
         .map(|id| text::StartHint::new(id, &options.nodes, &nodes));
-    let changed = runtime::block_on(async {
+    let members = runtime::block_on(async {
         let mut interrupt = Interrupt::new().context("cannot wait for Ctrl-C")?;
-        let changing = request::change(nodes, request, hint.as_ref());
-        let Some(members) = interrupt.unless(changing).await else {
-            return Ok(false);
-        };
-        let members = members?;
-        if !options.json {
-            print(&format!("{}\n", text::done(&change)))?;
-        }
-        show(&members, options.json)?;
-        Ok(true)
-    });
-    match changed {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => exit::interrupted("the change may not be complete; repeat the command to continue it"),
-        Err(error) => exit::fail(format!("{error:#}")),
+        let changed = interrupt
+            .unless(request::change(nodes, request, hint.as_ref()))
+            .await;
+        let progress = "the change may not be complete; repeat the command to continue it";
+        changed.ok_or_else(|| Interrupted(progress.to_owned()))?
+    })?;
+    if !options.json {
+        print(&format!("{}\n", text::done(&change)))?;
     }
+    show(&members, options.json)
 }
 
 /// Returns the one of `nodes` that leads.

@@ -8,7 +8,6 @@ pub(crate) mod running;
 use std::{
     net::{TcpStream, ToSocketAddrs as _},
     path::{Path, PathBuf},
-    process::ExitCode,
     sync::OnceLock,
     time::Duration,
 };
@@ -25,9 +24,13 @@ use wiber_protocol::{
 use self::running::RunningCluster;
 pub(crate) use self::{
     find::{DEFAULT_CONFIG, SYSTEM_CONFIG, config_from_environment, config_in_current_folder},
-    own_cluster::OwnCluster,
+    own_cluster::{NodeError, OwnCluster},
 };
-use crate::{admin, exit, runtime};
+use crate::{
+    admin,
+    exit::{UsageError, usage},
+    runtime,
+};
 
 pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command};
 
@@ -86,7 +89,11 @@ impl NodesOptions {
     /// Returns the selected nodes, at least one. Each call reads the configuration file again.
     ///
     /// The first call also [installs](login::install) the TLS settings and the credentials of this process.
-    pub(crate) fn resolve(&self) -> anyhow::Result<Vec<NodeSpec>> {
+    pub(crate) fn resolve(&self) -> Result<Vec<NodeSpec>, UsageError> {
+        self.read_nodes().map_err(usage)
+    }
+
+    fn read_nodes(&self) -> anyhow::Result<Vec<NodeSpec>> {
         let nodes = match self.source()? {
             Source::Addresses(nodes) => nodes.clone(),
             Source::File(config) | Source::Up(RunningCluster { config, .. }) => {
@@ -100,13 +107,12 @@ impl NodesOptions {
         Ok(nodes)
     }
 
-    /// Runs a command with the selected nodes, and returns its exit code.
-    pub(crate) fn run(&self, command: impl AsyncFnOnce(&[NodeSpec]) -> anyhow::Result<()>) -> ExitCode {
-        match self.resolve().map(|nodes| runtime::block_on(command(&nodes))) {
-            Ok(Ok(())) => ExitCode::SUCCESS,
-            Ok(Err(error)) => exit::fail(format!("{error:#}")),
-            Err(error) => exit::refuse(format!("{error:#}")),
-        }
+    /// Runs a command with the selected nodes.
+    pub(crate) fn run(
+        &self,
+        command: impl AsyncFnOnce(&[NodeSpec]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        runtime::block_on(command(&self.resolve()?))
     }
 
     /// Returns the cluster's configuration file. `None` if the nodes are given by address, or if no cluster was found.
@@ -159,8 +165,7 @@ pub(crate) fn read_config(path: &Path) -> anyhow::Result<ConfigFile> {
 pub(crate) fn all_of_one_cluster(nodes: Vec<NodeSpec>) -> anyhow::Result<Vec<NodeSpec>> {
     let own = OwnCluster::new(&nodes);
     for node in &nodes {
-        own.check_blocking(node)
-            .map_err(|reason| anyhow!("{}: {reason}", node.id))?;
+        own.check_blocking(node)?;
     }
     Ok(nodes)
 }
@@ -171,9 +176,8 @@ pub(crate) fn leader_or_any(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     let leads = |node: &&NodeSpec| admin::status(node).is_some_and(|status| status.role == Role::Leader);
     let (own, mut refusal) = (OwnCluster::new(nodes), None);
     let mut is_own = |node: &&NodeSpec| {
-        let checked = own.check_blocking(node);
-        checked
-            .map_err(|reason| refusal = Some(anyhow!("{}: {reason}", node.id)))
+        own.check_blocking(node)
+            .map_err(|error| refusal = Some(error))
             .is_ok()
     };
     if let Some(leader) = nodes.iter().filter(leads).find(&mut is_own) {

@@ -16,9 +16,7 @@ mod progress;
 mod record_options;
 mod report;
 
-use std::process::ExitCode;
-
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use wiber_client::{Message, OrderedPublisher, Publish, PublishError, Published};
 use wiber_protocol::config::NodeSpec;
 
@@ -29,39 +27,22 @@ use self::{
     progress::Progress,
     report::Report,
 };
-use crate::{end::Interrupt, exit, runtime, topic};
+use crate::{end::Interrupt, exit::Interrupted, runtime, topic};
 
-pub(crate) fn run(options: &PubOptions) -> ExitCode {
-    let (source, nodes) = match (options.source(), options.nodes.resolve()) {
-        (Ok(single), Ok(nodes)) => (single, nodes),
-        (Err(error), _) => return exit::refuse(error),
-        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-    };
+pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
+    let (source, nodes) = (options.source()?, options.nodes.resolve()?);
     let is_single = source != Source::Lines;
     let mut report = Report::new(options.json, options.verbose || is_single, is_single);
     let published = runtime::block_on(async {
         match source {
             Source::Lines => publish_lines(options, nodes, &mut report).await,
-            single => publish_one(options, single, nodes, &mut report)
-                .await
-                .map(|()| Ended::ByItself),
+            single => publish_one(options, single, nodes, &mut report).await,
         }
     });
     report.print_failures();
-    match published {
-        Ok(Ended::Interrupted) => exit::interrupted(report.summary()),
-        Ok(Ended::ByItself) if report.is_good() => ExitCode::SUCCESS,
-        Ok(Ended::ByItself) => exit::fail(report.summary()),
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
-}
-
-/// Why publishing ended.
-enum Ended {
-    /// All messages were sent, or no message was acknowledged for the time `--timeout`.
-    ByItself,
-    /// The user pressed Ctrl-C. Messages that were in flight may be stored.
-    Interrupted,
+    published?;
+    ensure!(report.is_good(), report.summary());
+    Ok(())
 }
 
 /// Publishes a single message, with its headers and its expected offset.
@@ -101,7 +82,7 @@ async fn publish_lines(
     options: &PubOptions,
     nodes: Vec<NodeSpec>,
     report: &mut Report,
-) -> anyhow::Result<Ended> {
+) -> anyhow::Result<()> {
     let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
@@ -158,11 +139,9 @@ async fn publish_lines(
         progress.show(report.stored(), lines.read_bytes());
     }
     progress.clear();
-    Ok(if interrupt.has_come() {
-        Ended::Interrupted
-    } else {
-        Ended::ByItself
-    })
+    // Messages that were in flight may be stored.
+    ensure!(!interrupt.has_come(), Interrupted(report.summary()));
+    Ok(())
 }
 
 /// The result of publishing one message: a line of the input, or the command's single message.

@@ -1,7 +1,5 @@
 //! `wiber reload`: makes every node read its files now, and reports the results.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -31,7 +29,7 @@ struct Reloaded {
     needs_restart: Vec<String>,
 }
 
-pub(crate) fn run(options: &ReloadOptions) -> ExitCode {
+pub(crate) fn run(options: &ReloadOptions) -> anyhow::Result<()> {
     options.nodes.run(reload)
 }
 

@@ -4,9 +4,9 @@
 //! `wiber reply` joins a consumer group. So several processes can share the requests, and if one process is killed, its
 //! request is delivered to another process.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 
@@ -18,7 +18,8 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{
     end::End,
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     job::{Failure, JobCommand},
     nodes::NodesOptions,
     output::warn,
@@ -56,18 +57,12 @@ pub(crate) struct ReplyOptions {
     nodes: NodesOptions,
 }
 
-pub(crate) fn run(options: &ReplyOptions) -> ExitCode {
-    if topic::is_pattern(&options.topic) {
-        return exit::refuse(topic::NO_GROUP_OF_PATTERN);
-    }
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(serve(options, nodes)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+pub(crate) fn run(options: &ReplyOptions) -> anyhow::Result<()> {
+    ensure!(
+        !topic::is_pattern(&options.topic),
+        usage(topic::NO_GROUP_OF_PATTERN)
+    );
+    runtime::block_on(serve(options, options.nodes.resolve()?))
 }
 
 async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {

@@ -1,14 +1,14 @@
 //! `wiber request`: publishes a request and prints the reply.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
 use clap::Args;
 use wiber_client::RecordLine;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    exit, exit_codes, format::FormatOptions, nodes::NodesOptions, output::print_bytes, publish::timeout,
-    runtime, topic,
+    exit_codes, format::FormatOptions, nodes::NodesOptions, output::print_bytes, publish::timeout, runtime,
+    topic,
 };
 
 /// The default output format of `wiber request`: only the reply's text.
@@ -38,22 +38,12 @@ pub(crate) struct RequestOptions {
     nodes: NodesOptions,
 }
 
-pub(crate) fn run(options: &RequestOptions) -> ExitCode {
-    let (format, nodes) = match (options.format.resolve_or(TEXT), options.nodes.resolve()) {
-        (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return exit::refuse(error),
-        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-    };
-    let asked = runtime::block_on(async {
-        let reply = ask(options, nodes).await?;
-        let mut text = Vec::new();
-        format.write(&reply.into(), &mut text)?;
-        print_bytes(&text)
-    });
-    match asked {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+pub(crate) fn run(options: &RequestOptions) -> anyhow::Result<()> {
+    let (format, nodes) = (options.format.resolve_or(TEXT)?, options.nodes.resolve()?);
+    let reply = runtime::block_on(ask(options, nodes))?;
+    let mut text = Vec::new();
+    format.write(&reply.into(), &mut text)?;
+    print_bytes(&text).map(drop)
 }
 
 async fn ask(options: &RequestOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<RecordLine> {

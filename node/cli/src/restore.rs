@@ -3,17 +3,16 @@
 use std::{
     io::{self, IsTerminal as _},
     path::PathBuf,
-    process::ExitCode,
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use chrono::DateTime;
 use clap::Args;
 use wiber_folder::restore;
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
-use crate::{exit, exit_codes, nodes, output::print};
+use crate::{exit::usage, exit_codes, nodes, output::print};
 
 /// The data root of the Debian package and of the container.
 const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
@@ -58,18 +57,12 @@ impl RestoreOptions {
     }
 }
 
-pub(crate) fn run(options: &RestoreOptions) -> ExitCode {
+pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     if restore::is_stdin(&options.file) && io::stdin().is_terminal() {
-        return exit::refuse("a backup is binary data: name a file, or send it to stdin");
+        bail!(usage("a backup is binary data: name a file, or send it to stdin"));
     }
-    let (config, own) = match read_config(options) {
-        Ok(found) => found,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    match restore_to(options, &config, &own) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    let (config, own) = read_config(options).map_err(usage)?;
+    restore_to(options, &config, &own)
 }
 
 fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeSpec)> {

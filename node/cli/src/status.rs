@@ -4,11 +4,9 @@ mod ready;
 mod table;
 mod verdict;
 
-use std::{
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 use wiber_net::admin::host_and_port;
@@ -21,7 +19,7 @@ use wiber_protocol::{
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard},
-    exit, exit_codes,
+    exit_codes,
     format::escaped,
     grid::Style,
     nodes::NodesOptions,
@@ -232,16 +230,10 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
     })
 }
 
-pub(crate) fn run(options: &StatusOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(show(options, nodes)) {
-        Ok(problems) if problems.is_empty() => ExitCode::SUCCESS,
-        Ok(problems) => exit::fail(problems.join("; ")),
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+pub(crate) fn run(options: &StatusOptions) -> anyhow::Result<()> {
+    let problems = runtime::block_on(show(options, options.nodes.resolve()?))?;
+    ensure!(problems.is_empty(), problems.join("; "));
+    Ok(())
 }
 
 /// Prints the status, and returns the problems found. With `--watch`, returns no problems.

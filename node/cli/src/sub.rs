@@ -6,7 +6,7 @@
 
 mod group;
 
-use std::{collections::BTreeSet, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
@@ -18,7 +18,8 @@ use wiber_protocol::config::NodeSpec;
 use self::group::GroupArgs;
 use crate::{
     end::End,
-    exit, exit_codes,
+    exit::{UsageError, usage},
+    exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
     output::{print_bytes, warn},
@@ -88,34 +89,27 @@ fn order(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl SubOptions {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), UsageError> {
         let of_one_topic = self.offset.is_some() || self.last.is_some();
-        match (topic::is_pattern(&self.topic), self.group.is_given()) {
-            (true, true) => Err(topic::NO_GROUP_OF_PATTERN.to_owned()),
-            (_, true) if self.order.is_some() => Err("--order cannot be used with --group".to_owned()),
-            _ if self.timeout.is_some() && self.timeout <= self.order => {
-                Err("--timeout must be longer than --order, which holds the records back".to_owned())
-            }
-            (true, _) if self.table => Err("--table needs a single topic, not a pattern".to_owned()),
-            (true, false) if of_one_topic => {
-                Err("--offset and --last need a single topic, not a pattern".to_owned())
-            }
-            _ => Ok(()),
-        }
+        Err(usage(
+            match (topic::is_pattern(&self.topic), self.group.is_given()) {
+                (true, true) => topic::NO_GROUP_OF_PATTERN,
+                (_, true) if self.order.is_some() => "--order cannot be used with --group",
+                _ if self.timeout.is_some() && self.timeout <= self.order => {
+                    "--timeout must be longer than --order, which holds the records back"
+                }
+                (true, _) if self.table => "--table needs a single topic, not a pattern",
+                (true, false) if of_one_topic => "--offset and --last need a single topic, not a pattern",
+                _ => return Ok(()),
+            },
+        ))
     }
 }
 
-pub(crate) fn run(options: &SubOptions) -> ExitCode {
-    let checked = options.check().and_then(|()| options.format.resolve());
-    let (format, nodes) = match (checked, options.nodes.resolve()) {
-        (Ok(format), Ok(nodes)) => (format, nodes),
-        (Err(error), _) => return exit::refuse(error),
-        (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(follow(options, format, nodes)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+pub(crate) fn run(options: &SubOptions) -> anyhow::Result<()> {
+    options.check()?;
+    let (format, nodes) = (options.format.resolve()?, options.nodes.resolve()?);
+    runtime::block_on(follow(options, format, nodes))
 }
 
 async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! `wiber switch-format`: switches the cluster to the newest log format.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
@@ -30,7 +30,7 @@ enum Answer {
     Refused { detail: String },
 }
 
-pub(crate) fn run(options: &SwitchFormatOptions) -> ExitCode {
+pub(crate) fn run(options: &SwitchFormatOptions) -> anyhow::Result<()> {
     options
         .nodes
         .run(async |nodes| print(&switch(nodes).await?).map(drop))

@@ -7,14 +7,14 @@ mod delayed;
 mod settings;
 mod show;
 
-use std::process::ExitCode;
-
+use anyhow::bail;
 use clap::Args;
 use wiber_client::TopicDetails;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
@@ -67,21 +67,13 @@ fn row(topic: &TopicDetails) -> Vec<Cell> {
     ]
 }
 
-pub(crate) fn run(options: &TopicsOptions) -> ExitCode {
+pub(crate) fn run(options: &TopicsOptions) -> anyhow::Result<()> {
     match (&options.action, &options.pattern) {
-        (Some(_), Some(word)) => {
-            return exit::refuse(format!("unexpected `{word}` before the action (see --help)"));
-        }
-        (Some(action), None) => return action.run(options),
-        (None, _) => {}
-    }
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    match runtime::block_on(list(options, nodes)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
+        (Some(_), Some(word)) => bail!(usage(format!(
+            "unexpected `{word}` before the action (see --help)"
+        ))),
+        (Some(action), None) => action.run(options),
+        (None, _) => runtime::block_on(list(options, options.nodes.resolve()?)),
     }
 }
 

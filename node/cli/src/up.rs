@@ -18,7 +18,8 @@ use clap::Args;
 use wiber_protocol::config::MAX_PORT;
 
 use crate::{
-    exit, exit_codes,
+    exit::usage,
+    exit_codes,
     nodes::{
         self,
         running::{self, RunningCluster},
@@ -98,17 +99,13 @@ impl GatewayArgs {
     }
 }
 
-pub(crate) fn run(options: &UpOptions) -> ExitCode {
-    let (binary, cluster) = match gateway::find().and_then(|binary| Ok((binary, prepare(options)?))) {
-        Ok(prepared) => prepared,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
+pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
+    let (binary, cluster) = (gateway::find().map_err(usage)?, prepare(options).map_err(usage)?);
     let registration = cluster.register();
     if let Err(error) = &registration {
         warn(&format!("{error}; in other folders, commands need --config"));
     }
     runtime::block_on(gateway::run(&binary, options, &cluster))
-        .unwrap_or_else(|error| exit::fail(format!("{error:#}")))
 }
 
 fn prepare(options: &UpOptions) -> anyhow::Result<RunningCluster> {

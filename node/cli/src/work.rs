@@ -1,8 +1,8 @@
 //! `wiber work`: runs a command for each job of a topic, as a worker of a consumer group.
 
-use std::{ffi::OsString, process::ExitCode, sync::Arc, time::Duration};
+use std::{ffi::OsString, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use tokio::sync::watch;
 use wiber_client::{GroupSetup, JobError, Publish, RecordDetails, WorkerEvent};
@@ -10,7 +10,7 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{
     end::End,
-    exit,
+    exit::{Interrupted, usage},
     groups::settings::SettingsOptions,
     job::{Failure, JobCommand, check_program},
     nodes::NodesOptions,
@@ -57,37 +57,19 @@ pub(crate) struct WorkOptions {
     nodes: NodesOptions,
 }
 
-impl WorkOptions {
-    /// Fails with the text for the user if the command line is wrong.
-    fn check(&self) -> Result<(GroupSetup, Vec<NodeSpec>), String> {
-        if topic::is_pattern(&self.topic) {
-            return Err(topic::NO_GROUP_OF_PATTERN.to_owned());
-        }
-        if self.output.as_deref().is_some_and(topic::is_pattern) {
-            return Err("--output needs a single topic, not a pattern".to_owned());
-        }
-        check_program(&self.command[0])?;
-        Ok((
-            self.settings.setup()?,
-            self.nodes.resolve().map_err(|error| format!("{error:#}"))?,
-        ))
-    }
+pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
+    ensure!(
+        !topic::is_pattern(&options.topic),
+        usage(topic::NO_GROUP_OF_PATTERN)
+    );
+    let is_pattern = options.output.as_deref().is_some_and(topic::is_pattern);
+    ensure!(!is_pattern, usage("--output needs a single topic, not a pattern"));
+    check_program(&options.command[0])?;
+    let setup = options.settings.setup().map_err(usage)?;
+    runtime::block_on(work(options, setup, options.nodes.resolve()?))
 }
 
-pub(crate) fn run(options: &WorkOptions) -> ExitCode {
-    let (setup, nodes) = match options.check() {
-        Ok(checked) => checked,
-        Err(text) => return exit::refuse(text),
-    };
-    match runtime::block_on(work(options, setup, nodes)) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => exit::interrupted("the running jobs were killed, and will be delivered again"),
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
-}
-
-/// Returns false if a second signal has ended the jobs.
-async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) -> anyhow::Result<bool> {
+async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let mut end = End::new().context("cannot wait for signals")?;
     let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
     let connection = std::sync::Mutex::new(ConnectionReport::default());
@@ -124,10 +106,10 @@ async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) ->
         stop.send_modify(|stop| _ = stop.get_or_insert(Ok(())));
         ended = end.unless(&mut working).await;
     }
-    let Some(ended) = ended else { return Ok(false) };
-    ended?;
+    let progress = "the running jobs were killed, and will be delivered again";
+    ended.ok_or_else(|| Interrupted(progress.to_owned()))??;
     let fault = stop.borrow().clone().unwrap_or(Ok(()));
-    fault.map(|()| true).map_err(|text| anyhow!(text))
+    fault.map_err(|text| anyhow!(text))
 }
 
 async fn run_job(

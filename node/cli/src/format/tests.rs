@@ -26,7 +26,8 @@ fn written(form: Form, for_terminal: bool, text: &str) -> String {
 }
 
 fn by_template(template: &str, text: &str) -> Result<String, String> {
-    Ok(written(Form::Template(parse(template)?), false, text))
+    let pieces = parse(template).map_err(|error| error.to_string())?;
+    Ok(written(Form::Template(pieces), false, text))
 }
 
 #[test]

@@ -11,13 +11,15 @@ use tokio::{
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{
     config::NodeSpec,
-    denial,
     members::{ChangeRequest, Members},
     status::NodeStatus,
 };
 
 use super::text::StartHint;
-use crate::{nodes::OwnCluster, output::warn};
+use crate::{
+    nodes::{NodeError, OwnCluster},
+    output::warn,
+};
 
 /// Timeout for the answer to a change. It is longer than the nodes need for any change.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
@@ -30,8 +32,6 @@ const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The command gives up if a node that the configuration does not name has not asked to join for this time.
 const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-const OLD_VERSION: &str = "runs an older version, which cannot change the members: upgrade it first";
 
 #[derive(Deserialize)]
 struct Detail {
@@ -82,17 +82,17 @@ pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Resul
 }
 
 /// Like [`list_of`], but fails for a node of another cluster.
-async fn own_list_of(node: &NodeSpec, own: &OwnCluster, timeout: Duration) -> Result<Members, String> {
+async fn own_list_of(node: &NodeSpec, own: &OwnCluster, timeout: Duration) -> Result<Members, NodeError> {
     let members = list_of(node, timeout).await?;
     own.check(node).await.map(|()| members)
 }
 
-async fn list_of(node: &NodeSpec, timeout: Duration) -> Result<Members, String> {
+async fn list_of(node: &NodeSpec, timeout: Duration) -> Result<Members, NodeError> {
     match admin::fetch(node, admin::get("/members"), timeout).await {
-        Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(|error| error.to_string()),
-        Ok((StatusCode::NOT_FOUND, _)) => Err(OLD_VERSION.to_owned()),
-        Ok((code, _)) => Err(format!("HTTP {}", code.as_u16())),
-        Err(error) => Err(error.to_string()),
+        Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(NodeError::Json),
+        Ok((StatusCode::NOT_FOUND, _)) => Err(NodeError::OldVersion),
+        Ok((code, _)) => Err(NodeError::Status(code.as_u16())),
+        Err(error) => Err(NodeError::Request(error)),
     }
 }
 
@@ -113,10 +113,11 @@ pub(super) async fn change(
         let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
             let answer = ask(node, &own, &request, hint).await?;
-            may_pass |= !matches!(answer, Answer::NotSent(_));
+            may_pass |= !matches!(&answer, Answer::NotSent(error) if !matches!(error, NodeError::NoLeader));
+            is_denied |= matches!(&answer, Answer::NotSent(NodeError::Request(error)) if error.is_denied());
             let reason = match answer {
                 Answer::Done(members) => return Ok(members),
-                Answer::NotSent(reason) => reason,
+                Answer::NotSent(error) => error.to_string(),
                 Answer::NoMajority { reason, unchanged } => {
                     request.again |= !unchanged;
                     no_majority = Some(reason);
@@ -129,8 +130,7 @@ pub(super) async fn change(
                     reason
                 }
             };
-            is_denied |= denial::is_any(&reason);
-            may_pass |= reason == NO_LEADER;
+
             reasons.push(format!("{}: {reason}", node.id));
         }
         let reason = no_majority.unwrap_or_else(|| reasons.join("; "));
@@ -147,12 +147,10 @@ pub(super) async fn change(
     }
 }
 
-const NO_LEADER: &str = "it knows no leader";
-
 enum Answer {
     Done(Members),
     /// The node cannot be reached.
-    NotSent(String),
+    NotSent(NodeError),
     /// The node knows no leader that has a majority.
     NoMajority {
         reason: String,
@@ -178,7 +176,7 @@ async fn ask(
                 return Ok(Answer::NoMajority { reason, unchanged });
             }
             if members.leader.is_none() {
-                return Ok(Answer::NotSent(NO_LEADER.to_owned()));
+                return Ok(Answer::NotSent(NodeError::NoLeader));
             }
         }
     }

@@ -3,19 +3,25 @@
 
 use std::{sync::Arc, time::Duration};
 
+use anyhow::Context as _;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     sync::OnceCell,
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
-use wiber_net::{admin, login};
+use wiber_net::{
+    admin::{self, AdminError},
+    login,
+};
 use wiber_protocol::{
-    census::{Census, GRACE, Progress},
+    census::{Census, Doubt, GRACE, Progress},
     config::NodeSpec,
     line::NodesLine,
     status::NodeStatus,
 };
+
+use crate::runtime;
 
 /// A node that has not named its cluster within this time is not used.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,6 +29,25 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// No more of an answer to `NODES` is read.
 const MAX_LINE_BYTES: u64 = 1 << 20;
+
+/// Why a command cannot use a node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NodeError {
+    #[error("{0}")]
+    Request(AdminError),
+    #[error("no answer within {} s", ANSWER_TIMEOUT.as_secs())]
+    NoAnswer,
+    #[error("HTTP {0}")]
+    Status(u16),
+    #[error("{0}")]
+    Json(serde_json::Error),
+    #[error("{0}")]
+    OtherCluster(Doubt),
+    #[error("runs an older version, which cannot change the members: upgrade it first")]
+    OldVersion,
+    #[error("it knows no leader")]
+    NoLeader,
+}
 
 /// The cluster to which most of a command's addresses lead. Clones share the result.
 #[derive(Clone, Debug)]
@@ -42,13 +67,12 @@ impl OwnCluster {
 
     /// Returns why the command must not use `node`. A node that is down or in no cluster passes, so that the request
     /// itself reports that.
-    pub(crate) async fn check(&self, node: &NodeSpec) -> Result<(), String> {
+    pub(crate) async fn check(&self, node: &NodeSpec) -> Result<(), NodeError> {
         if self.nodes.len() == 1 {
             return Ok(());
         }
         let answer = timeout(ANSWER_TIMEOUT, ask(node)).await;
-        let Some(line) = answer.map_err(|_| format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))?
-        else {
+        let Some(line) = answer.map_err(|_| NodeError::NoAnswer)? else {
             return Ok(());
         };
         let count = async || {
@@ -57,17 +81,12 @@ impl OwnCluster {
         };
         let census = self.census.get_or_try_init(count).await;
         let checked = census.and_then(|census| census.check(&line.cluster_id));
-        checked.map_err(|doubt| doubt.to_string())
+        checked.map_err(NodeError::OtherCluster)
     }
 
     /// Like [`Self::check`], for a thread without an async runtime.
-    pub(crate) fn check_blocking(&self, node: &NodeSpec) -> Result<(), String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
-        let checked = runtime.block_on(self.check(node));
-        // A DNS lookup may still be blocked.
-        runtime.shutdown_background();
-        checked
+    pub(crate) fn check_blocking(&self, node: &NodeSpec) -> anyhow::Result<()> {
+        runtime::block_on(async { self.check(node).await.with_context(|| node.id.clone()) })
     }
 
     /// Asks the other nodes, after `node` has answered with `line`.

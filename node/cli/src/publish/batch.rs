@@ -2,15 +2,15 @@
 
 pub(super) mod input;
 
-use std::{fs::File, path::PathBuf, process::ExitCode, time::Duration};
+use std::{fs::File, path::PathBuf, time::Duration};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use wiber_client::PublishError;
 use wiber_protocol::config::NodeSpec;
 
 use super::{LineResult, Report, timeout};
-use crate::{end::Interrupt, exit, exit_codes, nodes::NodesOptions, runtime, topic};
+use crate::{end::Interrupt, exit::Interrupted, exit_codes, nodes::NodesOptions, runtime, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -43,11 +43,8 @@ pub(crate) struct BatchOptions {
     nodes: NodesOptions,
 }
 
-pub(crate) fn run(options: &BatchOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
+pub(crate) fn run(options: &BatchOptions) -> anyhow::Result<()> {
+    let nodes = options.nodes.resolve()?;
     let id = options
         .id
         .clone()
@@ -59,10 +56,7 @@ pub(crate) fn run(options: &BatchOptions) -> ExitCode {
             .and_then(|file| input::read(file, &id)),
         None => input::read(std::io::stdin(), &id),
     };
-    batch
-        .context("nothing was stored")
-        .and_then(|batch| runtime::block_on(send(options, batch, &id, nodes)))
-        .unwrap_or_else(|error| exit::fail(format!("{error:#}")))
+    runtime::block_on(send(options, batch.context("nothing was stored")?, &id, nodes))
 }
 
 async fn send(
@@ -70,16 +64,14 @@ async fn send(
     batch: input::Batch,
     id: &str,
     nodes: Vec<NodeSpec>,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<()> {
     let client = topic::client(topic::leader_first(nodes).await);
     let again = format!("send the batch again with --id {id}");
     let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
-    let Some(sent) = interrupt
+    let sent = interrupt
         .unless(client.send_batch(&batch.messages, options.timeout))
-        .await
-    else {
-        return Ok(exit::interrupted(format!("the result is unknown; {again}")));
-    };
+        .await;
+    let sent = sent.ok_or_else(|| Interrupted(format!("the result is unknown; {again}")))?;
     let mut report = Report::new(options.json, true, false);
     for (at, id) in batch.ids.into_iter().enumerate() {
         let result = match &sent {
@@ -90,27 +82,25 @@ async fn send(
         let number = at as u64 + 1;
         report.add(&LineResult { number, id, result })?;
     }
-    Ok(match sent {
+    match sent {
         Ok(stored) => {
             if batch.has_records && stored.iter().all(|one| one.duplicate) {
                 crate::output::warn(
                     "nothing new was stored, because the cluster knows these ids; to fill a purged topic, use `wiber import`",
                 );
             }
-            ExitCode::SUCCESS
+            Ok(())
         }
         Err(failure) if matches!(failure.error, PublishError::Unknown(_)) => {
-            exit::fail(format!("{failure}; {again}"))
+            bail!("{failure}; {again}")
         }
         Err(failure)
             if batch.has_records
                 && failure.index.is_none()
                 && matches!(failure.error, PublishError::Rejected(_)) =>
         {
-            exit::fail(format!(
-                "nothing was stored: {failure}; `wiber import` takes any number of records"
-            ))
+            bail!("nothing was stored: {failure}; `wiber import` takes any number of records")
         }
-        Err(failure) => exit::fail(format!("nothing was stored: {failure}")),
-    })
+        Err(failure) => bail!("nothing was stored: {failure}"),
+    }
 }

@@ -1,6 +1,6 @@
 //! `wiber export`: prints topics with their settings and records, for `wiber import`.
 
-use std::{collections::BTreeMap, io::IsTerminal as _, process::ExitCode};
+use std::{collections::BTreeMap, io::IsTerminal as _};
 
 use anyhow::ensure;
 use clap::Args;
@@ -36,7 +36,7 @@ pub(crate) struct ExportOptions {
 const CHASED_ROUNDS: u64 = 4;
 const CHASED_RECORDS: u64 = 100_000;
 
-pub(crate) fn run(options: &ExportOptions) -> ExitCode {
+pub(crate) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     options
         .nodes
         .run(async |nodes| export(&options.topic, nodes).await)

@@ -11,7 +11,6 @@ use std::{
     io::Seek as _,
     os::fd::AsFd as _,
     path::PathBuf,
-    process::ExitCode,
     time::Duration,
 };
 
@@ -75,7 +74,7 @@ struct Import {
     topics: BTreeSet<String>,
 }
 
-pub(crate) fn run(options: &ImportOptions) -> ExitCode {
+pub(crate) fn run(options: &ImportOptions) -> anyhow::Result<()> {
     options.nodes.run(async |nodes| import(options, nodes).await)
 }
 

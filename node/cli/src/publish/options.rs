@@ -16,7 +16,12 @@ use wiber_protocol::{
 };
 
 use super::record_options::RecordOptions;
-use crate::{exit_codes, nodes::NodesOptions, topic, when};
+use crate::{
+    exit::{UsageError, usage},
+    exit_codes,
+    nodes::NodesOptions,
+    topic, when,
+};
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -101,10 +106,10 @@ impl PubOptions {
         message
     }
 
-    pub(super) fn source(&self) -> Result<Source, String> {
-        check_headers(&self.headers).map_err(topic::in_words)?;
+    pub(super) fn source(&self) -> Result<Source, UsageError> {
         let record = self.record.resolve();
-        record.check(self.expect).map_err(topic::in_words)?;
+        let checked = check_headers(&self.headers).and_then(|()| record.check(self.expect));
+        checked.map_err(|error| usage(topic::in_words(error)))?;
         let source = match self.text() {
             _ if self.whole => Source::Whole,
             None if record.ends_key && self.message.is_empty() && self.file.is_none() => {
@@ -113,17 +118,19 @@ impl PubOptions {
             Some(text) if record.key.is_some() && text.is_empty() => Source::Text(text),
             None => Source::Lines,
             Some(text) => {
-                check_text(&text)?;
+                check_text(&text).map_err(usage)?;
                 Source::Text(text)
             }
         };
         if source == Source::Lines && (self.id.is_some() || self.expect.is_some()) {
-            return Err(
-                "--id and --expect need a single message: words on the command line, or --whole".to_owned(),
-            );
+            return Err(usage(
+                "--id and --expect need a single message: words on the command line, or --whole",
+            ));
         }
         if source == Source::Lines && (record.ends_key || record.expect_key.is_some()) {
-            return Err("--end-key and --expect-key need a single message: words, or --whole".to_owned());
+            return Err(usage(
+                "--end-key and --expect-key need a single message: words, or --whole",
+            ));
         }
         Ok(source)
     }
@@ -207,7 +214,7 @@ mod tests {
     }
 
     fn source(words: &[&str]) -> Result<Source, String> {
-        options(words)?.source()
+        options(words)?.source().map_err(|error| error.to_string())
     }
 
     #[test]

@@ -1,12 +1,11 @@
 //! The command lines of `wiber topics create`, `set`, `show`, `delayed`, `purge` and `delete`.
 
-use std::process::ExitCode;
-
+use anyhow::bail;
 use clap::Subcommand;
 use wiber_client::TopicOp;
 
 use super::{TopicsOptions, change::Target, delayed, settings::SettingsOptions, show};
-use crate::{exit, exit_codes, topic};
+use crate::{exit::usage, exit_codes, topic};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
@@ -70,7 +69,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    pub(super) fn run(&self, options: &TopicsOptions) -> ExitCode {
+    pub(super) fn run(&self, options: &TopicsOptions) -> anyhow::Result<()> {
         let (target, op) = match self.clone() {
             Self::Show { topic } => return show::run(&topic, options),
             Self::Delayed { topic } => return delayed::run(&topic, options),
@@ -78,10 +77,10 @@ impl Action {
                 yes: false, target, ..
             }
             | Self::Delete { yes: false, target } => {
-                return exit::refuse(format!(
+                bail!(usage(format!(
                     "this deletes records of {} for ever; add --yes to confirm",
                     target.topic
-                ));
+                )));
             }
             Self::Create {
                 settings,
@@ -98,7 +97,9 @@ impl Action {
             Self::Delete { target, .. } => (target, TopicOp::Delete),
         };
         if op == TopicOp::Set(Vec::new()) {
-            return exit::refuse("name at least one setting, such as --max-age 7d (see --help)");
+            bail!(usage(
+                "name at least one setting, such as --max-age 7d (see --help)"
+            ));
         }
         target.change(&op, options.json, &options.nodes)
     }

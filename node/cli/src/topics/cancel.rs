@@ -1,7 +1,5 @@
 //! `wiber cancel`: deletes a delayed message before it is delivered.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use wiber_client::TopicOp;
 
@@ -23,7 +21,7 @@ pub(crate) struct CancelOptions {
     nodes: NodesOptions,
 }
 
-pub(crate) fn run(options: &CancelOptions) -> ExitCode {
+pub(crate) fn run(options: &CancelOptions) -> anyhow::Result<()> {
     let id = options.message_id.clone();
     options
         .target

@@ -1,6 +1,6 @@
 //! Sends a change of a topic, and prints its result.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -9,7 +9,12 @@ use wiber_client::{Client, TopicChange, TopicError, TopicOp};
 use wiber_protocol::line::{Command, TopicCommand};
 
 use crate::{
-    end::Interrupt, exit, format::escaped, nodes::NodesOptions, output::print, publish::timeout, runtime,
+    end::Interrupt,
+    exit::{Interrupted, usage},
+    format::escaped,
+    nodes::NodesOptions,
+    output::print,
+    publish::timeout,
     topic,
 };
 
@@ -28,29 +33,28 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn change(&self, op: &TopicOp, json: bool, nodes: &NodesOptions) -> ExitCode {
+    pub(super) fn change(&self, op: &TopicOp, json: bool, nodes: &NodesOptions) -> anyhow::Result<()> {
         let command = Command::Topic(TopicCommand {
             topic: &self.topic,
             op: op.clone(),
             id: None,
         });
-        let nodes = match (command.write(&mut Vec::new()), nodes.resolve()) {
-            (Ok(()), Ok(nodes)) => nodes,
-            (Err(error), _) => return exit::refuse(topic::in_words(error)),
-            (_, Err(error)) => return exit::refuse(format!("{error:#}")),
-        };
-        let work = async {
-            self.send(op, json, &topic::client(topic::leader_first(nodes).await))
+        command
+            .write(&mut Vec::new())
+            .map_err(|error| usage(topic::in_words(error)))?;
+        nodes.run(async |nodes| {
+            let client = topic::client(topic::leader_first(nodes.to_vec()).await);
+            self.send(op, json, &client)
                 .await
-        };
-        runtime::block_on(work).unwrap_or_else(|error| exit::fail(format!("{}: {error:#}", self.topic)))
+                .with_context(|| self.topic.clone())
+        })
     }
 
-    async fn send(&self, op: &TopicOp, json: bool, client: &Client) -> anyhow::Result<ExitCode> {
+    async fn send(&self, op: &TopicOp, json: bool, client: &Client) -> anyhow::Result<()> {
         let name = &self.topic;
         // Deleting an unknown topic succeeds, which would look as if the matching topics were gone.
         if *op == TopicOp::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
-            return Ok(exit::refuse(format!(
+            bail!(usage(format!(
                 "`{name}` is a pattern; delete each topic by its name"
             )));
         }
@@ -59,12 +63,11 @@ impl Target {
         let again = format!("repeat the command with --id {id}");
         let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
         let removed = match interrupt.unless(client.change_topic(&change)).await {
-            None => return Ok(exit::interrupted(format!("the result is unknown; {again}"))),
+            None => bail!(Interrupted(format!("the result is unknown; {again}"))),
             Some(Err(error @ TopicError::Unknown(_))) => bail!("{error}; {again}"),
             Some(result) => result?,
         };
-        print(&(escaped(&result_line(name, op, removed, json)) + "\n"))?;
-        Ok(ExitCode::SUCCESS)
+        print(&(escaped(&result_line(name, op, removed, json)) + "\n")).map(drop)
     }
 }
 

@@ -1,13 +1,10 @@
 //! `wiber topics delayed`: lists the messages of a topic that wait for their time.
 
-use std::process::ExitCode;
-
 use wiber_client::DelayedRecord;
 use wiber_protocol::line::MAX_LISTED;
 
 use super::TopicsOptions;
 use crate::{
-    exit,
     grid::{Cell, Column},
     listing::Listing,
     runtime, topic,
@@ -29,12 +26,9 @@ fn row(record: &DelayedRecord) -> Vec<Cell> {
     ]
 }
 
-pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    let listing = async {
+pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
+    let nodes = options.nodes.resolve()?;
+    runtime::block_on(async {
         let (client, mut after) = (topic::client(topic::leader_first(nodes).await), None::<String>);
         let next = async || {
             let page = client.delayed(name, after.as_deref(), MAX_LISTED).await?;
@@ -42,9 +36,5 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
             Ok((!page.is_empty()).then_some(page))
         };
         DELAYED.print_pages(next, options.json).await
-    };
-    match runtime::block_on(listing) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
-    }
+    })
 }

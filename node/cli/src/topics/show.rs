@@ -1,19 +1,14 @@
 //! `wiber topics show`: prints the counts and the settings of one topic.
 
-use std::process::ExitCode;
-
 use anyhow::Context as _;
 use wiber_client::{Discard, TopicDetails, TopicSettings};
 
 use super::TopicsOptions;
-use crate::{exit, format::escaped, output::print, runtime, topic, units};
+use crate::{format::escaped, output::print, runtime, topic, units};
 
-pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
-    let nodes = match options.nodes.resolve() {
-        Ok(nodes) => nodes,
-        Err(error) => return exit::refuse(format!("{error:#}")),
-    };
-    let shown = runtime::block_on(async {
+pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
+    let nodes = options.nodes.resolve()?;
+    runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         let found = client.topic(name).await?;
         let topic =
@@ -23,9 +18,8 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> ExitCode {
         } else {
             lines(&topic).join("\n")
         };
-        print(&(text + "\n"))
-    });
-    shown.map_or_else(|error| exit::fail(format!("{error:#}")), |_| ExitCode::SUCCESS)
+        print(&(text + "\n")).map(drop)
+    })
 }
 
 fn line(name: &str, value: impl std::fmt::Display) -> String {
