@@ -6,14 +6,14 @@
 //! Each browser first gets a snapshot, then every later change. It applies the changes with the same code as the
 //! gateway.
 
-mod clock_news;
+mod clock_events;
 mod event_texts;
 mod evidence;
-mod fault_news;
-mod fold;
+mod fault_events;
 mod pace;
 mod page_feed;
 mod rate;
+mod view_builder;
 
 use std::{
     collections::BTreeSet,
@@ -34,10 +34,10 @@ use wiber_protocol::{
     status::{MemberList, NodeStatus},
 };
 
-use self::fold::Fold;
+use self::view_builder::ViewBuilder;
 use crate::trace::Archive;
 
-pub(crate) use self::{event_texts::GatewayAction, fold::Topology, page_feed::PageFeed};
+pub(crate) use self::{event_texts::GatewayAction, page_feed::PageFeed, view_builder::Topology};
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
 const CHANGE_BUFFER: usize = 128;
@@ -55,7 +55,7 @@ pub(crate) struct Cluster {
 }
 
 struct Inner {
-    fold: Mutex<Fold>,
+    builder: Mutex<ViewBuilder>,
     /// Sends each change to all browsers.
     changes: broadcast::Sender<Arc<LiveFrame>>,
     /// The ids of the clusters that the connected nodes belong to.
@@ -71,7 +71,7 @@ struct Inner {
 impl Cluster {
     pub(crate) fn new(config: &ClusterConfig) -> Self {
         let inner = Inner {
-            fold: Mutex::new(Fold::new(&config.nodes, now_ms())),
+            builder: Mutex::new(ViewBuilder::new(&config.nodes, now_ms())),
             changes: broadcast::channel(CHANGE_BUFFER).0,
             cluster_ids: watch::Sender::default(),
             topology: watch::Sender::default(),
@@ -89,51 +89,35 @@ impl Cluster {
     }
 
     pub(crate) fn view(&self) -> ClusterView {
-        let mut view = self.inner.fold.lock().view().clone();
+        let mut view = self.inner.builder.lock().view().clone();
         view.at_ms = now_ms();
         view
     }
 
     /// Returns the newest membership that any node knows. The view can show it a moment later.
     pub(crate) fn members(&self) -> Option<MemberList> {
-        self.inner.fold.lock().members()
+        self.inner.builder.lock().members()
     }
 
     /// Returns whether the process of any node is running.
     pub(crate) fn any_runs(&self) -> bool {
-        self.inner.fold.lock().any_runs()
-    }
-
-    /// Returns the running members, the leader first.
-    pub(crate) fn members_from_leader(&self) -> Vec<NodeSpec> {
-        let fold = self.inner.fold.lock();
-        let view = fold.view();
-        let members = view.nodes.iter().filter(|node| node.takes_part());
-        let mut members: Vec<_> = members
-            .map(|node| NodeSpec {
-                id: node.id.clone(),
-                host: node.host.clone(),
-                port: node.port,
-            })
-            .collect();
-        members.sort_by_key(|node| view.leader().is_none_or(|leader| leader.id != node.id));
-        members
+        self.inner.builder.lock().any_runs()
     }
 
     /// Returns the view, and a receiver for all later changes.
     pub(crate) fn subscribe(&self) -> (ClusterView, broadcast::Receiver<Arc<LiveFrame>>) {
-        let fold = self.inner.fold.lock();
-        (fold.view().clone(), self.inner.changes.subscribe())
+        let builder = self.inner.builder.lock();
+        (builder.view().clone(), self.inner.changes.subscribe())
     }
 
     /// Updates the view with a status from a node's event stream.
     pub(crate) fn status(&self, node: usize, status: NodeStatus) {
         let status = self.examine_status(node, status);
         self.archive(|archive, now_us| archive.note_status(&status, now_us));
-        self.fold(|fold| {
-            fold.status(node, status, now_ms(), Instant::now());
-            replace(&self.inner.cluster_ids, fold.cluster_ids());
-            replace(&self.inner.topology, fold.topology());
+        self.update(|builder| {
+            builder.status(node, status, now_ms(), Instant::now());
+            replace(&self.inner.cluster_ids, builder.cluster_ids());
+            replace(&self.inner.topology, builder.topology());
         });
     }
 
@@ -144,27 +128,27 @@ impl Cluster {
 
     /// Adds a node that `cluster.yaml` lacks to the view. Returns its position.
     pub(crate) fn add_node(&self, spec: &NodeSpec) -> usize {
-        self.fold(|fold| fold.add_node(spec))
+        self.update(|builder| builder.add_node(spec))
     }
 
     /// Removes a node from the view.
     pub(crate) fn remove_node(&self, node: usize) {
         self.inner.evidence.lock().remove(node);
-        self.fold(|fold| fold.remove_node(node));
+        self.update(|builder| builder.remove_node(node));
     }
 
     /// Returns why a node refuses the gateway, if any node does.
     pub(crate) fn denial(&self) -> Option<String> {
-        self.inner.fold.lock().denial()
+        self.inner.builder.lock().denial()
     }
 
     pub(crate) fn set_denial(&self, node: usize, denial: Option<String>) {
-        self.fold(|fold| fold.set_denial(node, denial));
+        self.update(|builder| builder.set_denial(node, denial));
     }
 
     /// Adds to the view why the gateway cannot start a node.
     pub(crate) fn refuse_start(&self, node: usize, reason: Option<String>) {
-        self.fold(|fold| fold.refuse_start(node, reason));
+        self.update(|builder| builder.refuse_start(node, reason));
     }
 
     /// Waits until a new cluster has replaced the current one. Offsets of the old cluster are invalid from then on.
@@ -197,53 +181,56 @@ impl Cluster {
     pub(crate) fn trace(&self, node: usize, batch: TraceBatch) {
         self.archive(|archive, now_us| archive.add(&batch.events, now_us));
         self.examine_trace(node, &batch);
-        self.fold(|fold| fold.trace(node, batch));
+        self.update(|builder| builder.trace(node, batch));
     }
 
     /// Lists the role events that are older than a node's buffered trace.
     pub(crate) fn earlier_roles(&self, node: usize, events: &[TraceEvent]) {
-        self.fold(|fold| fold.earlier_roles(node, events));
+        self.update(|builder| builder.earlier_roles(node, events));
     }
 
     /// Notices nodes that send no status. Never returns.
     async fn watch_silence(self) {
         loop {
-            sleep(fold::SILENCE_TICK).await;
-            self.fold(Fold::tick);
+            sleep(view_builder::SILENCE_TICK).await;
+            self.update(ViewBuilder::tick);
         }
     }
 
     /// Marks a node as disconnected, after its event stream ended.
     pub(crate) fn disconnected(&self, node: usize) {
         self.inner.evidence.lock().disconnected(node);
-        self.fold(|fold| {
-            fold.disconnected(node);
-            replace(&self.inner.topology, fold.topology());
+        self.update(|builder| {
+            builder.disconnected(node);
+            replace(&self.inner.topology, builder.topology());
         });
     }
 
     /// Marks a node as frozen or as resumed, and logs the change.
     pub(crate) fn set_frozen(&self, node: usize, frozen: bool) {
-        let text = self.fold(|fold| fold.set_frozen(node, frozen, now_ms()));
+        let text = self.update(|builder| builder.set_frozen(node, frozen, now_ms()));
         tracing::info!("{text}");
     }
 
     /// Updates the view with a new state of a node's process.
     pub(crate) fn process(&self, node: usize, state: ProcessState) {
-        self.fold(|fold| fold.process(node, state));
+        self.update(|builder| builder.process(node, state));
     }
 
     /// Adds a cluster event for `action`, and logs its text.
     pub(crate) fn record_action(&self, node: usize, action: &GatewayAction) {
-        tracing::info!("{}", self.fold(|fold| fold.record_action(node, action, now_ms())));
+        tracing::info!(
+            "{}",
+            self.update(|builder| builder.record_action(node, action, now_ms()))
+        );
     }
 
     /// Applies `change` to the view. If the change is urgent, sends it to the browsers at once.
-    fn fold<T>(&self, change: impl FnOnce(&mut Fold) -> T) -> T {
-        let mut fold = self.inner.fold.lock();
-        let result = change(&mut fold);
-        if fold.is_urgent() {
-            self.publish(&mut fold);
+    fn update<T>(&self, change: impl FnOnce(&mut ViewBuilder) -> T) -> T {
+        let mut builder = self.inner.builder.lock();
+        let result = change(&mut builder);
+        if builder.is_urgent() {
+            self.publish(&mut builder);
         } else {
             self.inner.wake.notify_one();
         }
@@ -253,18 +240,18 @@ impl Cluster {
     /// Sends each change to the browsers when it is due. Never returns.
     async fn publish_when_due(self) {
         loop {
-            let due = self.inner.fold.lock().due(Instant::now());
+            let due = self.inner.builder.lock().due(Instant::now());
             tokio::select! {
                 () = self.inner.wake.notified() => {}
-                () = sleep_until(due) => self.publish(&mut self.inner.fold.lock()),
+                () = sleep_until(due) => self.publish(&mut self.inner.builder.lock()),
             }
         }
     }
 
-    /// Sends all due changes to the browsers. The caller must keep `fold` locked meanwhile. Otherwise, a browser that
+    /// Sends all due changes to the browsers. The caller must keep `builder` locked meanwhile. Otherwise, a browser that
     /// connects now could get a change twice.
-    fn publish(&self, fold: &mut Fold) {
-        let Some((seq, at_ms, change)) = fold.take_due(Instant::now(), now_ms()) else {
+    fn publish(&self, builder: &mut ViewBuilder) {
+        let Some((seq, at_ms, change)) = builder.take_due(Instant::now(), now_ms()) else {
             return;
         };
         if self.inner.changes.receiver_count() > 0 {

@@ -4,12 +4,12 @@
 //! same time. Nodes that were started by hand keep running. If the gateway crashes, all nodes keep running, and the next
 //! gateway supervises them.
 
-use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{net::TcpListener, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, ClientOptions};
-use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile, NodeSpec};
+use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile};
 use wiber_telemetry::log::LogFormat;
 
 use crate::{
@@ -17,48 +17,67 @@ use crate::{
     connection_limits::{self, max_connections},
     faults::{Faults, Player},
     http::{self, leptos_options},
+    lifetime::LifetimeOptions,
     messages::Messages,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
-    reach::{Https, Keyring, ReachOptions, TokenError},
+    reach::{Https, Keyring, ReachOptions, TokenCommand, TokenError},
     request,
     service::Service,
-    supervisor::{Launcher, Supervisor, is_this_machine},
+    supervisor::{Launcher, NodesStarted, Supervisor, is_this_machine},
     ws::Sockets,
 };
 
-/// The running nodes of this machine, or why none of them started.
-pub type NodesStarted = Result<Vec<NodeSpec>, String>;
-
-/// The options of a gateway.
-#[derive(Clone, Debug)]
-pub struct GatewayOptions {
-    /// The commit that the program was built from.
-    pub commit: &'static str,
-    /// The configuration file of the cluster.
-    pub config: PathBuf,
-    /// The directory that contains the data directory of each node.
-    pub data_root: PathBuf,
-    /// The port to listen on; 0 picks a free one.
-    pub port: u16,
-    /// The address, the public URL and the certificate.
-    pub reach: ReachOptions,
-    /// The `wiber-node` executable. `None` means the one next to the gateway's own executable, or else the one in
-    /// `PATH`.
-    pub node_binary: Option<PathBuf>,
-    /// The format of the nodes' logs.
-    pub log_format: LogFormat,
-    /// Whether nodes are started with `--allow-faults`.
-    pub allow_faults: bool,
-    /// Whether a node that fails is started again.
-    pub restart_nodes: bool,
-    /// How many files and connections this process may open.
-    pub open_files: usize,
+/// The gateway of a Wiber cluster: serves its web page and HTTP API, and supervises its nodes.
+#[derive(Debug, clap::Parser)]
+#[command(name = "wiber-gateway")]
+pub(crate) struct GatewayOptions {
+    /// Configuration file of the cluster
+    #[arg(long, value_name = "FILE", default_value = "config/cluster.yaml")]
+    config: PathBuf,
+    /// Port to listen on (requests from other machines need a token)
+    #[arg(long, env = "GATEWAY_PORT", default_value_t = 8080)]
+    pub(crate) port: u16,
+    #[command(flatten)]
+    pub(crate) reach: ReachOptions,
+    #[command(flatten)]
+    pub(crate) tokens: TokenCommand,
+    /// Directory that contains the data directory of each node
+    #[arg(
+        long,
+        env = "NODE_DATA_ROOT",
+        value_name = "FOLDER",
+        default_value = "./.data"
+    )]
+    pub(crate) data_root: PathBuf,
+    /// The wiber-node executable [default: the one next to this executable, else the one in PATH]
+    #[arg(long, env = "WIBER_NODE_BIN", value_name = "FILE")]
+    node_binary: Option<PathBuf>,
+    /// Format of the gateway's log, and of the logs of the nodes that it starts
+    #[arg(
+        long,
+        env = "WIBER_LOG_FORMAT",
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
+    pub(crate) log_format: LogFormat,
+    /// Start the nodes with --allow-faults, so that the Faults page can cut links, slow disks and make clocks wrong
+    #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
+    allow_faults: bool,
+    /// Start a node again, after a growing pause, if this gateway had started it and it fails
+    #[arg(long, env = "WIBER_RESTART_NODES", value_parser = clap::builder::FalseyValueParser::new())]
+    restart_nodes: bool,
+    /// Seconds between two pings on a WebSocket; for tests
+    #[arg(long, hide = true, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
+    ping_interval: u64,
+    #[command(flatten)]
+    pub(crate) lifetime: LifetimeOptions,
 }
 
 /// An error that prevents the gateway from starting. Its text is one line.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error(transparent)]
@@ -86,33 +105,26 @@ fn port_hint(error: &io::Error) -> &'static str {
 }
 
 /// A gateway with a valid configuration and an open port, ready to [run](Self::run).
-pub struct Gateway {
+pub(crate) struct Gateway {
     commit: &'static str,
     listener: TcpListener,
     address: SocketAddr,
     tls: Option<Https>,
     access: http::Access,
-    new_login_links: Option<String>,
+    /// The links with the tokens that this start has created, one on each line.
+    pub(crate) new_login_links: Option<String>,
     config: ClusterConfig,
     launcher: Launcher,
+    /// How many files and connections this process may open.
     open_files: usize,
+    ping_interval: Duration,
 }
 
 impl Gateway {
     /// Reads the configuration, binds the port and creates missing tokens. Starts no task and no node.
-    pub async fn bind(options: GatewayOptions) -> Result<Self, StartError> {
-        let GatewayOptions {
-            commit,
-            config: path,
-            data_root,
-            port,
-            reach,
-            node_binary,
-            log_format,
-            allow_faults,
-            restart_nodes,
-            open_files,
-        } = options;
+    pub(crate) async fn bind(options: GatewayOptions, commit: &'static str) -> Result<Self, StartError> {
+        let open_files = wiber_net::open_files::raise_limit();
+        let (path, reach) = (options.config, options.reach);
         let bytes = std::fs::read(&path).map_err(|source| StartError::Read {
             path: path.clone(),
             source,
@@ -125,15 +137,15 @@ impl Gateway {
             std::path::absolute(&path).map_err(|source| StartError::AbsolutePath { path, source })
         };
         let launcher = Launcher {
-            binary: Launcher::find_binary(node_binary),
+            binary: Launcher::find_binary(options.node_binary),
             config: absolute(path)?,
-            data_root: absolute(data_root)?,
-            log_format,
-            allow_faults: Arc::new(allow_faults.into()),
-            restart_nodes,
+            data_root: absolute(options.data_root)?,
+            log_format: options.log_format,
+            allow_faults: Arc::new(options.allow_faults.into()),
+            restart_nodes: options.restart_nodes,
         };
         let tls = reach.tls().map_err(StartError::Https)?;
-        let wanted = reach.listen_address(port);
+        let wanted = reach.listen_address(options.port);
         let port = wanted.port();
         let listen = async {
             let listener = TcpListener::bind(wanted).await?;
@@ -167,27 +179,22 @@ impl Gateway {
             config,
             launcher,
             open_files,
+            ping_interval: Duration::from_secs(options.ping_interval),
         })
     }
 
-    /// Returns the address that the gateway listens on.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
     /// Returns the URL of the page for a browser on this machine.
-    pub fn local_url(&self) -> String {
+    pub(crate) fn local_url(&self) -> String {
         self.access.reach.local_url(self.address)
-    }
-
-    /// Returns the links with the tokens that this start has created, one on each line.
-    pub fn new_login_links(&self) -> Option<&str> {
-        self.new_login_links.as_deref()
     }
 
     /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
     /// machine and sends the result there.
-    pub async fn run(self, closing: CancellationToken, start_nodes: Option<oneshot::Sender<NodesStarted>>) {
+    pub(crate) async fn run(
+        self,
+        closing: CancellationToken,
+        start_nodes: Option<oneshot::Sender<NodesStarted>>,
+    ) {
         if let Some(warning) = connection_limits::warning(self.open_files) {
             tracing::warn!("{warning}");
         }
@@ -208,7 +215,7 @@ impl Gateway {
         };
         let player = Player::new(faults, client.clone());
         let messages = Messages::new(client, cluster.clone());
-        let sockets = Sockets::new(max_connections, closing.clone());
+        let sockets = Sockets::new(max_connections, self.ping_interval, closing.clone());
         let service = Arc::new(Service {
             cluster: cluster.clone(),
             supervisor: supervisor.clone(),

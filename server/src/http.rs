@@ -85,10 +85,10 @@ pub(crate) fn router(
         .merge(ws::routes(gateway.clone(), sockets))
         .merge(monitoring::routes(metrics.clone()));
     let functions = api.derive_functions();
-    let api = openapi::with_description(api, &access.security());
+    let (api, table) = openapi::with_description(api, &access.security());
     let inner = api
         .clone()
-        .layer(from_fn(access::check_role))
+        .layer(from_fn_with_state(table.clone(), access::check_role))
         .with_state(gateway.clone());
     let routes = functions::routes(functions, &inner)
         .merge(page::routes(&gateway, inner))
@@ -98,7 +98,7 @@ pub(crate) fn router(
         // higher one.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(body::limit))
-        .layer(from_fn_with_state(access.clone(), access::check))
+        .layer(from_fn_with_state((access.clone(), table), access::check))
         .layer(from_fn(error_codes::add))
         .layer(from_fn_with_state(access, access::origins::share))
         .layer(from_fn_with_state(metrics, monitoring::count))

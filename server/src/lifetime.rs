@@ -14,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 use wiber_net::{hangup::Hangup, signals};
 use wiber_protocol::{address::host_and_port, config::NodeSpec};
 
-use crate::gateway::{Gateway, NodesStarted};
+use crate::{gateway::Gateway, supervisor::NodesStarted};
 
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct LifetimeOptions {
+pub(crate) struct LifetimeOptions {
     /// Start the nodes of this machine at once
     #[arg(long, env = "WIBER_START_NODES", value_parser = clap::builder::FalseyValueParser::new())]
     start_nodes: bool,
@@ -27,7 +27,7 @@ pub struct LifetimeOptions {
 }
 
 /// The signals that shut the gateway down. While this value exists, they do not end the process.
-pub struct Lifetime {
+pub(crate) struct Lifetime {
     interrupt: Signal,
     terminate: Signal,
     quit: Signal,
@@ -35,7 +35,7 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
-    pub fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         signals::ignore(SignalKind::user_defined1(), "SIGUSR1", |text| {
             tracing::warn!("{text}");
         })?;
@@ -51,7 +51,11 @@ impl Lifetime {
     }
 
     /// Runs the gateway, shuts it down, and returns the exit code.
-    pub async fn run(mut self, gateway: Gateway, options: LifetimeOptions) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(
+        mut self,
+        gateway: Gateway,
+        options: LifetimeOptions,
+    ) -> anyhow::Result<ExitCode> {
         let closing = CancellationToken::new();
         let (tell, started) = options.start_nodes.then(oneshot::channel).unzip();
         let running = tokio::spawn(gateway.run(closing.clone(), tell));
@@ -93,7 +97,7 @@ async fn report_start(started: Option<oneshot::Receiver<NodesStarted>>) -> Strin
         let nodes = match started.await {
             Ok(Ok(nodes)) if nodes.is_empty() => "none on this machine".to_owned(),
             Ok(Ok(nodes)) => nodes.iter().map(named).collect::<Vec<_>>().join(", "),
-            Ok(Err(error)) => return error,
+            Ok(Err(first)) => return format!("no node started; {}: {}", first.node, first.error),
             Err(_) => return "the task that starts the nodes failed".to_owned(),
         };
         // An error is ignored, because standard output may be closed.

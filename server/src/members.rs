@@ -4,14 +4,10 @@ use std::{future::pending, time::Duration};
 
 use serde::Deserialize;
 use tokio::time::sleep;
-use wiber_api::{
-    service::{MemberChange, MembersReport, ServiceError},
-    view::NodeView,
-};
+use wiber_api::service::{MemberChange, MembersReport, ServiceError};
 use wiber_net::admin::{self, AdminError, StatusCode};
-use wiber_protocol::config::NodeSpec;
 
-use crate::{cluster::Cluster, own_cluster::OwnCluster, supervisor::Supervisor};
+use crate::{cluster::Cluster, own_cluster::members_from_leader, supervisor::Supervisor};
 
 /// Timeout for a change. A new member first copies the whole log, and the node answers only after that.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
@@ -33,22 +29,16 @@ pub(crate) async fn change(
 ) -> Result<MembersReport, ServiceError> {
     let body = serde_json::to_vec(change)
         .map_err(|error| ServiceError::Invalid(format!("The change cannot be sent: {error}.")))?;
-    let view = cluster.view();
-    let leader = view.leader();
-    let others = view.nodes.iter().filter(|node| node.takes_part());
-    let others = others.filter(|node| leader.is_none_or(|leader| leader.id != node.id));
-    let own = OwnCluster::of(&view);
-    let mut refused = None;
-    for NodeView { id, host, port, .. } in leader.into_iter().chain(others) {
-        let spec = NodeSpec {
-            id: id.clone(),
-            host: host.clone(),
-            port: *port,
+    let mut refused = ServiceError::Unavailable("No member of the cluster is running.".to_owned());
+    for member in members_from_leader(&cluster.view()) {
+        let spec = match member {
+            Ok(spec) => spec,
+            Err(error) => {
+                refused = error;
+                continue;
+            }
         };
-        if let Err(error) = own.check(&spec) {
-            refused = Some(error.detail().to_owned());
-            continue;
-        }
+        let id = &spec.id;
         let answer = tokio::select! {
             biased;
             answer = admin::fetch(&spec, admin::post("/members", body.clone()), CHANGE_TIMEOUT) => answer,
@@ -64,7 +54,7 @@ pub(crate) async fn change(
             Ok((status, body)) => return read_answer(id, status, &body),
             // The node has not received the change, so another node can take it.
             Err(AdminError::Io(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-                refused = Some(format!("{id} cannot be reached: {error}."));
+                refused = ServiceError::Unavailable(format!("{id} cannot be reached: {error}."));
             }
             Err(error) => {
                 return Err(crate::node_login::denied(&error.to_string())
@@ -72,8 +62,7 @@ pub(crate) async fn change(
             }
         }
     }
-    let reason = refused.unwrap_or_else(|| "No member of the cluster is running.".to_owned());
-    Err(ServiceError::Unavailable(reason))
+    Err(refused)
 }
 
 /// Returns the name of the new member if the gateway does not know such a node and the node does not ask to join.

@@ -11,7 +11,7 @@ use wiber_protocol::{config::ConfigFile, denial};
 
 /// The reason why the nodes would refuse the gateway.
 #[derive(Debug, thiserror::Error)]
-pub enum NodeLoginError {
+pub(crate) enum NodeLoginError {
     #[error(transparent)]
     Login(#[from] LoginError),
     #[error("the nodes require one of the `users` of cluster.yaml; set WIBER_USER and WIBER_PASSWORD_FILE")]

@@ -1,6 +1,6 @@
 //! The description of the HTTP API in OpenAPI 3.1, and the reference page that is made from it.
 //!
-//! [`Routes::add`] registers a handler and describes it in one step, so no route lacks a description. The parameters, the
+//! [`Routes`] registers a handler with its role and its description, so no route lacks either. The parameters, the
 //! body and the answer follow from the types in the handler's signature ([`Describe`]). The comments on the fields of
 //! these types are the texts that users read.
 
@@ -15,7 +15,7 @@ mod security;
 mod serve;
 
 pub(crate) use self::{
-    functions::{Function, function_route},
+    functions::Function,
     operation::{Describe, Operation},
     routes::{Route, Routes, Section},
     security::Security,

@@ -25,3 +25,15 @@ impl OwnCluster {
         checked.map_err(|doubt| ServiceError::Unavailable(format!("{}: {doubt}.", node.id)))
     }
 }
+
+/// Returns the running members, the leader first. A member of another cluster is an error.
+pub(crate) fn members_from_leader(view: &ClusterView) -> Vec<Result<NodeSpec, ServiceError>> {
+    let members = view.nodes.iter().filter(|node| node.takes_part());
+    let mut members: Vec<_> = members.map(NodeView::spec).collect();
+    members.sort_by_key(|node| view.leader().is_none_or(|leader| leader.id != node.id));
+    let own = OwnCluster::of(view);
+    members
+        .into_iter()
+        .map(|node| own.check(&node).map(|()| node))
+        .collect()
+}

@@ -18,16 +18,14 @@ pub(crate) use self::{
     address::PublicUrl,
     https::Https,
     keyring::{Grant, Keyring},
-    sessions::SESSION_TIME,
-};
-pub use self::{
     links::{TokenCommand, announce_tokens},
+    sessions::SESSION_TIME,
     token_file::TokenError,
 };
 
 /// The command-line options that say how the gateway is reached.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct ReachOptions {
+pub(crate) struct ReachOptions {
     /// IP address to listen on, with or without a port [default: 0.0.0.0, all IPv4 addresses]
     #[arg(long, env = "WIBER_BIND", value_name = "ADDRESS")]
     bind: Option<Bind>,

@@ -35,13 +35,14 @@ use wiber_protocol::{
 };
 
 use self::{
+    launch::LaunchError,
     lock::LockFile,
     process::Process,
     slot::{Current, Slot, StopRequest},
 };
 use crate::cluster::{Cluster, GatewayAction, now_ms};
 
-pub(crate) use self::{launch::Launcher, slot::is_this_machine};
+pub(crate) use self::{first_start::NodesStarted, launch::Launcher, slot::is_this_machine};
 
 /// The pause between two checks of the lock files. Only the files of nodes without a known process are checked.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(500);

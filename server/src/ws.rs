@@ -30,7 +30,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 
 use crate::{
-    openapi::{Describe, Operation, Route, Routes, Section},
+    openapi::{Describe, Operation, Routes, Section},
     reach::Grant,
     request::{ApiError, GatewayState},
 };
@@ -51,56 +51,38 @@ struct LiveState {
 
 /// Returns the WebSocket routes, which already contain their state.
 pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
-    Routes::new()
-        .add(
-            events::open,
-            Route::get(EVENTS_PATH, "follow_events")
-                .summary(Section::Messages, "Follow records as server-sent events")
+    Routes::new(Section::Messages)
+        .for_publish(&format!("GET {EVENTS_PATH}"), events::open)
+.summary("follow_events", "Follow records as server-sent events")
                 .details("Each record is a message. The header `Last-Event-ID` resumes the stream.")
                 .errors(&[410])
-                .with(|operation| operation.answer("text/event-stream", &serde_json::json!({"type": "string"}))),
-        )
-        .add(
-            records::open,
-            Route::get("/live/records/{pattern}", "follow_records")
-                .summary(Section::Sockets, "Follow records")
+                .with(|operation| operation.answer("text/event-stream", &serde_json::json!({"type": "string"})))
+.function(None)
+        .section(Section::Sockets)
+.for_publish("GET /live/records/{pattern}", records::open)
+.summary("follow_records", "Follow records")
                 .details(
                     "Delivers records as they are committed. A member of a group answers with \
                      `{\"ack\":7}`, and likewise with `nack`, `extend` or `reject`. A receipt can stand for the offset.",
                 )
-                .frames::<records::Frame>(),
-        )
-        .add(
-            cluster::open,
-            Route::get("/live/cluster", "follow_cluster")
-                .summary(Section::Sockets, "Follow the cluster")
-                .frames::<LiveFrame>(),
-        )
-        .add(
-            page::open,
-            Route::get("/live/page", "follow_page")
-                .summary(Section::Sockets, "Follow the cluster, compressed")
+                .frames::<records::Frame>()
+        .for_look("GET /live/cluster", cluster::open)
+.summary("follow_cluster", "Follow the cluster")
+                .frames::<LiveFrame>()
+        .for_look("GET /live/page", page::open)
+.summary("follow_page", "Follow the cluster, compressed")
                 .details("For the dashboard of the same version. The binary messages are parts of one deflate stream.")
-                .frames::<PageFrame>(),
-        )
-        .add(
-            logs::open,
-            Route::get("/ws/node/{id}/logs", "follow_log")
-                .summary(Section::Sockets, "Follow a node's log")
-                .frames::<logs::Frame>(),
-        )
-        .add(
-            topic::open,
-            Route::get("/live/topic/{convo}", "follow_conversation")
-                .summary(Section::Sockets, "Follow a conversation")
-                .frames::<topic::Frame>(),
-        )
-        .add(
-            convo::open,
-            Route::get("/ws/{convo}", "follow_lines")
-                .summary(Section::Older, "Follow new lines")
-                .frames::<convo::Frame>(),
-        )
+                .frames::<PageFrame>()
+        .for_look("GET /ws/node/{id}/logs", logs::open)
+.summary("follow_log", "Follow a node's log")
+                .frames::<logs::Frame>()
+        .for_publish("GET /live/topic/{convo}", topic::open)
+.summary("follow_conversation", "Follow a conversation")
+                .frames::<topic::Frame>()
+        .section(Section::Older)
+.for_publish("GET /ws/{convo}", convo::open)
+.summary("follow_lines", "Follow new lines")
+                .frames::<convo::Frame>()
         .with_state(LiveState { gateway, sockets })
 }
 
@@ -109,6 +91,7 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
 pub(crate) struct Sockets {
     /// Maximum number of open WebSockets. Further upgrades are answered with 503.
     limit: usize,
+    ping_interval: Duration,
     slots: Arc<Semaphore>,
     tasks: TaskTracker,
     closing: CancellationToken,
@@ -117,9 +100,10 @@ pub(crate) struct Sockets {
 impl Sockets {
     /// Creates an empty set of at most `limit` WebSockets. When `closing` is cancelled, all WebSockets in the set are
     /// closed.
-    pub(crate) fn new(limit: usize, closing: CancellationToken) -> Self {
+    pub(crate) fn new(limit: usize, ping_interval: Duration, closing: CancellationToken) -> Self {
         Self {
             limit,
+            ping_interval,
             slots: Arc::new(Semaphore::new(limit)),
             tasks: TaskTracker::new(),
             closing,
@@ -147,17 +131,8 @@ impl Sockets {
         self.open(upgrade, frames.map(Message::Text), None)
     }
 
-    /// Accepts a WebSocket upgrade and sends `frames` until they end. Text messages from the browser go to the channel
-    /// `input`. While the channel is full, the gateway reads nothing from the browser.
-    fn accept_with_input(
-        &self,
-        upgrade: Upgrade,
-        frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
-        input: pump::Input,
-    ) -> Result<Response, ApiError> {
-        self.open(upgrade, frames.map(Message::Text), Some(input))
-    }
-
+    /// Accepts a WebSocket upgrade and sends `frames` until they end. Text messages from the browser go to `input`. While
+    /// its channel is full, the gateway reads nothing from the browser.
     fn open(
         &self,
         upgrade: Upgrade,
@@ -172,7 +147,8 @@ impl Sockets {
         })?;
         // Shutdown waits for this token, so that every socket can send its close frame. The token must exist before the
         // browser gets the answer to its upgrade.
-        let (tracked, closing) = (self.tasks.token(), self.closing.clone());
+        let (tracked, closing, ping_interval) =
+            (self.tasks.token(), self.closing.clone(), self.ping_interval);
         let Upgrade { upgrade, revoked } = upgrade;
         let max_bytes = if input.is_some() {
             MAX_MEMBER_BYTES
@@ -184,7 +160,7 @@ impl Sockets {
             .max_message_size(max_bytes)
             .max_frame_size(max_bytes);
         Ok(upgrade.on_upgrade(async move |socket| {
-            pump::pump(socket, frames, input, closing, revoked).await;
+            pump::pump(socket, frames, input, ping_interval, closing, revoked).await;
             drop((slot, tracked));
         }))
     }

@@ -124,14 +124,17 @@ pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerSta
 }
 
 impl NodeView {
-    /// Returns the node's address and its current status, for a [`Census`].
-    pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
-        let spec = NodeSpec {
+    pub fn spec(&self) -> NodeSpec {
+        NodeSpec {
             id: self.id.clone(),
             host: self.host.clone(),
             port: self.port,
-        };
-        (spec, self.status.as_ref().filter(|_| self.live))
+        }
+    }
+
+    /// Returns the node's address and its current status, for a [`Census`].
+    pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
+        (self.spec(), self.status.as_ref().filter(|_| self.live))
     }
 }
 

@@ -45,7 +45,7 @@ impl Cluster {
                 history.slow_flush_us(node, at_ms),
             )
         };
-        self.inner.fold.lock().set_slow_flush(node, slow_flush_us);
+        self.inner.builder.lock().set_slow_flush(node, slow_flush_us);
         for text in alarms {
             self.raise_alarm(status.term, text);
         }
@@ -67,6 +67,6 @@ impl Cluster {
 
     fn raise_alarm(&self, term: u64, text: String) {
         tracing::error!("{text}");
-        self.fold(|fold| fold.add_alarm(term, text, now_ms()));
+        self.update(|builder| builder.add_alarm(term, text, now_ms()));
     }
 }

@@ -2,16 +2,18 @@
 //!
 //! 1. [`source`] rejects requests of other sites' pages, and decides whether the request needs a token.
 //! 2. [`credentials`] finds the token. [`login`] exchanges a token for a cookie.
-//! 3. [`rights`] says which role the route needs.
+//! 3. The token must have the role with which the route was added to [`crate::openapi::Routes`]. The table in
+//!    `docs/remote-access.md` states the same roles, and a test checks each of its cells.
 //!
 //! Rendering a page calls server functions without a request of their own. [`restricted`] checks those calls.
 
 mod credentials;
+mod denied;
 mod login;
 mod login_page;
 pub(super) mod origins;
 mod restricted;
-mod rights;
+
 mod source;
 pub(super) mod tickets;
 
@@ -19,7 +21,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     extract::{ConnectInfo, Extension, MatchedPath, Request, State},
-    http::{HeaderValue, Method, StatusCode, header, uri::Authority},
+    http::{Extensions, HeaderValue, Method, StatusCode, header, request, uri::Authority},
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
@@ -28,19 +30,17 @@ use wiber_api::role::UserRole;
 
 use self::{
     credentials::Cookie,
+    denied::{Denied, require},
     login::Login,
     source::{Place, Source},
 };
 use crate::{
-    openapi::{Security, function_route},
+    openapi::{Route, Security},
     reach::{Grant, Keyring, PublicUrl, ReachOptions},
     request::ApiError,
 };
 
 pub(super) use self::restricted::provide_service;
-
-const INVALID_TOKEN: &str =
-    "This token is not valid. It may be incomplete, or it was replaced, or its session has ended.";
 
 /// An extension of each request. It is cancelled when a request on the same connection has a valid token.
 #[derive(Clone)]
@@ -67,7 +67,6 @@ impl Access {
             prefix: self.reach.prefix(),
             cookie_name: Cookie::new(&self.reach, port).name,
             trusts_loopback: public.is_none(),
-            needed_role: rights::needed,
         }
     }
 }
@@ -80,7 +79,7 @@ async fn only(methods: &'static str) -> Response {
 /// Answers with 401 or 403 if the access rules reject a request. An accepted request gets its [`UserRole`] as an
 /// extension, and its [`Grant`] if it has a token.
 pub(super) async fn check(
-    State(access): State<Arc<Access>>,
+    State((access, routes)): State<(Arc<Access>, Arc<[Route]>)>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     mut request: Request,
     next: Next,
@@ -98,7 +97,7 @@ pub(super) async fn check(
     };
     let place = match source.check() {
         Ok(place) => place,
-        Err(reason) => return refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
+        Err(denied) => return refusal(&request, &denied).into_response(),
     };
     let cookie = Cookie::new(&access.reach, source.visible_port());
     let tokens = credentials::tokens(
@@ -135,7 +134,8 @@ pub(super) async fn check(
         (_, "/logout") => return only("POST").await,
         _ => {}
     }
-    match authorize(&request, &place, grant.as_ref(), has_token) {
+    let role = role_of(&place, grant.as_ref(), has_token);
+    match role.and_then(|role| require(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {
             request.extensions_mut().insert(role);
             request.extensions_mut().insert(IsLocal(place == Place::Local));
@@ -158,13 +158,14 @@ pub(super) async fn check(
             )
                 .into_response()
         }
-        Err((status, reason)) if accepts_html(&request) => login.refuse(&request, status, &reason, has_token),
-        Err((status, reason)) => {
-            let mut error = refusal(&request, status, &reason);
+        Err(denied) if accepts_html(&request) => login.refuse(&request, &denied),
+        Err(denied) => {
+            let mut error = refusal(&request, &denied);
             // The page reads a server function's status from the body. Without the status, it would retry a publish.
             let path = request.uri().path();
-            if path.starts_with("/api/fn/") && function_route(path).is_none() {
-                error = error.with("status", status.as_u16());
+            let is_derived = |route: &Route| route.path == path && route.rest.is_some();
+            if path.starts_with("/api/fn/") && !routes.iter().any(is_derived) {
+                error = error.with("status", denied.status().as_u16());
             }
             with_challenge(error.into_response())
         }
@@ -173,43 +174,47 @@ pub(super) async fn check(
 
 /// Checks the role of a request that the gateway sends to itself, for a page or a server function.
 pub(super) async fn check_role(
+    State(routes): State<Arc<[Route]>>,
     Extension(role): Extension<UserRole>,
     request: Request,
     next: Next,
 ) -> Response {
-    let route = request.extensions().get().map(MatchedPath::as_str);
-    match rights::require(role, request.method(), route) {
+    match require(role, needed_role(&routes, &request)) {
         Ok(()) => next.run(request).await,
-        Err(reason) => refusal(&request, StatusCode::FORBIDDEN, &reason).into_response(),
+        Err(denied) => refusal(&request, &denied).into_response(),
     }
 }
 
-/// Returns the role of the request's sender if it is sufficient, and otherwise the status and reason of the refusal.
-fn authorize(
-    request: &Request,
-    place: &Place,
-    grant: Option<&Grant>,
-    has_token: bool,
-) -> Result<UserRole, (StatusCode, String)> {
-    let role = match (grant, place) {
-        (Some(grant), _) => grant.role,
-        (None, Place::Local) => UserRole::Operate,
-        (None, _) if has_token => return Err((StatusCode::UNAUTHORIZED, INVALID_TOKEN.to_owned())),
-        (None, Place::ForeignHost(name)) => {
-            let reason = format!(
-                "`{name}` is not a host name of this gateway that works without a token; use `localhost` or a token."
-            );
-            return Err((StatusCode::FORBIDDEN, reason));
-        }
-        (None, Place::Remote | Place::OtherOrigin) => {
-            let reason = "This request needs a token: log in, or send `Authorization: Bearer <token>`. \
-                          `wiber-gateway --show-tokens` prints the tokens.";
-            return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
-        }
+/// Returns a request that the gateway sends to itself for the user whose own request has the extensions `user`.
+pub(super) fn inner_request(user: &Extensions) -> Option<request::Builder> {
+    let (role, is_local) = (*user.get::<UserRole>()?, *user.get::<IsLocal>()?);
+    Some(Request::builder().extension(role).extension(is_local))
+}
+
+/// Returns the lowest role that may send a request. Only `operate` may use a route or a method that is not in `routes`.
+fn needed_role(routes: &[Route], request: &Request) -> UserRole {
+    let Some(path) = request.extensions().get().map(MatchedPath::as_str) else {
+        // The answer is a file of the page or 404.
+        return UserRole::Look;
     };
-    let route = request.extensions().get().map(MatchedPath::as_str);
-    rights::require(role, request.method(), route).map_err(|reason| (StatusCode::FORBIDDEN, reason))?;
-    Ok(role)
+    let is_head = request.method() == Method::HEAD;
+    let method = if is_head { &Method::GET } else { request.method() };
+    let is_asked = |route: &&Route| route.path == path && (route.method == method || route.rest.is_some());
+    routes
+        .iter()
+        .find(is_asked)
+        .map_or(UserRole::Operate, |route| route.role)
+}
+
+/// Returns the role of a request's sender.
+fn role_of(place: &Place, grant: Option<&Grant>, has_token: bool) -> Result<UserRole, Denied> {
+    match (grant, place) {
+        (Some(grant), _) => Ok(grant.role),
+        (None, Place::Local) => Ok(UserRole::Operate),
+        (None, _) if has_token => Err(Denied::InvalidToken),
+        (None, Place::ForeignHost(name)) => Err(Denied::ForeignHost(name.clone())),
+        (None, Place::Remote | Place::OtherOrigin) => Err(Denied::NoToken),
+    }
 }
 
 /// Returns whether a page is the right answer. Some HTTP libraries, such as Java's, accept `text/html` and `*/*` by habit.
@@ -226,11 +231,11 @@ pub(super) fn accepts_html(request: &Request) -> bool {
 }
 
 /// Logs a refusal and returns its error answer.
-fn refusal(request: &Request, status: StatusCode, reason: &str) -> ApiError {
+fn refusal(request: &Request, denied: &Denied) -> ApiError {
     // The query is not logged, because it may contain a token.
-    let path = request.uri().path();
+    let (path, reason) = (request.uri().path(), denied.to_string());
     tracing::debug!(method = %request.method(), path, reason, "request rejected");
-    ApiError::new(status, reason)
+    ApiError::new(denied.status(), reason)
 }
 
 /// Adds the header that RFC 9110 requires of every answer with the status 401.

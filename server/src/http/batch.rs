@@ -8,18 +8,16 @@ use super::{body::JsonBody, records::Published};
 use crate::{
     batch_message::BatchMessage,
     messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, QueryOf, batch_error, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new().add(
-        publish,
-        Route::post("/api/batch", "publish_batch")
-            .summary(Section::Messages, "Publish all or nothing")
-            .details("All expectations refer to the state before the batch.")
-            .errors(&[409, 504, 507]),
-    )
+    Routes::new(Section::Messages)
+        .for_publish("POST /api/batch", publish)
+        .summary("publish_batch", "Publish all or nothing")
+        .details("All expectations refer to the state before the batch.")
+        .errors(&[409, 504, 507])
 }
 
 #[derive(JsonSchema)]

@@ -16,8 +16,8 @@ use wiber_protocol::{
 use super::body::JsonBody;
 use crate::{
     node_login::unanswered,
-    openapi::{Route, Routes, Section},
-    own_cluster::OwnCluster,
+    openapi::{Routes, Section},
+    own_cluster::members_from_leader,
     request::{ApiError, GatewayState, NoParams, QueryOf, from_params},
 };
 
@@ -26,26 +26,16 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 const NATS_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            list,
-            Route::get("/api/clients", "list_clients")
-                .summary(Section::Cluster, "List the connected clients"),
-        )
-        .add(
-            tail,
-            Route::post("/api/nats/tail", "tail_subjects")
-                .summary(Section::Messages, "Follow NATS subjects")
-                .details(
-                    "Returns up to 50 messages since the session's last request. Repeat it within 10 s.",
-                ),
-        )
-        .add(
-            request,
-            Route::post("/api/nats/request", "request_subject")
-                .summary(Section::Messages, "Send a NATS request")
-                .errors(&[404, 504]),
-        )
+    Routes::new(Section::Cluster)
+        .for_look("GET /api/clients", list)
+        .summary("list_clients", "List the connected clients")
+        .section(Section::Messages)
+        .for_publish("POST /api/nats/tail", tail)
+        .summary("tail_subjects", "Follow NATS subjects")
+        .details("Returns up to 50 messages since the session's last request. Repeat it within 10 s.")
+        .for_operate("POST /api/nats/request", request)
+        .summary("request_subject", "Send a NATS request")
+        .errors(&[404, 504])
 }
 
 async fn ask<T: DeserializeOwned>(
@@ -74,13 +64,8 @@ async fn ask<T: DeserializeOwned>(
 }
 
 fn own_nodes(gateway: &GatewayState) -> Vec<NodeSpec> {
-    let own = OwnCluster::of(&gateway.cluster.view());
-    gateway
-        .cluster
-        .members_from_leader()
-        .into_iter()
-        .filter(|node| own.check(node).is_ok())
-        .collect()
+    let members = members_from_leader(&gateway.cluster.view());
+    members.into_iter().flatten().collect()
 }
 
 async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ClusterClients> {

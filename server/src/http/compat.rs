@@ -8,7 +8,7 @@ use wiber_api::service::{
 
 use super::{body::JsonBody, rest::act};
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
 
@@ -16,38 +16,23 @@ use crate::{
 const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            publish,
-            Route::post("/dm/{convo}", "publish_line")
-                .summary(Section::Older, "Publish a line")
-                .errors(&[409, 507]),
-        )
-        .add(
-            history,
-            Route::get("/dm/{convo}/history", "read_lines")
-                .summary(Section::Older, "Read the last lines")
-                .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
-                .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str())),
-        )
-        .add(
-            history_page::<true>,
-            Route::get("/api/history/{convo}", "read_history")
-                .summary(Section::Older, "Read a conversation")
-                .details("Without a majority, returns what one node has."),
-        )
-        .add(
-            kill,
-            Route::post("/cluster/node/{id}/kill", "kill_node")
-                .summary(Section::Older, "Kill a node")
-                .errors(&[400]),
-        )
-        .add(
-            restart,
-            Route::post("/cluster/node/{id}/restart", "restart_node")
-                .summary(Section::Older, "Restart a node")
-                .errors(&[400]),
-        )
+    Routes::new(Section::Older)
+        .for_publish("POST /dm/{convo}", publish)
+        .summary("publish_line", "Publish a line")
+        .errors(&[409, 507])
+        .for_publish("GET /dm/{convo}/history", history)
+        .summary("read_lines", "Read the last lines")
+        .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
+        .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str()))
+        .for_publish("GET /api/history/{convo}", history_page::<true>)
+        .summary("read_history", "Read a conversation")
+        .details("Without a majority, returns what one node has.")
+        .for_operate("POST /cluster/node/{id}/kill", kill)
+        .summary("kill_node", "Kill a node")
+        .errors(&[400])
+        .for_operate("POST /cluster/node/{id}/restart", restart)
+        .summary("restart_node", "Restart a node")
+        .errors(&[400])
 }
 
 async fn kill(

@@ -13,7 +13,7 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::body::JsonBody;
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, QueryOf, TextRule, from_params},
 };
 
@@ -27,36 +27,23 @@ const KINDS: [(&str, FaultKind); 6] = [
 ];
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            allow,
-            Route::post("/api/faults/allow", "allow_faults")
-                .summary(Section::Cluster, "Switch faults on")
-                .details("Only under `wiber up`, and from its machine. They stay on until it ends.")
-                .errors(&[400]),
-        )
-        .add(
-            list,
-            Route::get("/api/faults", "list_faults").summary(Section::Cluster, "List the injected faults"),
-        )
-        .add(
-            set,
-            Route::post("/api/faults", "set_fault")
-                .summary(Section::Cluster, "Inject or heal a fault")
-                .details("The node must run with `--allow-faults`.")
-                .errors(&[404]),
-        )
-        .add(
-            heal,
-            Route::post("/api/faults/heal", "heal_faults").summary(Section::Cluster, "Heal all faults"),
-        )
-        .add(
-            play,
-            Route::post("/api/faults/scenario", "play_scenario")
-                .summary(Section::Cluster, "Play a scenario")
-                .details("Injects faults for some seconds, and times publishes to the topic `fault-studio`.")
-                .errors(&[404]),
-        )
+    Routes::new(Section::Cluster)
+        .for_operate("POST /api/faults/allow", allow)
+        .summary("allow_faults", "Switch faults on")
+        .details("Only under `wiber up`, and from its machine. They stay on until it ends.")
+        .errors(&[400])
+        .for_look("GET /api/faults", list)
+        .summary("list_faults", "List the injected faults")
+        .for_operate("POST /api/faults", set)
+        .summary("set_fault", "Inject or heal a fault")
+        .details("The node must run with `--allow-faults`.")
+        .errors(&[404])
+        .for_operate("POST /api/faults/heal", heal)
+        .summary("heal_faults", "Heal all faults")
+        .for_operate("POST /api/faults/scenario", play)
+        .summary("play_scenario", "Play a scenario")
+        .details("Injects faults for some seconds, and times publishes to the topic `fault-studio`.")
+        .errors(&[404])
 }
 
 async fn list(

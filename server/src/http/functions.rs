@@ -4,18 +4,11 @@ pub(super) mod released;
 
 use std::sync::Arc;
 
-use axum::{
-    Extension, Router,
-    body::Body,
-    extract::{Request, State},
-    http::request::Parts,
-    response::Response,
-    routing::post,
-};
+use axum::{Router, body::Body, extract::State, http::request::Parts, response::Response, routing::post};
 use tower::ServiceExt as _;
-use wiber_api::{role::UserRole, words::encoded};
+use wiber_api::words::encoded;
 
-use super::body::RawBody;
+use super::{access::inner_request, body::RawBody};
 use crate::{
     openapi::Function,
     request::{ApiError, Arguments, GatewayState, Params, TextRule},
@@ -38,7 +31,7 @@ pub(super) fn routes(functions: Vec<Function>, rest: &Router) -> Router<GatewayS
 
 async fn call(
     State((function, rest)): State<(Arc<Function>, Router)>,
-    Extension(role): Extension<UserRole>,
+
     head: Parts,
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
@@ -59,10 +52,10 @@ async fn call(
         .split('/')
         .map(fill)
         .collect::<Result<Vec<_>, _>>()?;
-    let mut request = Request::builder()
+    let mut request = inner_request(&head.extensions)
+        .expect("the access check has accepted the request")
         .method(&function.method)
         .uri(path.join("/"))
-        .extension(role)
         .extension(Arguments(Arc::new(arguments)))
         .body(Body::empty())
         .expect("short, encoded names make a valid path");

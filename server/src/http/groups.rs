@@ -16,43 +16,34 @@ use super::{body::JsonBody, clients::change_consumer};
 use crate::{
     batch_message::StoredResult,
     messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    const GROUP: &str = "/api/groups/{topic}/{group}";
-    let setting = |route: Route| {
-        route
-            .summary(Section::Groups, "Create or change a group")
+    let mut routes = Routes::new(Section::Groups);
+    for (method, id) in [("PUT", "put_group"), ("PATCH", "set_group")] {
+        routes = routes
+            .for_operate(&format!("{method} /api/groups/{{topic}}/{{group}}"), set)
+            .summary(id, "Create or change a group")
             .details("Changes only the named settings. `null` restores the default. An existing group ignores the start.")
-            .errors(&[504, 507])
-    };
-    let post = |verb: &str, id, summary| {
-        Route::post(&format!("{GROUP}/{verb}"), id).summary(Section::Groups, summary)
-    };
-    Routes::new()
-        .add(set, setting(Route::put(GROUP, "put_group")))
-        .add(set, setting(Route::patch(GROUP, "set_group")))
-        .add(
-            delete,
-            Route::delete(GROUP, "delete_group")
-                .summary(Section::Groups, "Delete a group")
-                .errors(&[504]),
-        )
-        .add(seek, post("seek", "seek_group", "Move a group").errors(&[504]))
-        .add(
-            redrive,
-            post("redrive", "redrive", "Deliver dead letters again")
-                .details("Only this group gets them, from attempt 1. Repeating the request is harmless.")
-                .errors(&[409, 504]),
-        )
-        .add(
-            drop_letters,
-            post("drop", "drop_dead_letters", "Drop dead letters")
-                .details("Marks them as handled and frees their parked keys. They stay in their topic.")
-                .errors(&[409, 504]),
-        )
+            .errors(&[504, 507]);
+    }
+    routes
+        .for_operate("DELETE /api/groups/{topic}/{group}", delete)
+        .summary("delete_group", "Delete a group")
+        .errors(&[504])
+        .for_operate("POST /api/groups/{topic}/{group}/seek", seek)
+        .summary("seek_group", "Move a group")
+        .errors(&[504])
+        .for_operate("POST /api/groups/{topic}/{group}/redrive", redrive)
+        .summary("redrive", "Deliver dead letters again")
+        .details("Only this group gets them, from attempt 1. Repeating the request is harmless.")
+        .errors(&[409, 504])
+        .for_operate("POST /api/groups/{topic}/{group}/drop", drop_letters)
+        .summary("drop_dead_letters", "Drop dead letters")
+        .details("Marks them as handled and frees their parked keys. They stay in their topic.")
+        .errors(&[409, 504])
 }
 
 pub(super) type GroupPath = PathOf<(String, String)>;

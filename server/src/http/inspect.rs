@@ -10,36 +10,24 @@ use wiber_protocol::log_page::LogPage;
 
 use crate::{
     node_login::unanswered,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            trend,
-            Route::get("/api/trend", "get_trend")
-                .summary(Section::Cluster, "Get the last hour of a rate or a lag"),
-        )
-        .add(
-            log,
-            Route::get("/api/nodes/{id}/log", "get_log_entries")
-                .summary(Section::Cluster, "Describe log entries of a node")
-                .details("The entries and segment files around an index, without message bodies.")
-                .errors(&[400]),
-        )
-        .add(
-            activity,
-            Route::get("/api/activity", "get_activity")
-                .summary(Section::Cluster, "Get recent times and rates"),
-        )
-        .add(
-            invariants,
-            Route::get("/api/invariants", "get_invariants")
-                .summary(Section::Cluster, "Get the invariant checks"),
-        )
+    Routes::new(Section::Cluster)
+        .for_look("GET /api/trend", trend)
+        .summary("get_trend", "Get the last hour of a rate or a lag")
+        .for_look("GET /api/nodes/{id}/log", log)
+        .summary("get_log_entries", "Describe log entries of a node")
+        .details("The entries and segment files around an index, without message bodies.")
+        .errors(&[400])
+        .for_look("GET /api/activity", activity)
+        .summary("get_activity", "Get recent times and rates")
+        .for_look("GET /api/invariants", invariants)
+        .summary("get_invariants", "Get the invariant checks")
 }
 
 #[derive(JsonSchema)]

@@ -15,57 +15,34 @@ use super::{
 use crate::{
     batch_message::BatchMessage,
     messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    let post = |verb: &str, summary, details| {
-        Route::post(&format!("/api/groups/{{topic}}/{{group}}/{verb}"), verb)
-            .summary(Section::Groups, summary)
-            .details(details)
-            .errors(&[409, 504])
-    };
-    let finishes = "With `messages`, the acknowledgement and the messages are one commit, and a repeat gets the first answer. \
-                    Repeating an acknowledgement by offset is harmless.";
-    Routes::new()
-        .add(
-            pull,
-            post(
-                "pull",
-                "Take records",
-                "A long poll: the list is empty when the time is over.",
-            )
-            .errors(&[]),
+    Routes::new(Section::Groups)
+        .for_publish("POST /api/groups/{topic}/{group}/pull", pull)
+        .summary("pull", "Take records")
+        .details("A long poll: the list is empty when the time is over.")
+        .for_publish("POST /api/groups/{topic}/{group}/ack", ack)
+        .summary("ack", "Acknowledge records")
+        .details(
+            "With `messages`, the acknowledgement and the messages are one commit, and a repeat gets the first answer. \
+             Repeating an acknowledgement by offset is harmless.",
         )
-        .add(
-            ack,
-            post("ack", "Acknowledge records", finishes).errors(&[409, 504, 507]),
-        )
-        .add(
-            nack,
-            post(
-                "nack",
-                "Ask for another attempt",
-                "After the last attempt, the record becomes a dead letter.",
-            ),
-        )
-        .add(
-            extend,
-            post(
-                "extend",
-                "Extend a deadline",
-                "The acknowledgement timeout starts again.",
-            ),
-        )
-        .add(
-            reject,
-            post(
-                "reject",
-                "Reject a record",
-                "The record becomes a dead letter now.",
-            ),
-        )
+        .errors(&[409, 504, 507])
+        .for_publish("POST /api/groups/{topic}/{group}/nack", nack)
+        .summary("nack", "Ask for another attempt")
+        .details("After the last attempt, the record becomes a dead letter.")
+        .errors(&[409, 504])
+        .for_publish("POST /api/groups/{topic}/{group}/extend", extend)
+        .summary("extend", "Extend a deadline")
+        .details("The acknowledgement timeout starts again.")
+        .errors(&[409, 504])
+        .for_publish("POST /api/groups/{topic}/{group}/reject", reject)
+        .summary("reject", "Reject a record")
+        .details("The record becomes a dead letter now.")
+        .errors(&[409, 504])
 }
 
 #[derive(JsonSchema)]

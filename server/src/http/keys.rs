@@ -6,28 +6,22 @@ use wiber_client::{Consistency, Read, ReadFrom, RecordDetails};
 
 use super::records::{Page, read_page};
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            value,
-            Route::get("/api/topics/{topic}/keys/{key}", "read_value")
-                .summary(Section::Messages, "Read the value of a key")
-                .details("Returns the key's newest record. Its offset is the value for `expect_key`."),
-        )
-        .add(
-            table,
-            Route::get("/api/topics/{topic}/table", "read_table")
-                .summary(Section::Messages, "Read the values of all keys")
-                .details(
-                    "Read on until `next_offset` is above `high_watermark`, and merge the pages by key. \
+    Routes::new(Section::Messages)
+        .for_publish("GET /api/topics/{topic}/keys/{key}", value)
+        .summary("read_value", "Read the value of a key")
+        .details("Returns the key's newest record. Its offset is the value for `expect_key`.")
+        .for_publish("GET /api/topics/{topic}/table", table)
+        .summary("read_table", "Read the values of all keys")
+        .details(
+            "Read on until `next_offset` is above `high_watermark`, and merge the pages by key. \
                      Later pages contain tombstones.",
-                )
-                .errors(&[410]),
         )
+        .errors(&[410])
 }
 
 #[derive(JsonSchema)]

@@ -8,27 +8,22 @@ use wiber_protocol::line::{MAX_LISTED, check_id, check_pattern, check_topic};
 
 use crate::{
     openapi::{
-        Route, Routes, Section,
+        Routes, Section,
         schemas::{MessageId, TopicName},
     },
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            topics,
-            Route::get("/api/topics", "list_topics").summary(Section::Topics, "List topics"),
-        )
-        .add(
-            groups,
-            Route::get("/api/groups", "list_groups").summary(Section::Groups, "List groups"),
-        )
-        .add(
-            delayed,
-            Route::get("/api/topics/{topic}/delayed", "list_delayed")
-                .summary(Section::Messages, "List delayed messages"),
-        )
+    Routes::new(Section::Topics)
+        .for_look("GET /api/topics", topics)
+        .summary("list_topics", "List topics")
+        .section(Section::Groups)
+        .for_look("GET /api/groups", groups)
+        .summary("list_groups", "List groups")
+        .section(Section::Messages)
+        .for_publish("GET /api/topics/{topic}/delayed", delayed)
+        .summary("list_delayed", "List delayed messages")
 }
 
 #[derive(JsonSchema)]

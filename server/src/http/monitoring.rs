@@ -17,7 +17,7 @@ use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_proce
 
 use crate::{
     cluster::Cluster,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     reach::Https,
     request::ApiError,
     ws::Sockets,
@@ -42,20 +42,14 @@ struct Requests {
 }
 
 pub(super) fn routes<S>(metrics: Arc<Metrics>) -> Routes<S> {
-    Routes::new()
-        .add(
-            health,
-            Route::get("/api/healthz", "get_health")
-                .summary(Section::Gateway, "Check the gateway")
-                .details("Answers 200 while the gateway runs, even if no node does."),
-        )
-        .add(
-            prometheus,
-            Route::get("/api/metrics", "get_metrics")
-                .summary(Section::Gateway, "Get the metrics")
-                .details("The gateway's own metrics, for Prometheus. Each node has its own `/metrics`.")
-                .with(|operation| operation.answer("text/plain", &json!({"type": "string"}))),
-        )
+    Routes::new(Section::Gateway)
+        .for_look("GET /api/healthz", health)
+        .summary("get_health", "Check the gateway")
+        .details("Answers 200 while the gateway runs, even if no node does.")
+        .for_look("GET /api/metrics", prometheus)
+        .summary("get_metrics", "Get the metrics")
+        .details("The gateway's own metrics, for Prometheus. Each node has its own `/metrics`.")
+        .with(|operation| operation.answer("text/plain", &json!({"type": "string"})))
         .with_state(metrics)
 }
 

@@ -22,8 +22,8 @@ use wiber_protocol::{
 
 use self::cache::Cache;
 use crate::{
-    openapi::{Route, Routes, Section},
-    own_cluster::OwnCluster,
+    openapi::{Routes, Section},
+    own_cluster::members_from_leader,
     request::{ApiError, GatewayState, QueryOf, TextRule, from_params},
 };
 
@@ -48,7 +48,7 @@ struct Reports {
     dead_letters: Arc<Cache<Vec<DeadLetter>>>,
     scans: Arc<Semaphore>,
     /// Limits the tasks of `/api/attention`.
-    attending: Arc<Semaphore>,
+    attention_tasks: Arc<Semaphore>,
     group_lists: Arc<Cache<wiber_protocol::group_report::GroupList>>,
     reads: Arc<Semaphore>,
 }
@@ -57,49 +57,36 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
     let reports = Reports {
         gateway,
         overviews: Arc::default(),
-        attending: Semaphore::new(32 * MAX_AT_ONCE).into(),
+        attention_tasks: Semaphore::new(32 * MAX_AT_ONCE).into(),
         group_lists: Arc::default(),
         dead_letters: Arc::default(),
         scans: Semaphore::new(MAX_AT_ONCE).into(),
         reads: Semaphore::new(MAX_AT_ONCE).into(),
     };
-    Routes::new()
-        .add(
-            overview,
-            Route::get("/api/overview", "get_overview")
-                .summary(Section::Topics, "Rank and search topics")
-                .details("Totals of all topics, and up to 50 topics with their groups."),
-        )
-        .add(
-            groups::report,
-            Route::get("/api/topics/{topic}/groups", "get_topic_groups")
-                .summary(Section::Groups, "Inspect groups")
-                .details("An unknown topic has no groups. Times are cluster time, in Unix milliseconds."),
-        )
-        .add(
-            attention::report,
-            Route::get("/api/attention", "get_attention")
-                .summary(Section::Cluster, "List what needs a person"),
-        )
-        .add(
-            groups::list,
-            Route::get("/api/overview/groups", "rank_groups")
-                .summary(Section::Groups, "Rank and search groups"),
-        )
+    Routes::new(Section::Topics)
+        .for_look("GET /api/overview", overview)
+        .summary("get_overview", "Rank and search topics")
+        .details("Totals of all topics, and up to 50 topics with their groups.")
+        .section(Section::Groups)
+        .for_look("GET /api/topics/{topic}/groups", groups::report)
+        .summary("get_topic_groups", "Inspect groups")
+        .details("An unknown topic has no groups. Times are cluster time, in Unix milliseconds.")
+        .section(Section::Cluster)
+        .for_look("GET /api/attention", attention::report)
+        .summary("get_attention", "List what needs a person")
+        .section(Section::Groups)
+        .for_look("GET /api/overview/groups", groups::list)
+        .summary("rank_groups", "Rank and search groups")
         .with_state(reports)
-        .add(
-            groups::life,
-            Route::get("/api/topics/{topic}/life", "get_life")
-                .summary(Section::Groups, "Tell what the groups did with a message"),
+        .for_publish("GET /api/topics/{topic}/life", groups::life)
+        .summary("get_life", "Tell what the groups did with a message")
+        .for_publish("POST /api/topics/{topic}/republish", dead_letters::republish)
+        .summary("republish_dead_letter", "Publish a dead letter again")
+        .details(
+            "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
+                     own headers. Repeating the request within ten minutes stores nothing.",
         )
-        .add(
-            dead_letters::republish,
-            Route::post("/api/topics/{topic}/republish", "republish_dead_letter")
-                .summary(Section::Groups, "Publish a dead letter again")
-                .details("`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
-                     own headers. Repeating the request within ten minutes stores nothing.")
-                .errors(&[409, 410, 504, 507]),
-        )
+        .errors(&[409, 410, 504, 507])
 }
 
 const SHORT: TextRule = ("a text of at most 1,024 bytes", |text| {
@@ -167,12 +154,14 @@ async fn ask<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<Option<T>, ApiError> {
     let mut failure = None;
-    let own = OwnCluster::of(&gateway.cluster.view());
-    for node in gateway.cluster.members_from_leader() {
-        if let Err(error) = own.check(&node) {
-            failure = Some(error.detail().to_owned());
-            continue;
-        }
+    for member in members_from_leader(&gateway.cluster.view()) {
+        let node = match member {
+            Ok(node) => node,
+            Err(error) => {
+                failure = Some(error.detail().to_owned());
+                continue;
+            }
+        };
         let mut request = admin::get("/");
         *request.uri_mut() = path
             .parse()

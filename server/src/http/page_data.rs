@@ -17,7 +17,6 @@ use futures_util::future::join_all;
 use leptos::prelude::GetValue as _;
 use tokio::time::{Instant, timeout_at};
 use tower::ServiceExt as _;
-use wiber_api::role::UserRole;
 use wiber_app::rest::{Answer, Answers};
 
 use crate::request::ApiError;
@@ -73,9 +72,7 @@ async fn rendered(page: Response) -> Response {
 
 /// Returns `None` if the answer cannot be put into the page.
 async fn fetch(api: Router, path: String, user: &Extensions) -> Option<(String, Answer)> {
-    let request = Request::get(&path)
-        .extension(*user.get::<UserRole>()?)
-        .extension(*user.get::<super::access::IsLocal>()?);
+    let request = super::access::inner_request(user)?.uri(&path);
     let Ok(response) = api.oneshot(request.body(Body::empty()).ok()?).await;
     let status = response.status().as_u16();
     let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES).await.ok()?;

@@ -17,7 +17,7 @@ use wiber_protocol::{
 use super::message::Message;
 use crate::{
     messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section, schemas::MessageId},
+    openapi::{Routes, Section, schemas::MessageId},
     request::{self, ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
@@ -27,32 +27,24 @@ const DEFAULT_REPLY_TIMEOUT_MS: u64 = 5_000;
 const MAX_REPLY_TIMEOUT_MS: u64 = 60_000;
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            publish,
-            Route::post("/api/topics/{topic}/records", "publish")
-                .summary(Section::Messages, "Publish a message")
-                .details(
-                    "The body is the message: any bytes, whatever the content type. An HTTP header \
+    Routes::new(Section::Messages)
+        .for_publish("POST /api/topics/{topic}/records", publish)
+        .summary("publish", "Publish a message")
+        .details(
+            "The body is the message: any bytes, whatever the content type. An HTTP header \
                      `wiber-header-<key>` becomes a header of the message. The answer 200 means that the \
                      message is on the disks of a majority.",
-                )
-                .errors(&[409, 504, 507]),
         )
-        .add(
-            read,
-            Route::get("/api/topics/{topic}/records", "read_records")
-                .summary(Section::Messages, "Read records")
-                .details("An unknown topic returns no records. A pattern is refused.")
-                .errors(&[410]),
-        )
-        .add(
-            request,
-            Route::post("/api/topics/{topic}/request", "request_reply")
-                .summary(Section::Messages, "Ask for a reply")
-                .details("Publishes the body as a request, and returns the record that replies.")
-                .errors(&[504, 507]),
-        )
+        .errors(&[409, 504, 507])
+        .function(Some("publish_record"))
+        .for_publish("GET /api/topics/{topic}/records", read)
+        .summary("read_records", "Read records")
+        .details("An unknown topic returns no records. A pattern is refused.")
+        .errors(&[410])
+        .for_publish("POST /api/topics/{topic}/request", request)
+        .summary("request_reply", "Ask for a reply")
+        .details("Publishes the body as a request, and returns the record that replies.")
+        .errors(&[504, 507])
 }
 
 #[derive(JsonSchema)]

@@ -10,30 +10,22 @@ use wiber_api::{
 use wiber_protocol::status::{Role, Standing};
 
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            cluster,
-            Route::get("/api/cluster", "get_cluster").summary(Section::Cluster, "Get the whole state"),
-        )
-        .add(
-            nodes,
-            Route::get("/cluster/nodes", "list_nodes").summary(Section::Cluster, "List the nodes"),
-        )
-        .add(
-            start_cluster,
-            Route::post("/cluster/start", "start_cluster").summary(Section::Cluster, "Start all nodes"),
-        )
-        .add(
-            act_without_params,
-            Route::post("/api/nodes/{id}/{action}", "act_on_node")
-                .summary(Section::Cluster, "Start or stop a node")
-                .errors(&[400]),
-        )
+    Routes::new(Section::Cluster)
+        .for_look("GET /api/cluster", cluster)
+        .summary("get_cluster", "Get the whole state")
+        .for_look("GET /cluster/nodes", nodes)
+        .summary("list_nodes", "List the nodes")
+        .for_operate("POST /cluster/start", start_cluster)
+        .summary("start_cluster", "Start all nodes")
+        .function(None)
+        .for_operate("POST /api/nodes/{id}/{action}", act_without_params)
+        .summary("act_on_node", "Start or stop a node")
+        .errors(&[400])
 }
 
 async fn start_cluster(State(gateway): State<GatewayState>) -> Result<Json<StartReport>, ApiError> {

@@ -5,24 +5,18 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, QueryOf},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            start,
-            Route::post("/api/sample", "start_sample")
-                .summary(Section::Cluster, "Start sample traffic")
-                .errors(&[409]),
-        )
-        .add(
-            remove,
-            Route::delete("/api/sample", "remove_sample")
-                .summary(Section::Cluster, "Stop the sample traffic and delete its topics")
-                .errors(&[409]),
-        )
+    Routes::new(Section::Cluster)
+        .for_operate("POST /api/sample", start)
+        .summary("start_sample", "Start sample traffic")
+        .errors(&[409])
+        .for_operate("DELETE /api/sample", remove)
+        .summary("remove_sample", "Stop the sample traffic and delete its topics")
+        .errors(&[409])
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -19,7 +19,7 @@ use wiber_protocol::line::check_key;
 
 use self::scan::{Chunk, READ_BYTES, Scan, Source};
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
@@ -29,18 +29,15 @@ const MAX_LIMIT: u64 = 1_000;
 const STRONG_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            export::export,
-            Route::get("/api/topics/{topic}/export", "export_records")
-                .summary(Section::Messages, "Download records as JSON lines"),
-        )
-        .add(
-            search,
-            Route::get("/api/topics/{topic}/search", "search_records")
-                .summary(Section::Messages, "Search records")
-                .details("Returns previews of the matching records. One request reads at most about 32 MiB, for about \
-                 a second. The answer says which offsets it covers, so that the next request can continue."),
+    Routes::new(Section::Messages)
+        .for_publish("GET /api/topics/{topic}/export", export::export)
+        .summary("export_records", "Download records as JSON lines")
+        .function(None)
+        .for_publish("GET /api/topics/{topic}/search", search)
+        .summary("search_records", "Search records")
+        .details(
+            "Returns previews of the matching records. One request reads at most about 32 MiB, for about \
+                 a second. The answer says which offsets it covers, so that the next request can continue.",
         )
 }
 

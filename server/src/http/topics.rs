@@ -12,50 +12,34 @@ use super::{
 };
 use crate::{
     messages::CHANGE_TIMEOUT,
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, topic_error},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            show,
-            Route::get("/api/topics/{topic}", "get_topic").summary(Section::Topics, "Get a topic"),
-        )
-        .add(
-            create,
-            Route::put("/api/topics/{topic}", "create_topic")
-                .summary(Section::Topics, "Create a topic")
-                .details("Also succeeds if the topic exists with the same settings.")
-                .errors(&[409, 504, 507]),
-        )
-        .add(
-            set,
-            Route::patch("/api/topics/{topic}", "set_topic")
-                .summary(Section::Topics, "Change settings")
-                .details("Changes only the named settings. `null` restores the default.")
-                .errors(&[409, 504]),
-        )
-        .add(
-            delete,
-            Route::delete("/api/topics/{topic}", "delete_topic")
-                .summary(Section::Topics, "Delete a topic")
-                .details("Deletes its records, settings and groups. Also succeeds if there is no such topic.")
-                .errors(&[409, 504]),
-        )
-        .add(
-            purge,
-            Route::post("/api/topics/{topic}/purge", "purge_topic")
-                .summary(Section::Topics, "Delete records")
-                .details("Without a body, deletes all records. Settings, groups and delayed messages stay.")
-                .errors(&[409, 504]),
-        )
-        .add(
-            cancel,
-            Route::delete("/api/topics/{topic}/delayed/{message_id}", "cancel_delayed")
-                .summary(Section::Messages, "Cancel a delayed message")
-                .errors(&[409, 504]),
-        )
+    Routes::new(Section::Topics)
+        .for_look("GET /api/topics/{topic}", show)
+        .summary("get_topic", "Get a topic")
+        .for_operate("PUT /api/topics/{topic}", create)
+        .summary("create_topic", "Create a topic")
+        .details("Also succeeds if the topic exists with the same settings.")
+        .errors(&[409, 504, 507])
+        .for_operate("PATCH /api/topics/{topic}", set)
+        .summary("set_topic", "Change settings")
+        .details("Changes only the named settings. `null` restores the default.")
+        .errors(&[409, 504])
+        .for_operate("DELETE /api/topics/{topic}", delete)
+        .summary("delete_topic", "Delete a topic")
+        .details("Deletes its records, settings and groups. Also succeeds if there is no such topic.")
+        .errors(&[409, 504])
+        .for_operate("POST /api/topics/{topic}/purge", purge)
+        .summary("purge_topic", "Delete records")
+        .details("Without a body, deletes all records. Settings, groups and delayed messages stay.")
+        .errors(&[409, 504])
+        .section(Section::Messages)
+        .for_publish("DELETE /api/topics/{topic}/delayed/{message_id}", cancel)
+        .summary("cancel_delayed", "Cancel a delayed message")
+        .errors(&[409, 504])
 }
 
 /// The answer to a successful change of a topic.

@@ -11,7 +11,7 @@ use wiber_api::{
 use wiber_app::timeline::{filter::Filter, history};
 
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, QueryOf, from_params},
     trace::TracePage,
 };
@@ -21,24 +21,15 @@ const DEFAULT_EVENTS: u64 = 2_000;
 const MAX_EVENTS: u64 = 20_000;
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            events,
-            Route::get("/api/trace", "read_trace")
-                .summary(Section::Cluster, "Read trace events")
-                .details("Returns the nodes' events of the last ten minutes. Under load, they are a sample."),
-        )
-        .add(
-            message::follow,
-            Route::get("/api/trace/message", "follow_message")
-                .summary(Section::Cluster, "Follow one message")
-                .details("Without `topic`, follows the newest message that is traced in every step."),
-        )
-        .add(
-            election,
-            Route::get("/api/trace/election", "replay_election")
-                .summary(Section::Cluster, "Read the steps of an election"),
-        )
+    Routes::new(Section::Cluster)
+        .for_look("GET /api/trace", events)
+        .summary("read_trace", "Read trace events")
+        .details("Returns the nodes' events of the last ten minutes. Under load, they are a sample.")
+        .for_look("GET /api/trace/message", message::follow)
+        .summary("follow_message", "Follow one message")
+        .details("Without `topic`, follows the newest message that is traced in every step.")
+        .for_look("GET /api/trace/election", election)
+        .summary("replay_election", "Read the steps of an election")
 }
 
 /// Runs a search of the archive on the blocking pool. It takes milliseconds.

@@ -14,7 +14,7 @@ use wiber_client::{Read, ReadFrom, RecordDetails};
 
 use super::download::Download;
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
@@ -23,20 +23,15 @@ const READ_BYTES: usize = 1 << 20;
 const MAX_TIME: Duration = Duration::from_millis(500);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new()
-        .add(
-            values,
-            Route::get("/api/topics/{topic}/values", "list_values")
-                .summary(Section::Messages, "List previews of the current values")
-                .details("In the order of their last change. For a NATS object store, lists its files.")
-                .errors(&[410]),
-        )
-        .add(
-            file,
-            Route::get("/api/topics/{topic}/file", "download_file")
-                .summary(Section::Messages, "Download a file of a NATS object store")
-                .errors(&[410]),
-        )
+    Routes::new(Section::Messages)
+        .for_publish("GET /api/topics/{topic}/values", values)
+        .summary("list_values", "List previews of the current values")
+        .details("In the order of their last change. For a NATS object store, lists its files.")
+        .errors(&[410])
+        .for_publish("GET /api/topics/{topic}/file", file)
+        .summary("download_file", "Download a file of a NATS object store")
+        .errors(&[410])
+        .function(None)
 }
 
 /// The description of an object. Its chunks have the key `$O.<store>.C.<nuid>`.

@@ -14,7 +14,7 @@ use std::{
 /// At this number of waiting lines, new ones are dropped and counted.
 const MAX_LINES: usize = 4_096;
 /// How long the gateway waits for its output, when it starts and when it ends.
-const PATIENCE: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The lines for standard error. Each write is one line.
 pub(super) struct Queue {
@@ -46,7 +46,7 @@ impl Drop for Flush {
     fn drop(&mut self) {
         // Both fail only if nobody reads the output.
         drop(self.queue.lines.try_send(None));
-        _ = self.ended.recv_timeout(PATIENCE);
+        _ = self.ended.recv_timeout(OUTPUT_TIMEOUT);
     }
 }
 
@@ -77,5 +77,5 @@ pub(super) fn start() -> io::Result<(Arc<Queue>, Flush)> {
 
 /// Runs a function that prints. If the output is stuck, the function finishes in the background.
 pub(crate) async fn print(print: impl FnOnce() + Send + 'static) {
-    drop(tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(print)).await);
+    drop(tokio::time::timeout(OUTPUT_TIMEOUT, tokio::task::spawn_blocking(print)).await);
 }

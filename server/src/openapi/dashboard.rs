@@ -5,26 +5,31 @@ use leptos::server_fn::ServerFn;
 use leptos_axum::generate_route_list;
 use schemars::JsonSchema;
 use serde_json::{Value, json};
+use wiber_api::role::UserRole::{self, Look, Operate, Publish};
 use wiber_app::{App, api};
 
-use super::{Describe, Operation, Route, Section, schemas};
+use super::{Describe, Operation, Routes, Section, schemas};
+use crate::request::GatewayState;
 
-/// Describes a server function. Does not compile unless it lists exactly the function's arguments.
-macro_rules! function {
+/// Describes the arguments of a server function. Does not compile unless it lists exactly these.
+macro_rules! arguments {
     ($name:ident { $($argument:ident: $text:literal),+ $(,)? }) => {
-        function::<api::$name>().with(|operation| {
+        |operation| {
             let _ = |api::$name { $($argument: _),+ }| ();
             let arguments = json!({
                 $(stringify!($argument): argument(operation, |all: api::$name| all.$argument, $text)),+
             });
             operation.body("application/json", &object_of(&arguments));
-        })
+        }
     };
 }
 
-fn function<F: ServerFn<Output: JsonSchema>>() -> Route {
-    let id = F::PATH.trim_start_matches("/api/").replace('/', "_");
-    Route::post(F::PATH, &id).with(Json::<F::Output>::describe)
+impl Routes<GatewayState> {
+    fn server_fn<F: ServerFn<Output: JsonSchema>>(self, role: UserRole, summary: &'static str) -> Self {
+        self.declare(role, &format!("POST {}", F::PATH))
+            .summary(&F::PATH.trim_start_matches("/api/").replace('/', "_"), summary)
+            .with(Json::<F::Output>::describe)
+    }
 }
 
 fn argument<F, T: JsonSchema>(operation: &mut Operation<'_>, _: fn(F) -> T, text: &str) -> Value {
@@ -39,60 +44,60 @@ fn object_of(arguments: &Value) -> Value {
     json!({"type": "object", "properties": arguments, "required": required})
 }
 
-pub(super) fn functions() -> [Route; 8] {
-    [
-        function::<api::StopCluster>()
-            .summary(Section::Cluster, "Stop all nodes")
-            .details("Nodes that the gateway could not start again keep running.")
-            .errors(&[400, 422]),
-        function!(AddMember {
+pub(super) fn functions() -> Routes<GatewayState> {
+    Routes::new(Section::Cluster)
+        .server_fn::<api::StopCluster>(Operate, "Stop all nodes")
+        .details("Nodes that the gateway could not start again keep running.")
+        .errors(&[400, 422])
+        .server_fn::<api::AddMember>(Operate, "Add a member")
+        .with(arguments!(AddMember {
             id: "The name of the new member.",
             replaces: "A member to remove in the same step.",
-        })
-        .summary(Section::Cluster, "Add a member")
+        }))
         .details("Answers when the new member has copied the log.")
-        .errors(&[404, 409]),
-        function!(RemoveMember {
+        .errors(&[404, 409])
+        .server_fn::<api::RemoveMember>(Operate, "Remove a member")
+        .with(arguments!(RemoveMember {
             id: "The name of the member. Its process keeps running."
-        })
-        .summary(Section::Cluster, "Remove a member")
-        .errors(&[404, 409]),
-        function!(InjectClockFault {
+        }))
+        .errors(&[404, 409])
+        .server_fn::<api::InjectClockFault>(Operate, "Inject a clock fault")
+        .with(arguments!(InjectClockFault {
             node: "The name of a node that runs with `--allow-faults`.",
             skew_ms: "How far the clock is ahead, in milliseconds. At most ten days in either direction.",
             drift_ppm: "How much faster the clock runs, from -1,000 to 1,000 parts per million.",
-        })
-        .summary(Section::Cluster, "Inject a clock fault")
+        }))
         .details("Set `skew_ms`, `drift_ppm` or both.")
-        .errors(&[404]),
-        function::<api::StartCluster>()
-            .summary(Section::Dashboard, "Start all nodes")
-            .errors(&[422]),
-        function!(ActOnNode {
+        .errors(&[404])
+        .section(Section::Dashboard)
+        .server_fn::<api::StartCluster>(Operate, "Start all nodes")
+        .errors(&[422])
+        .server_fn::<api::ActOnNode>(Operate, "Start or stop a node")
+        .with(arguments!(ActOnNode {
             node: "The name of the node.",
             action: "What to do with the node."
-        })
-        .summary(Section::Dashboard, "Start or stop a node")
-        .errors(&[404]),
-        function!(Publish {
+        }))
+        .errors(&[404])
+        .server_fn::<api::Publish>(Publish, "Publish a line")
+        .with(arguments!(Publish {
             convo: "The topic of the conversation.",
             message: "One line of text.",
             sender: "A name to put before the text.",
             message_id: "A message is stored once per id.",
             exact: "If true, the message may have several lines and keeps its white space.",
-        })
-        .summary(Section::Dashboard, "Publish a line")
-        .errors(&[409, 507]),
-        function!(ReadHistory {
+        }))
+        .errors(&[409, 507])
+        .server_fn::<api::ReadHistory>(Publish, "Read a conversation")
+        .with(arguments!(ReadHistory {
             convo: "The topic of the conversation.",
             count: "How many of the newest messages to return.",
-        })
-        .summary(Section::Dashboard, "Read a conversation"),
-    ]
+        }))
 }
 
-pub(super) fn pages() -> impl Iterator<Item = Route> {
-    generate_route_list(App).into_iter().map(|page| {
+/// Every role may open every page, because a page gets its data with the role of its user.
+pub(super) fn pages() -> Routes<GatewayState> {
+    let mut routes = Routes::new(Section::Dashboard);
+    for page in generate_route_list(App) {
         let name = match page.path() {
             "/topics/{topic}" => Some("topic"),
             "/groups" => Some("group_list"),
@@ -100,11 +105,13 @@ pub(super) fn pages() -> impl Iterator<Item = Route> {
                 .rsplit('/')
                 .find(|part| !part.is_empty() && !part.starts_with('{')),
         };
-        Route::get(page.path(), &format!("page_{}", name.unwrap_or("cluster")))
-            .summary(Section::Dashboard, "Show a page")
+        routes = routes
+            .declare(Look, &format!("GET {}", page.path()))
+            .summary(&format!("page_{}", name.unwrap_or("cluster")), "Show a page")
             .errors(&[404])
-            .with(describe_page)
-    })
+            .with(describe_page);
+    }
+    routes
 }
 
 fn describe_page(operation: &mut Operation<'_>) {
@@ -126,7 +133,8 @@ mod tests {
         let served: BTreeSet<_> = server_fn_paths()
             .map(|(path, method)| format!("{method} {path}"))
             .collect();
-        let described = super::functions().map(|route| format!("{} {}", route.method, route.path));
-        assert_eq!(served, described.into());
+        let described = super::functions().described.into_iter();
+        let described = described.map(|route| format!("{} {}", route.method, route.path));
+        assert_eq!(served, described.collect());
     }
 }

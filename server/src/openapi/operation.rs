@@ -9,7 +9,7 @@ use axum::{
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::{Route, Section, function_route, schemas};
+use super::{Route, Section, schemas};
 use crate::request::{ApiError, ErrorKind, FromParams, PathOf, QueryOf};
 
 /// The errors that any request can get, from the access check and from the limit of connections.
@@ -31,9 +31,9 @@ pub(crate) struct Operation<'a> {
 impl<'a> Operation<'a> {
     /// Returns the operation object of `route`. `generator` collects the schemas that it refers to.
     pub(super) fn build(route: &'a Route, generator: &'a mut SchemaGenerator) -> Value {
-        let rest = function_route(&route.path);
+        let rest = route.rest.as_ref();
         let variables = rest
-            .map_or(route.path.as_str(), |(_, path)| path)
+            .map_or(&route.path, |(_, path)| path)
             .split('/')
             .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let mut operation = Self {

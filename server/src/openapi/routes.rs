@@ -1,4 +1,4 @@
-//! A router that takes a handler only together with its description.
+//! A router that takes a handler only together with the role that it needs, and keeps the description of each route.
 
 use axum::{
     Router,
@@ -7,6 +7,7 @@ use axum::{
     routing::{MethodFilter, on},
 };
 use schemars::JsonSchema;
+use wiber_api::role::UserRole;
 
 use super::{Describe, Operation};
 
@@ -58,8 +59,14 @@ impl Section {
 /// A method on a path, and the facts about it that the handler's types do not tell.
 #[derive(Clone)]
 pub(crate) struct Route {
-    pub(super) method: Method,
-    pub(super) path: String,
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    /// The lowest role that may use the route.
+    pub(crate) role: UserRole,
+    /// For a derived server function, the method and the path of the route that answers it.
+    pub(crate) rest: Option<(Method, String)>,
+    /// The name of the server function that is derived from this route.
+    pub(super) function: Option<String>,
     /// The name of the function in generated clients.
     pub(super) id: String,
     pub(super) section: Section,
@@ -70,63 +77,102 @@ pub(crate) struct Route {
     pub(super) parts: Vec<fn(&mut Operation<'_>)>,
 }
 
-impl Route {
-    pub(crate) fn get(path: &str, id: &str) -> Self {
+/// Routes with their descriptions. `S` is the state that the handlers need.
+///
+/// `for_look`, `for_publish` and `for_operate` add a request such as `GET /api/topics` for that role and the higher ones.
+/// The calls that follow describe it.
+pub(crate) struct Routes<S> {
+    pub(super) router: Router<S>,
+    pub(super) described: Vec<Route>,
+    /// The section of the next route.
+    section: Section,
+}
+
+impl<S: Clone + Send + Sync + 'static> Routes<S> {
+    pub(crate) fn new(section: Section) -> Self {
         Self {
-            method: Method::GET,
+            router: Router::new(),
+            described: Vec::new(),
+            section,
+        }
+    }
+
+    /// Puts the following routes into another section.
+    pub(crate) fn section(self, section: Section) -> Self {
+        Self { section, ..self }
+    }
+
+    /// Adds a route that shows no content of a message and changes nothing.
+    pub(crate) fn for_look<T: 'static, A>(self, request: &str, handler: impl Endpoint<T, A, S>) -> Self {
+        self.add(UserRole::Look, request, handler)
+    }
+
+    /// Adds a route that publishes, reads or acknowledges messages.
+    pub(crate) fn for_publish<T: 'static, A>(self, request: &str, handler: impl Endpoint<T, A, S>) -> Self {
+        self.add(UserRole::Publish, request, handler)
+    }
+
+    /// Adds a route that controls nodes, topics or groups.
+    pub(crate) fn for_operate<T: 'static, A>(self, request: &str, handler: impl Endpoint<T, A, S>) -> Self {
+        self.add(UserRole::Operate, request, handler)
+    }
+
+    fn add<H: Endpoint<T, A, S>, T: 'static, A>(self, role: UserRole, request: &str, handler: H) -> Self {
+        let mut routes = self.declare(role, request).with(H::describe);
+        let Route { method, path, .. } = routes.last().clone();
+        let method = MethodFilter::try_from(method).expect("routes have standard methods");
+        routes.router = routes.router.route(&path, on(method, handler));
+        routes
+    }
+
+    /// Adds a route without a handler, because Leptos or the access check serves it.
+    pub(super) fn declare(mut self, role: UserRole, request: &str) -> Self {
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        self.described.push(Route {
+            method: method.parse().expect("routes have standard methods"),
             path: path.to_owned(),
-            id: id.to_owned(),
-            section: Section::Gateway,
+            role,
+            rest: None,
+            function: None,
+            id: String::new(),
+            section: self.section,
             summary: "",
             details: "",
             errors: &[],
             parts: Vec::new(),
-        }
+        });
+        self
     }
 
-    pub(crate) fn post(path: &str, id: &str) -> Self {
-        Self {
-            method: Method::POST,
-            ..Self::get(path, id)
-        }
+    fn last(&mut self) -> &mut Route {
+        self.described
+            .last_mut()
+            .expect("a description follows its route")
     }
 
-    pub(crate) fn put(path: &str, id: &str) -> Self {
-        Self {
-            method: Method::PUT,
-            ..Self::get(path, id)
-        }
+    /// Names the route. A route about messages, topics, groups or the cluster gets a server function of the same name.
+    pub(crate) fn summary(mut self, id: &str, summary: &'static str) -> Self {
+        use Section::{Cluster, Groups, Messages, Topics};
+        let has_function = matches!(self.section, Messages | Topics | Groups | Cluster);
+        (self.last().id, self.last().summary) = (id.to_owned(), summary);
+        self.function(has_function.then_some(id))
     }
 
-    pub(crate) fn patch(path: &str, id: &str) -> Self {
-        Self {
-            method: Method::PATCH,
-            ..Self::get(path, id)
-        }
+    /// Gives the route's server function another name, or removes it.
+    pub(crate) fn function(mut self, name: Option<&str>) -> Self {
+        self.last().function = name.map(str::to_owned);
+        self
     }
 
-    pub(crate) fn delete(path: &str, id: &str) -> Self {
-        Self {
-            method: Method::DELETE,
-            ..Self::get(path, id)
-        }
-    }
-
-    pub(crate) fn summary(self, section: Section, summary: &'static str) -> Self {
-        Self {
-            section,
-            summary,
-            ..self
-        }
-    }
-
-    pub(crate) fn details(self, details: &'static str) -> Self {
-        Self { details, ..self }
+    pub(crate) fn details(mut self, details: &'static str) -> Self {
+        self.last().details = details;
+        self
     }
 
     /// Names the error statuses of the handler itself. Those of extractors and middlewares are added automatically.
-    pub(crate) fn errors(self, errors: &'static [u16]) -> Self {
-        Self { errors, ..self }
+    pub(crate) fn errors(mut self, errors: &'static [u16]) -> Self {
+        self.last().errors = errors;
+        self
     }
 
     /// Describes a WebSocket that sends frames of type `T`.
@@ -139,33 +185,7 @@ impl Route {
 
     /// Adds a part of the description that the handler's signature does not show.
     pub(crate) fn with(mut self, part: fn(&mut Operation<'_>)) -> Self {
-        self.parts.push(part);
-        self
-    }
-}
-
-/// Routes with their descriptions. `S` is the state that the handlers need.
-pub(crate) struct Routes<S> {
-    pub(super) router: Router<S>,
-    pub(super) described: Vec<Route>,
-}
-
-impl<S: Clone + Send + Sync + 'static> Routes<S> {
-    pub(crate) fn new() -> Self {
-        Self {
-            router: Router::new(),
-            described: Vec::new(),
-        }
-    }
-
-    pub(crate) fn add<H: Handler<T, S> + Signature<A>, T: 'static, A>(
-        mut self,
-        handler: H,
-        route: Route,
-    ) -> Self {
-        let method = MethodFilter::try_from(route.method.clone()).expect("routes have standard methods");
-        self.router = self.router.route(&route.path, on(method, handler));
-        self.described.push(route.with(H::describe));
+        self.last().parts.push(part);
         self
     }
 
@@ -179,9 +199,15 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         Routes {
             router: self.router.with_state(state),
             described: self.described,
+            section: self.section,
         }
     }
 }
+
+/// A handler that can be described.
+pub(crate) trait Endpoint<T, A, S>: Handler<T, S> + Signature<A> {}
+
+impl<H: Handler<T, S> + Signature<A>, T, A, S> Endpoint<T, A, S> for H {}
 
 /// An async function whose arguments and result can all be described.
 pub(crate) trait Signature<Arguments> {

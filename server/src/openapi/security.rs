@@ -1,10 +1,11 @@
 //! Describes tokens, roles and the login.
 
-use axum::{http::Method, response::Html};
+use axum::response::Html;
 use serde_json::{Value, json};
 use wiber_api::role::UserRole;
 
-use super::{Describe, Route, Section};
+use super::{Describe, Route, Routes, Section};
+use crate::request::GatewayState;
 
 /// The facts about access control that the description needs.
 pub(crate) struct Security<'a> {
@@ -13,8 +14,6 @@ pub(crate) struct Security<'a> {
     pub(crate) cookie_name: String,
     /// Whether requests from the gateway's own machine need no token.
     pub(crate) trusts_loopback: bool,
-    /// Returns the lowest role that may use a route.
-    pub(crate) needed_role: fn(&Method, Option<&str>) -> UserRole,
 }
 
 impl Security<'_> {
@@ -35,7 +34,7 @@ impl Security<'_> {
         if route.section == Section::Login {
             return Vec::new();
         }
-        let role = (self.needed_role)(&route.method, Some(&route.path)).name();
+        let role = route.role.name();
         let mut ways = vec![json!({"bearer": [role]}), json!({"cookie": [role]})];
         ways.extend(self.trusts_loopback.then(|| json!({})));
         ways
@@ -43,27 +42,26 @@ impl Security<'_> {
 }
 
 /// Returns the routes that the access check answers itself.
-pub(super) fn login_routes() -> [Route; 3] {
-    [
-        Route::get("/login", "page_login")
-            .summary(Section::Login, "Show the login page")
-            .with(Html::<String>::describe),
-        Route::post("/login", "log_in")
-            .summary(Section::Login, "Log in")
-            .with(|operation| {
-                let fields = json!({
-                    "token": {"type": "string", "description": "A token, or a link that contains one."},
-                    "next": {"type": "string", "description": "The path to open afterwards."},
-                });
-                let form = json!({"type": "object", "required": ["token"], "properties": fields});
-                operation.body("application/x-www-form-urlencoded", &form);
-                operation.status(303, "Sets the cookie and redirects to `next`.");
-                for status in [401, 413] {
-                    operation.status(status, "The login page, with the reason.");
-                }
-            }),
-        Route::post("/logout", "log_out")
-            .summary(Section::Login, "Log out")
-            .with(|operation| operation.status(303, "Deletes the cookie and redirects to the dashboard.")),
-    ]
+pub(super) fn login_routes() -> Routes<GatewayState> {
+    Routes::new(Section::Login)
+        .declare(UserRole::Look, "GET /login")
+        .summary("page_login", "Show the login page")
+        .with(Html::<String>::describe)
+        .declare(UserRole::Look, "POST /login")
+        .summary("log_in", "Log in")
+        .with(|operation| {
+            let fields = json!({
+                "token": {"type": "string", "description": "A token, or a link that contains one."},
+                "next": {"type": "string", "description": "The path to open afterwards."},
+            });
+            let form = json!({"type": "object", "required": ["token"], "properties": fields});
+            operation.body("application/x-www-form-urlencoded", &form);
+            operation.status(303, "Sets the cookie and redirects to `next`.");
+            for status in [401, 413] {
+                operation.status(status, "The login page, with the reason.");
+            }
+        })
+        .declare(UserRole::Look, "POST /logout")
+        .summary("log_out", "Log out")
+        .with(|operation| operation.status(303, "Deletes the cookie and redirects to the dashboard."))
 }

@@ -21,30 +21,24 @@ struct Description {
     reference: String,
 }
 
-/// Returns a router that serves `routes` and their description.
+/// Returns a router that serves `routes` and their description. Also returns all routes of the gateway.
 pub(crate) fn with_description(
     routes: Routes<GatewayState>,
     security: &Security<'_>,
-) -> Router<GatewayState> {
-    let Routes {
-        router,
-        mut described,
-    } = routes
-        .add(
-            openapi,
-            Route::get("/api/openapi.json", "get_openapi")
-                .summary(Section::Gateway, "Get the OpenAPI document"),
-        )
-        .add(
-            docs,
-            Route::get("/api/docs", "get_docs").summary(Section::Gateway, "Show the API reference"),
-        );
-    described.extend(dashboard::functions());
-    described.extend(dashboard::pages());
-    described.extend(login_routes());
-    let document = document(&described, security);
-    let reference = reference::content(&described, &document);
-    router.layer(Extension(Arc::new(Description { document, reference })))
+) -> (Router<GatewayState>, Arc<[Route]>) {
+    let routes = routes
+        .section(Section::Gateway)
+        .for_look("GET /api/openapi.json", openapi)
+        .summary("get_openapi", "Get the OpenAPI document")
+        .for_look("GET /api/docs", docs)
+        .summary("get_docs", "Show the API reference")
+        .merge(dashboard::functions())
+        .merge(dashboard::pages())
+        .merge(login_routes());
+    let document = document(&routes.described, security);
+    let reference = reference::content(&routes.described, &document);
+    let description = Extension(Arc::new(Description { document, reference }));
+    (routes.router.layer(description), routes.described.into())
 }
 
 async fn openapi(Extension(description): Extension<Arc<Description>>) -> Json<Value> {

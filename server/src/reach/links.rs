@@ -18,7 +18,7 @@ use super::{
 
 /// The command-line options that manage the tokens instead of running the gateway.
 #[derive(Clone, Debug, clap::Args)]
-pub struct TokenCommand {
+pub(crate) struct TokenCommand {
     /// Print the login link of each role and exit
     #[arg(long)]
     show_tokens: bool,
@@ -29,7 +29,7 @@ pub struct TokenCommand {
 
 impl TokenCommand {
     /// Runs the command and returns its output. Returns `None` if no command was given.
-    pub fn run(
+    pub(crate) fn run(
         &self,
         data_root: &Path,
         reach: &ReachOptions,
@@ -85,7 +85,7 @@ fn host_name() -> Option<String> {
 
 /// Prints the links of new tokens to standard error. If a program collects this stream as a log, says only how to get
 /// the links. This is assumed for systemd's journal and if `logs_json` is true.
-pub fn announce_tokens(links: &str, logs_json: bool) {
+pub(crate) fn announce_tokens(links: &str, logs_json: bool) {
     if logs_json || stderr_is_journal() {
         tracing::info!(
             "created login tokens; `wiber-gateway --show-tokens` with the same --data-root prints them"

@@ -15,7 +15,7 @@ const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;
 
 /// An error of a token's file. Its text never contains the token.
 #[derive(Debug, thiserror::Error)]
-pub enum TokenError {
+pub(crate) enum TokenError {
     #[error("there is no token file {}; check --data-root, or start the gateway to create the file", .0.display())]
     Missing(PathBuf),
     #[error("{} must contain one token of 32 to 256 letters, digits, `-` and `_`; make a new one with --replace-token", .0.display())]

@@ -57,6 +57,10 @@ impl ApiError {
             .map_or(ErrorKind::of(self.status.as_u16()).code, |ErrorCode(code)| code)
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(crate) fn into_detail(self) -> String {
         self.detail
     }

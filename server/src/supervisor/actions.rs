@@ -14,14 +14,14 @@ use wiber_api::{
 use wiber_protocol::config::NodeSpec;
 
 use super::{
-    Supervisor,
+    LaunchError, Supervisor,
     process::Process,
     slot::{Slot, StopRequest},
 };
 use crate::cluster::GatewayAction;
 
 /// Timeout for a started node to answer on its admin port.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a node to end after SIGTERM. After the timeout, the node is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a node to end after SIGKILL. It is exceeded only if the process hangs in the kernel.
@@ -60,10 +60,13 @@ impl Supervisor {
         };
         for ((_, slot), result) in slots.iter().zip(results) {
             let node = slot.spec.id.clone();
-            match result.unwrap_or_else(|_| Err("the start was interrupted".to_owned())) {
+            match result.unwrap_or(Err(LaunchError::Interrupted)) {
                 Ok(StartOutcome::Started) => report.started.push(node),
                 Ok(StartOutcome::AlreadyRunning) => report.already_running.push(node),
-                Err(error) => report.errors.push(StartError { node, error }),
+                Err(error) => report.errors.push(StartError {
+                    node,
+                    error: error.to_string(),
+                }),
             }
         }
         if !report.errors.is_empty() {
@@ -206,14 +209,14 @@ impl Supervisor {
         }
     }
 
-    async fn start_one(&self, index: usize) -> Result<StartOutcome, String> {
+    async fn start_one(&self, index: usize) -> Result<StartOutcome, LaunchError> {
         let slot = self.slot(index);
         let _guard = slot.action.lock().await;
         self.start_locked(index).await
     }
 
     /// Starts a node and waits until its admin port answers.
-    pub(super) async fn start_locked(&self, index: usize) -> Result<StartOutcome, String> {
+    pub(super) async fn start_locked(&self, index: usize) -> Result<StartOutcome, LaunchError> {
         let slot = &*self.slot(index);
         self.adopt_by_lock(index);
         let mut state = slot.state.subscribe();
@@ -224,21 +227,17 @@ impl Supervisor {
             return Err(refusal);
         }
         if *self.inner.closing.borrow() {
-            return Err("the gateway is shutting down".to_owned());
+            return Err(LaunchError::ShuttingDown);
         }
         let launcher = &self.inner.launcher;
-        let started = launcher.spawn(&slot.spec.id).and_then(|child| {
-            Process::of_child(child).map_err(|error| format!("cannot watch the process: {error}"))
-        });
-        let process = match started {
-            Ok(process) => process,
-            Err(why) => {
-                self.inner
-                    .cluster
-                    .record_action(index, &GatewayAction::StartFailed { why: why.clone() });
-                return Err(why);
-            }
-        };
+        let child = launcher.spawn(&slot.spec.id);
+        let started = child.and_then(|child| Process::of_child(child).map_err(LaunchError::Watch));
+        let process = started.inspect_err(|error| {
+            let action = GatewayAction::StartFailed {
+                why: error.to_string(),
+            };
+            self.inner.cluster.record_action(index, &action);
+        })?;
         let pid = process.pid;
         if self.assign_process(index, process, true) {
             self.inner
@@ -250,20 +249,20 @@ impl Supervisor {
         let mut closing = self.inner.closing.subscribe();
         let settled = tokio::select! {
             settled = tokio::time::timeout(START_TIMEOUT, settled) => settled,
-            _ = closing.wait_for(|closing| *closing) => return Err("the gateway is shutting down".to_owned()),
+            _ = closing.wait_for(|closing| *closing) => return Err(LaunchError::ShuttingDown),
         };
         match settled {
             Ok(Ok(state)) => match &*state {
                 ProcessState::Exited { how, .. } => {
-                    Err(launcher.last_error(&slot.spec.id).unwrap_or_else(|| how.clone()))
+                    let last_line = launcher.last_error(&slot.spec.id);
+                    Err(LaunchError::Exited(last_line.unwrap_or_else(|| how.clone())))
                 }
                 _ => Ok(StartOutcome::Started),
             },
-            _ => Err(format!(
-                "process {pid} is running, but its admin port {} did not answer within {} s",
-                slot.spec.admin_port(),
-                START_TIMEOUT.as_secs()
-            )),
+            _ => Err(LaunchError::NoAnswer {
+                pid,
+                port: slot.spec.admin_port(),
+            }),
         }
     }
 }

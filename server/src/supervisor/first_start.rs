@@ -3,6 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use wiber_api::service::StartError;
 use wiber_protocol::config::NodeSpec;
 
 use super::{Supervisor, is_this_machine};
@@ -12,6 +13,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause between two checks of a node's host grows by a quarter, from the first to the last.
 const HOST_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
+
+/// The running nodes of this machine, or the first failure if none of them started.
+pub(crate) type NodesStarted = Result<Vec<NodeSpec>, StartError>;
 
 impl Supervisor {
     /// Watches the hosts of the other nodes, because a machine can get its name or its address after the gateway has started.
@@ -48,7 +52,7 @@ impl Supervisor {
     }
 
     /// Starts the nodes of this machine, and returns those that run. Fails if there are such nodes and none of them runs.
-    pub(crate) async fn start_local(&self) -> Result<Vec<NodeSpec>, String> {
+    pub(crate) async fn start_local(&self) -> NodesStarted {
         let mut errors = self.start_all().await.errors;
         errors.retain(|error| self.index_of(&error.node).is_ok_and(|index| self.is_local(index)));
         let slots = self.slots();
@@ -59,7 +63,7 @@ impl Supervisor {
         if running.is_empty()
             && let Some(first) = errors.first()
         {
-            return Err(format!("no node started; {}: {}", first.node, first.error));
+            return Err(first.clone());
         }
         for error in errors {
             tracing::error!("{} did not start: {}", error.node, error.error);

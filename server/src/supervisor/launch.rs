@@ -18,10 +18,39 @@ use std::{
 };
 
 use tokio::process::{Child, Command};
+use wiber_protocol::config::NodeSpec;
 use wiber_telemetry::log::LogFormat;
+
+use super::actions::START_TIMEOUT;
 
 /// How many bytes at the end of `start.err` are read to find its last line.
 const MAX_ERROR_BYTES: u64 = 4096;
+
+/// Why a node did not start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LaunchError {
+    #[error("{} runs on {}, not on this machine: start it there", .0.id, .0.host)]
+    OtherMachine(NodeSpec),
+    #[error(
+        "{0} is not in the cluster.yaml of this gateway: start it by hand, or add it to the file and restart the gateway"
+    )]
+    NotConfigured(String),
+    #[error("the gateway is shutting down")]
+    ShuttingDown,
+    #[error("the start was interrupted")]
+    Interrupted,
+    #[error("cannot write {path}: {1}", path = .0.display())]
+    ErrorFile(PathBuf, io::Error),
+    #[error("cannot start {path}: {1}", path = .0.display())]
+    Spawn(PathBuf, io::Error),
+    #[error("cannot watch the process: {0}")]
+    Watch(io::Error),
+    /// The node has ended, with this last line or this exit status.
+    #[error("{0}")]
+    Exited(String),
+    #[error("process {pid} is running, but its admin port {port} did not answer within {} s", START_TIMEOUT.as_secs())]
+    NoAnswer { pid: u32, port: u16 },
+}
 
 /// The settings that are the same for every node that the gateway starts.
 #[derive(Clone, Debug)]
@@ -51,11 +80,10 @@ impl Launcher {
             .unwrap_or_else(|| PathBuf::from("wiber-node"))
     }
 
-    /// Starts a node. An error names the file that could not be written or started.
-    pub(super) fn spawn(&self, id: &str) -> Result<Child, String> {
+    /// Starts a node.
+    pub(super) fn spawn(&self, id: &str) -> Result<Child, LaunchError> {
         let errors = self.error_file(id);
-        let stderr = create_with_parents(&errors)
-            .map_err(|error| format!("cannot write {}: {error}", errors.display()))?;
+        let stderr = create_with_parents(&errors).map_err(|error| LaunchError::ErrorFile(errors, error))?;
         let log_format = match self.log_format {
             LogFormat::Text => "text",
             LogFormat::Json => "json",
@@ -76,7 +104,7 @@ impl Launcher {
             .stderr(stderr)
             .process_group(0)
             .spawn()
-            .map_err(|error| format!("cannot start {}: {error}", self.binary.display()))
+            .map_err(|error| LaunchError::Spawn(self.binary.clone(), error))
     }
 
     /// Returns the last line that the node wrote to standard error since its last start.

@@ -11,6 +11,7 @@ use wiber_api::view::ProcessState;
 use wiber_protocol::config::NodeSpec;
 
 use super::{
+    LaunchError,
     lock::LockFile,
     process::{Exit, Process},
 };
@@ -106,19 +107,11 @@ impl Slot {
     }
 
     /// Returns why the gateway cannot start the node. `None` if it can.
-    pub(super) fn start_refusal(&self) -> Option<String> {
-        let NodeSpec { id, host, .. } = &self.spec;
+    pub(super) fn start_refusal(&self) -> Option<LaunchError> {
         if !self.is_local() {
-            return Some(format!(
-                "{id} runs on {host}, not on this machine: start it there"
-            ));
+            return Some(LaunchError::OtherMachine(self.spec.clone()));
         }
-        (!self.is_configured).then(|| {
-            format!(
-                "{id} is not in the cluster.yaml of this gateway: start it by hand, or add it to the file and restart the \
-                 gateway"
-            )
-        })
+        (!self.is_configured).then(|| LaunchError::NotConfigured(self.spec.id.clone()))
     }
 
     pub(super) fn process(&self) -> Option<Process> {

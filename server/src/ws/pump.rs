@@ -14,10 +14,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tungstenite::error::CapacityError;
 
-const PING_INTERVAL: Duration = Duration::from_secs(15);
-/// If the browser sends nothing for this long, not even an answer to a ping, the connection is closed. The timeout must
-/// be longer than [`SEND_TIMEOUT`], because the gateway reads nothing while it sends.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// If the browser sends nothing for this many intervals between pings (45 s), not even an answer to one, the connection is
+/// closed. That must be longer than [`SEND_TIMEOUT`], because the gateway reads nothing while it sends.
+const IDLE_PINGS: u32 = 3;
 /// Timeout for sending frames. After it, the connection to the browser is closed.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,15 +37,16 @@ pub(super) async fn pump(
     socket: WebSocket,
     frames: impl Stream<Item = Message>,
     input: Option<Input>,
+    ping_interval: Duration,
     closing: CancellationToken,
     revoked: CancellationToken,
 ) {
     let (mut sink, mut incoming) = socket.split();
     let frames = frames.ready_chunks(MAX_BATCH);
     tokio::pin!(frames);
-    let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
+    let mut pings = interval_at(Instant::now() + ping_interval, ping_interval);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut last_received = Instant::now();
+    let (idle_timeout, mut last_received) = (ping_interval * IDLE_PINGS, Instant::now());
     // A message from the browser that waits for free space in `input`.
     let mut pending = None;
     let (code, reason) = loop {
@@ -81,7 +81,7 @@ pub(super) async fn pump(
                 None => break (close_code::NORMAL, ""),
             },
             _ = pings.tick() => {
-                if last_received.elapsed() > IDLE_TIMEOUT && !is_busy(input.as_ref(), last_received).await {
+                if last_received.elapsed() > idle_timeout && !is_busy(input.as_ref(), last_received + idle_timeout).await {
                     return;
                 }
                 vec![Message::Ping(bytes::Bytes::new())]
@@ -101,7 +101,7 @@ pub(super) async fn pump(
                 Err(_)
                     if !closing.is_cancelled()
                         && !revoked.is_cancelled()
-                        && is_busy(input.as_ref(), last_received).await => {}
+                        && is_busy(input.as_ref(), last_received + idle_timeout).await => {}
                 _ => return,
             }
         }
@@ -136,9 +136,9 @@ fn too_large(error: &axum::Error) -> Option<Message> {
     )))
 }
 
-async fn is_busy(input: Option<&Input>, last_received: Instant) -> bool {
+async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
     match input {
-        Some(input) => (input.is_busy)(last_received + IDLE_TIMEOUT).await,
+        Some(input) => (input.is_busy)(until).await,
         None => false,
     }
 }

@@ -3,10 +3,15 @@
 
 use std::time::Duration;
 
-use axum::{extract::State, response::Response};
+use axum::{
+    Extension,
+    extract::{State, ws::Message},
+    response::Response,
+};
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
+use wiber_api::role::UserRole;
 use wiber_client::{
     Detailed, GroupOptions, RecordDetails, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
 };
@@ -15,7 +20,7 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 use super::{LiveState, Upgrade, json, member};
 use crate::{
     batch_message::StoredResult,
-    messages::CLUSTER_REPLACED,
+    messages::{CLUSTER_REPLACED, Messages},
     request::{ApiError, PathOf, QueryOf, from_params},
 };
 
@@ -89,6 +94,22 @@ pub(super) fn start_of(
 impl RecordsQuery {
     fn start(&self) -> Result<SubscribeStart, ApiError> {
         start_of(self.from, self.start, self.since, self.after)
+    }
+
+    /// Removes the settings of the group from the request if the group exists, so that joining does not change them.
+    async fn keep_group_settings(&mut self, messages: &Messages, topic: &str) -> Result<(), ApiError> {
+        if let Some(group) = &self.group
+            && (self.ack_timeout.is_some() || self.max_deliveries.is_some())
+        {
+            let groups = messages.running_client()?.groups(Some(topic)).await?;
+            if groups
+                .iter()
+                .any(|line| line.topic == topic && line.group == *group)
+            {
+                (self.ack_timeout, self.max_deliveries) = (None, None);
+            }
+        }
+        Ok(())
     }
 
     /// Returns the group to join and the options for it. Returns `None` if the request names no group.
@@ -199,13 +220,17 @@ pub(super) enum Frame {
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     PathOf(pattern): PathOf<String>,
-    QueryOf(query): QueryOf<RecordsQuery>,
+    Extension(role): Extension<UserRole>,
+    QueryOf(mut query): QueryOf<RecordsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
     let start = query.start()?;
+    if role < UserRole::Operate {
+        query.keep_group_settings(&gateway.messages, &pattern).await?;
+    }
     if let Some((group, options)) = query.membership()? {
         let (input, frames) = member::frames(&gateway.messages, &pattern, group, options)?;
-        return sockets.accept_with_input(upgrade, frames, input);
+        return sockets.open(upgrade, frames.map(Message::Text), Some(input));
     }
     let mut subscribe = Subscribe::new(pattern).start(start);
     if let Some(hold_ms) = query.order {

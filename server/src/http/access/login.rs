@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use url::form_urlencoded;
 use wiber_api::role::UserRole;
 
-use super::{Access, INVALID_TOKEN, credentials::Cookie, login_page::LoginPage, with_challenge};
+use super::{Access, Denied, credentials::Cookie, login_page::LoginPage, with_challenge};
 
 /// Maximum size of the login form. A larger form gets 413.
 const MAX_FORM_BYTES: usize = 16 << 10;
@@ -62,7 +62,13 @@ impl Login<'_> {
         let in_link = typed.trim().parse().ok().and_then(|link| token_of_link(&link));
         self.log_in(in_link.as_deref().unwrap_or(typed.trim()), &next)
             .await
-            .unwrap_or_else(|| self.page(StatusCode::UNAUTHORIZED, Some(INVALID_TOKEN), &next))
+            .unwrap_or_else(|| {
+                self.page(
+                    StatusCode::UNAUTHORIZED,
+                    Some(&Denied::InvalidToken.to_string()),
+                    &next,
+                )
+            })
     }
 
     pub(super) async fn log_out(&self) -> Response {
@@ -71,20 +77,19 @@ impl Login<'_> {
     }
 
     /// Shows the login page instead of the requested one. A first visit without a token is not shown as an error.
-    pub(super) fn refuse(
-        &self,
-        request: &Request,
-        status: StatusCode,
-        reason: &str,
-        has_token: bool,
-    ) -> Response {
+    pub(super) fn refuse(&self, request: &Request, denied: &Denied) -> Response {
         let problem = if token_of_link(request.uri()).is_some() {
-            Some(INVALID_TOKEN)
+            Some(&Denied::InvalidToken)
         } else {
-            (has_token || status != StatusCode::UNAUTHORIZED).then_some(reason)
+            Some(denied).filter(|denied| **denied != Denied::NoToken)
         };
+        let problem = problem.map(Denied::to_string);
         let next = (request.method() == Method::GET).then(|| without_token(request.uri()));
-        self.page(status, problem, next.as_deref().unwrap_or("/"))
+        self.page(
+            denied.status(),
+            problem.as_deref(),
+            next.as_deref().unwrap_or("/"),
+        )
     }
 
     pub(super) fn page(&self, status: StatusCode, problem: Option<&str>, next: &str) -> Response {

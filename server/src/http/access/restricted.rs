@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::http::{Method, request::Parts};
+use axum::http::request::Parts;
 use leptos::context::{provide_context, use_context};
 use wiber_api::{
     role::UserRole,
@@ -14,7 +14,7 @@ use wiber_api::{
 };
 use wiber_protocol::status::{ClockFault, InjectedFault};
 
-use super::rights::require;
+use super::require;
 use crate::reach::Grant;
 
 /// Gives the app `service`, restricted to the role of the current request. Also gives it the role of the user's token.
@@ -37,15 +37,15 @@ struct Restricted {
 }
 
 impl Restricted {
-    /// Makes the call if the role may use the server function at `route`.
-    fn as_route<'a, T: 'a>(
+    /// Makes the call if the user has the role `needed`.
+    fn require<'a, T: 'a>(
         &self,
-        route: &str,
+        needed: UserRole,
         call: impl FnOnce() -> ServiceFuture<'a, T>,
     ) -> ServiceFuture<'a, T> {
-        match require(self.role, &Method::POST, Some(route)) {
+        match require(self.role, needed) {
             Ok(()) => call(),
-            Err(reason) => Box::pin(async { Err(ServiceError::Forbidden(reason)) }),
+            Err(denied) => Box::pin(async move { Err(ServiceError::Forbidden(denied.to_string())) }),
         }
     }
 }
@@ -56,30 +56,26 @@ impl ClusterService for Restricted {
     }
 
     fn start_cluster(&self) -> ServiceFuture<'_, StartReport> {
-        self.as_route("/api/fn/start_cluster", || self.service.start_cluster())
+        self.require(UserRole::Operate, || self.service.start_cluster())
     }
 
     fn act(&self, node: String, action: NodeAction) -> ServiceFuture<'_, ActionReport> {
-        self.as_route("/api/fn/node_action", || self.service.act(node, action))
+        self.require(UserRole::Operate, || self.service.act(node, action))
     }
 
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport> {
-        let route = match change {
-            MemberChange::Remove { .. } => "/api/fn/remove_member",
-            MemberChange::Add { .. } | MemberChange::Replace { .. } => "/api/fn/add_member",
-        };
-        self.as_route(route, || self.service.change_members(change))
+        self.require(UserRole::Operate, || self.service.change_members(change))
     }
 
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {
-        self.as_route("/api/fn/clock_fault", || self.service.clock_fault(node, fault))
+        self.require(UserRole::Operate, || self.service.clock_fault(node, fault))
     }
 
     fn publish(&self, convo: String, request: PublishRequest) -> ServiceFuture<'_, PublishReport> {
-        self.as_route("/api/fn/publish", || self.service.publish(convo, request))
+        self.require(UserRole::Publish, || self.service.publish(convo, request))
     }
 
     fn history(&self, convo: String, count: usize) -> ServiceFuture<'_, HistoryPage> {
-        self.as_route("/api/fn/history", || self.service.history(convo, count))
+        self.require(UserRole::Publish, || self.service.history(convo, count))
     }
 }

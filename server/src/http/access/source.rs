@@ -16,6 +16,8 @@ use std::net::IpAddr;
 use axum::http::{HeaderMap, HeaderName, Method, header};
 use url::Url;
 
+use super::Denied;
+
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
@@ -52,7 +54,7 @@ pub(super) enum Place {
 
 impl Source<'_> {
     /// Returns where the request comes from, or the reason why it is rejected even with a token.
-    pub(super) fn check(&self) -> Result<Place, String> {
+    pub(super) fn check(&self) -> Result<Place, Denied> {
         let (name, port) = self.host()?;
         if let Some(url) = self.public_url
             && !url
@@ -61,9 +63,7 @@ impl Source<'_> {
             && !is_loopback_name(name)
             && ip_address(name).is_none()
         {
-            return Err(format!(
-                "`{name}` is not a host name of this gateway; use {url}. A proxy must pass on the Host header."
-            ));
+            return Err(Denied::NotPublicHost(name.to_owned(), url.to_string()));
         }
         if let Ok(Some(origin)) = single_header(self.headers, &header::ORIGIN)
             && self.allowed_origins.iter().any(|allowed| allowed == origin)
@@ -77,18 +77,12 @@ impl Source<'_> {
             && let Some(origin) = single_header(self.headers, &header::ORIGIN)?
             && !self.is_own_origin(origin, name, port)
         {
-            return Err(format!(
-                "Pages of `{origin}` may not change anything here or open a WebSocket. If this is the address of your \
-                 proxy, start the gateway with it as --public-url. If it is your web app or its development server, add \
-                 `--allow-origin {origin}` and send a token."
-            ));
+            return Err(Denied::ForeignOrigin(origin.to_owned()));
         }
         let site = single_header(self.headers, &SEC_FETCH_SITE)?;
         let is_foreign = site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
         if is_foreign && !(is_read && is_navigation(self.headers)) {
-            return Err(
-                "Pages of other sites may not send this request. `--allow-origin` permits one.".to_owned(),
-            );
+            return Err(Denied::ForeignSite);
         }
         let is_proxied =
             self.public_url.is_some() || PROXY_HEADERS.iter().any(|name| self.headers.contains_key(*name));
@@ -106,12 +100,12 @@ impl Source<'_> {
         self.public_url.map_or_else(|| self.host().ok()?.1, Url::port)
     }
 
-    fn host(&self) -> Result<(&str, Option<u16>), String> {
+    fn host(&self) -> Result<(&str, Option<u16>), Denied> {
         let host = match self.target_host {
             Some(host) => host,
-            None => single_header(self.headers, &header::HOST)?.ok_or("The request has no Host header.")?,
+            None => single_header(self.headers, &header::HOST)?.ok_or(Denied::NoHost)?,
         };
-        split_port(host).ok_or_else(|| format!("`{host}` is not a host name of this gateway."))
+        split_port(host).ok_or_else(|| Denied::InvalidHost(host.to_owned()))
     }
 
     /// Returns whether `origin` is that of the public URL, or the address to which the request was sent.
@@ -148,19 +142,14 @@ fn is_navigation(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the value of a header. Fails if the header occurs twice, because it would be unclear which value counts.
-fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, String> {
+fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Denied> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.next().is_some() {
-        return Err(format!("The header {name} occurs twice."));
+        return Err(Denied::RepeatedHeader(name.clone()));
     }
-    first
-        .map(|value| {
-            value
-                .to_str()
-                .map_err(|_| format!("The header {name} is not ASCII."))
-        })
-        .transpose()
+    let text = first.map(|value| value.to_str()).transpose();
+    text.map_err(|_| Denied::BinaryHeader(name.clone()))
 }
 
 /// Returns whether `name` means the client's own machine, whatever DNS says.

@@ -15,7 +15,7 @@ use serde::Serialize;
 use wiber_api::role::UserRole;
 
 use crate::{
-    openapi::{Route, Routes, Section},
+    openapi::{Routes, Section},
     reach::{Grant, Keyring},
     request::{ApiError, PathOf},
     ws::EVENTS_PATH,
@@ -31,9 +31,11 @@ struct Ticket {
 }
 
 pub(in crate::http) fn routes<S>(keyring: Arc<Keyring>) -> Routes<S> {
-    let route = Route::post("/api/events/{pattern}/ticket", "make_ticket")
-        .summary(Section::Messages, "Make a ticket for an EventSource");
-    Routes::new().add(make, route).with_state(keyring)
+    Routes::new(Section::Messages)
+        .for_publish("POST /api/events/{pattern}/ticket", make)
+        .summary("make_ticket", "Make a ticket for an EventSource")
+        .function(None)
+        .with_state(keyring)
 }
 
 fn now_s() -> u64 {

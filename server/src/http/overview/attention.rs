@@ -25,7 +25,7 @@ const LOW_BYTES: u64 = 10_000_000_000;
 /// A cluster with more topics is in real use, and is offered no sample traffic.
 const FEW_TOPICS: u64 = 2;
 /// The Cluster page must not wait for a leader that hangs.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn of_node(node: &NodeView) -> Vec<String> {
     let id = &node.id;
@@ -126,13 +126,13 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         .any(|node| node.live && node.status.as_ref().is_some_and(|status| status.leader.is_some()))
     {
         // A slow scan goes on in its task, so that the next request finds the result.
-        let scan = reports.attending.clone().try_acquire_owned().map(|turn| {
+        let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {
             tokio::spawn(async move {
                 let _turn = turn;
                 of_topics(reports).await
             })
         });
-        match tokio::time::timeout(PATIENCE, async { scan.ok()?.await.ok()?.ok() }).await {
+        match tokio::time::timeout(SCAN_TIMEOUT, async { scan.ok()?.await.ok()?.ok() }).await {
             Ok(Some(known)) => attention = known,
             _ => attention.items.push(AttentionItem {
                 text: "the state of topics and groups is not known".to_owned(),

@@ -1,6 +1,6 @@
 //! `GET /api/trace/message`: reads a record, and looks for its steps in the trace.
 
-use axum::{Extension, Json, extract::State};
+use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use wiber_api::{
     message::{FollowedMessage, MessagePlace, MessageTrace},
@@ -45,6 +45,7 @@ pub(super) async fn follow(
         let trace = trace.clone();
         move || trace().newest_complete(MAX_ATTEMPTS)
     };
+    let is_named = query.topic.is_some();
     let wanted = if let Some(topic) = query.topic {
         vec![(topic, query.offset)]
     } else {
@@ -55,8 +56,11 @@ pub(super) async fn follow(
             .collect()
     };
     for (topic, offset) in wanted {
-        let Some(message) = read(&gateway, topic, offset, role).await? else {
-            continue;
+        let message = match read(&gateway, topic, offset, role).await {
+            Ok(Some(message)) => message,
+            Err(error) if is_named || error.status() != StatusCode::FORBIDDEN => return Err(error),
+            // The gateway's user may read only some topics.
+            Ok(None) | Err(_) => continue,
         };
         let subject = Subject {
             place: message.place.clone(),

@@ -5,7 +5,7 @@ fn ask(
     peer: &str,
     method: &Method,
     lines: &[(&'static str, &'static str)],
-) -> Result<Place, String> {
+) -> Result<Place, Denied> {
     let mut headers = HeaderMap::new();
     for (name, value) in lines {
         headers.append(*name, value.parse().unwrap());
@@ -23,7 +23,7 @@ fn ask(
     .check()
 }
 
-fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<Place, String> {
+fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<Place, Denied> {
     ask(None, "127.0.0.1", method, lines)
 }
 

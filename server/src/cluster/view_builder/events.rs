@@ -9,11 +9,11 @@ use wiber_protocol::{
     status::NodeStatus,
 };
 
-use super::{Fold, causal_order::Step};
+use super::{ViewBuilder, causal_order::Step};
 use crate::cluster::{
-    clock_news,
+    clock_events,
     event_texts::{self, EventContext, EventText, GatewayAction},
-    fault_news,
+    fault_events,
     pace::Urgency,
 };
 
@@ -21,12 +21,12 @@ use crate::cluster::{
 /// the loss of cluster time are then listed only if they outlast this time.
 const WAKING: Duration = Duration::from_secs(3);
 
-impl Fold {
+impl ViewBuilder {
     /// Adds the cluster event for `action` and returns its text.
     pub(crate) fn record_action(&mut self, node: usize, action: &GatewayAction, at_ms: i64) -> String {
         let led_term = match action {
             GatewayAction::Ended { .. } | GatewayAction::Silent { .. } => {
-                self.nodes[node].hearing.led_term.take()
+                self.nodes[node].liveness.led_term.take()
             }
             _ => None,
         };
@@ -83,10 +83,10 @@ impl Fold {
 
     fn list_changes(&mut self, node: usize, before: Option<&NodeStatus>, status: &NodeStatus, at_ms: i64) {
         let others = self.other_live_statuses(node);
-        let faults = fault_news::of_status(before, status);
+        let faults = fault_events::of_status(before, status);
         let texts = event_texts::of_status(before, status, &others);
-        let clock_events = clock_news::of_clock(before, status, &others);
-        let jump = clock_news::of_lamport_start(before, status);
+        let clock_texts = clock_events::of_clock(before, status, &others);
+        let jump = clock_events::of_lamport_start(before, status);
         if before.is_some_and(|before| before.term > status.term) {
             self.causal_order.forget();
         }
@@ -96,7 +96,7 @@ impl Fold {
         for text in faults.into_iter().chain(texts) {
             self.add_event(Some(node), at_ms, text);
         }
-        for (about, text) in clock_events {
+        for (about, text) in clock_texts {
             let about = self.nodes.iter().position(|node| node.view.id == about);
             self.add_event(about, at_ms, text);
         }

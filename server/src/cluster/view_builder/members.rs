@@ -7,7 +7,7 @@ use wiber_protocol::{
     status::{MemberList, Standing},
 };
 
-use super::{Fold, NodeFold};
+use super::{TrackedNode, ViewBuilder};
 use crate::cluster::{event_texts, pace::Urgency};
 
 /// The nodes that the gateway reaches besides those of its `cluster.yaml`.
@@ -20,20 +20,10 @@ pub(crate) struct Topology {
     pub(crate) serving: Vec<NodeSpec>,
 }
 
-impl NodeFold {
-    fn spec(&self) -> NodeSpec {
-        NodeSpec {
-            id: self.view.id.clone(),
-            host: self.view.host.clone(),
-            port: self.view.port,
-        }
-    }
-}
-
-impl Fold {
+impl ViewBuilder {
     /// Adds a node that `cluster.yaml` lacks. Returns its position.
     pub(crate) fn add_node(&mut self, spec: &NodeSpec) -> usize {
-        let mut node = NodeFold::new(spec, false);
+        let mut node = TrackedNode::new(spec, false);
         node.throttle.raise(Urgency::Immediate);
         self.nodes.push(node);
         self.nodes.len() - 1
@@ -41,16 +31,16 @@ impl Fold {
 
     /// Removes a node from the page.
     pub(crate) fn remove_node(&mut self, node: usize) {
-        let fold = &mut self.nodes[node];
-        fold.is_removed = true;
+        let tracked = &mut self.nodes[node];
+        tracked.is_removed = true;
         // The place in the list stays, but without a process and a status it counts for nothing.
-        let id = fold.view.id.clone();
+        let id = tracked.view.id.clone();
         self.removed.push(id.clone());
-        fold.view = NodeView {
+        tracked.view = NodeView {
             id,
             ..NodeView::default()
         };
-        fold.throttle.raise(Urgency::Immediate);
+        tracked.throttle.raise(Urgency::Immediate);
     }
 
     /// Sets the reason why the gateway cannot start the node.
@@ -59,7 +49,7 @@ impl Fold {
         self.nodes[node].throttle.raise(Urgency::Immediate);
     }
 
-    fn shown(&self) -> impl Iterator<Item = &NodeFold> {
+    fn shown(&self) -> impl Iterator<Item = &TrackedNode> {
         self.nodes.iter().filter(|node| !node.is_removed)
     }
 
@@ -80,26 +70,26 @@ impl Fold {
             }
         }
         for node in 0..self.nodes.len() {
-            let fold = &mut self.nodes[node];
-            let status = fold.view.status.as_ref();
+            let tracked = &mut self.nodes[node];
+            let status = tracked.view.status.as_ref();
             let standing = match (&members, status) {
                 (Some(members), Some(status)) => members.standing(status),
-                (Some(members), None) if !members.has_name(&fold.view.id) => Standing::NotMember,
+                (Some(members), None) if !members.has_name(&tracked.view.id) => Standing::NotMember,
                 _ => Standing::Unknown,
             };
-            if standing != fold.view.standing {
-                fold.view.standing = standing;
-                fold.throttle.raise(Urgency::Immediate);
+            if standing != tracked.view.standing {
+                tracked.view.standing = standing;
+                tracked.throttle.raise(Urgency::Immediate);
             }
-            let text = match (&members, &fold.view.status) {
+            let text = match (&members, &tracked.view.status) {
                 (Some(members), Some(status)) => event_texts::of_standing(status, members),
                 _ => None,
             };
             let explained = text
                 .as_ref()
-                .and(fold.view.status.as_ref())
+                .and(tracked.view.status.as_ref())
                 .map(|status| (status.pid, status.out_of_service.is_some(), standing));
-            let was_explained = std::mem::replace(&mut fold.explained, explained) == explained;
+            let was_explained = std::mem::replace(&mut tracked.explained, explained) == explained;
             if let Some(text) = text.filter(|_| !was_explained) {
                 self.add_event(Some(node), at_ms, text);
             }
@@ -130,14 +120,14 @@ impl Fold {
         }
         for node in self.shown().filter(|node| !node.is_configured && node.view.live) {
             if discovered.iter().all(|known| known.id != node.view.id) {
-                discovered.push(node.spec());
+                discovered.push(node.view.spec());
             }
         }
         discovered.sort_by(|a, b| a.id.cmp(&b.id));
         // A process that is not a member could return old messages.
         let serving = self.shown().filter(|node| node.view.standing.takes_part());
         Topology {
-            serving: serving.map(NodeFold::spec).collect(),
+            serving: serving.map(|node| node.view.spec()).collect(),
             discovered,
         }
     }
@@ -189,10 +179,10 @@ mod tests {
         }
     }
 
-    fn fold() -> Fold {
-        let mut fold = Fold::new(&[spec(1), spec(2)], 0);
-        (0..2).for_each(|node| fold.process(node, RUNNING));
-        fold
+    fn tracked() -> ViewBuilder {
+        let mut tracked = ViewBuilder::new(&[spec(1), spec(2)], 0);
+        (0..2).for_each(|node| tracked.process(node, RUNNING));
+        tracked
     }
 
     fn ids(specs: &[NodeSpec]) -> Vec<&str> {
@@ -201,59 +191,59 @@ mod tests {
 
     #[test]
     fn a_new_member_is_discovered_and_disappears_once_removed_and_stopped() {
-        let (mut fold, now) = (fold(), Instant::now());
-        fold.status(0, status(1, 1, 1, &[1, 2]), 0, now);
-        assert_eq!(fold.topology().discovered, []);
-        fold.status(0, status(1, 1, 8, &[1, 2, 4]), 0, now);
-        assert_eq!(fold.topology().discovered, [spec(4)]);
-        let n4 = fold.add_node(&spec(4));
-        fold.process(n4, RUNNING);
-        fold.status(n4, status(4, 4, 8, &[1, 2, 4]), 0, now);
-        assert_eq!(ids(&fold.topology().serving), ["n1", "n2", "n4"]);
+        let (mut tracked, now) = (tracked(), Instant::now());
+        tracked.status(0, status(1, 1, 1, &[1, 2]), 0, now);
+        assert_eq!(tracked.topology().discovered, []);
+        tracked.status(0, status(1, 1, 8, &[1, 2, 4]), 0, now);
+        assert_eq!(tracked.topology().discovered, [spec(4)]);
+        let n4 = tracked.add_node(&spec(4));
+        tracked.process(n4, RUNNING);
+        tracked.status(n4, status(4, 4, 8, &[1, 2, 4]), 0, now);
+        assert_eq!(ids(&tracked.topology().serving), ["n1", "n2", "n4"]);
 
-        fold.status(0, status(1, 1, 9, &[1, 2]), 0, now);
-        assert_eq!(fold.topology().discovered, [spec(4)], "it still runs");
-        assert_eq!(ids(&fold.topology().serving), ["n1", "n2"]);
-        fold.disconnected(n4);
-        assert_eq!(fold.topology().discovered, []);
+        tracked.status(0, status(1, 1, 9, &[1, 2]), 0, now);
+        assert_eq!(tracked.topology().discovered, [spec(4)], "it still runs");
+        assert_eq!(ids(&tracked.topology().serving), ["n1", "n2"]);
+        tracked.disconnected(n4);
+        assert_eq!(tracked.topology().discovered, []);
 
-        let mut browser = fold.view().clone();
-        let (seq, at_ms, change) = fold.take_due(now, 0).unwrap();
+        let mut browser = tracked.view().clone();
+        let (seq, at_ms, change) = tracked.take_due(now, 0).unwrap();
         browser.apply(seq, at_ms, change).unwrap();
         assert_eq!(browser.nodes.len(), 3);
-        fold.remove_node(n4);
-        let (seq, at_ms, change) = fold.take_due(now, 0).unwrap();
+        tracked.remove_node(n4);
+        let (seq, at_ms, change) = tracked.take_due(now, 0).unwrap();
         browser.apply(seq, at_ms, change).unwrap();
         assert_eq!(browser.nodes.len(), 2);
-        assert_eq!(&browser, fold.view());
+        assert_eq!(&browser, tracked.view());
     }
 
     #[test]
     fn a_process_with_a_new_data_directory_does_not_keep_the_standing_of_the_previous_one() {
-        let (mut fold, now) = (fold(), Instant::now());
-        fold.status(0, status(1, 1, 1, &[1, 2]), 0, now);
-        assert_eq!(fold.nodes[0].view.standing, Standing::Voter);
+        let (mut tracked, now) = (tracked(), Instant::now());
+        tracked.status(0, status(1, 1, 1, &[1, 2]), 0, now);
+        assert_eq!(tracked.nodes[0].view.standing, Standing::Voter);
         // No other node has reported the members yet.
         let blank = NodeStatus {
             formation: Formation::Joining,
             ..status(1, 77, 0, &[])
         };
-        fold.status(0, blank, 0, now);
-        assert_eq!(fold.nodes[0].view.standing, Standing::Unknown);
+        tracked.status(0, blank, 0, now);
+        assert_eq!(tracked.nodes[0].view.standing, Standing::Unknown);
     }
 
     #[test]
     fn an_expelled_process_is_marked_once_and_serves_no_clients() {
-        let (mut fold, now) = (fold(), Instant::now());
+        let (mut tracked, now) = (tracked(), Instant::now());
         let asking = status(1, 77, 0, &[1, 2]);
         let mut refused = asking.clone();
         refused.out_of_service = Some("another process is n1".into());
         for of_n1 in [asking, refused.clone(), refused] {
-            fold.status(1, status(2, 2, 5, &[1, 2]), 0, now);
-            fold.status(0, of_n1, 0, now);
+            tracked.status(1, status(2, 2, 5, &[1, 2]), 0, now);
+            tracked.status(0, of_n1, 0, now);
         }
-        assert_eq!(ids(&fold.topology().serving), ["n2"]);
-        let (_, _, change) = fold.take_due(now, 0).unwrap();
+        assert_eq!(ids(&tracked.topology().serving), ["n2"]);
+        let (_, _, change) = tracked.take_due(now, 0).unwrap();
         assert_eq!(change.nodes[0].standing, Standing::NotMember);
         let alarms = change.cluster_events.iter().filter(|event| event.alarm);
         assert_eq!(alarms.count(), 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_protocol::status::{NodeStatus, Role};
 
-use super::{Fold, NodeFold, causal_order::Step};
+use super::{TrackedNode, ViewBuilder, causal_order::Step};
 use crate::cluster::pace::Urgency;
 
 /// Silence is counted in ticks of this length, so that a time in which the gateway did not run counts as one tick.
@@ -19,7 +19,7 @@ const OUTDATED_LEADER: Duration = Duration::from_millis(180);
 
 /// When the gateway last heard a node.
 #[derive(Debug, Default)]
-pub(super) struct Hearing {
+pub(super) struct Liveness {
     /// The arrival of the last status. `None` while the event stream is closed.
     last: Option<Instant>,
     quiet_ticks: u32,
@@ -29,7 +29,7 @@ pub(super) struct Hearing {
     pub(super) led_term: Option<u64>,
 }
 
-impl Hearing {
+impl Liveness {
     pub(super) fn disconnect(&mut self) {
         self.last = None;
     }
@@ -39,7 +39,7 @@ fn leads_earlier_term(status: &NodeStatus, later: &NodeStatus) -> bool {
     status.role == Role::Leader && status.cluster_id == later.cluster_id && status.term < later.term
 }
 
-impl NodeFold {
+impl TrackedNode {
     pub(super) fn set_live(&mut self, live: bool) {
         if std::mem::replace(&mut self.view.live, live) != live {
             self.throttle.raise(Urgency::Immediate);
@@ -55,7 +55,7 @@ impl NodeFold {
 
     pub(super) fn note_leadership(&mut self) {
         let leads = self.view.live_role() == Some(Role::Leader);
-        self.hearing.led_term = self
+        self.liveness.led_term = self
             .view
             .status
             .as_ref()
@@ -64,12 +64,12 @@ impl NodeFold {
     }
 }
 
-impl Fold {
+impl ViewBuilder {
     /// Notes that the process `pid` has sent a status.
     pub(super) fn note_answer(&mut self, node: usize, pid: u32, at_ms: i64, now: Instant) {
-        let hearing = &mut self.nodes[node].hearing;
-        (hearing.last, hearing.quiet_ticks) = (Some(now), 0);
-        if hearing.silent_pid.take() == Some(pid) {
+        let liveness = &mut self.nodes[node].liveness;
+        (liveness.last, liveness.quiet_ticks) = (Some(now), 0);
+        if liveness.silent_pid.take() == Some(pid) {
             let text = self.event_context().describe_return(node, at_ms);
             self.add_event(Some(node), at_ms, text);
         }
@@ -78,23 +78,23 @@ impl Fold {
     /// Counts one [`SILENCE_TICK`].
     pub(crate) fn tick(&mut self) {
         for node in 0..self.nodes.len() {
-            let NodeFold { hearing, view, .. } = &mut self.nodes[node];
-            hearing.quiet_ticks = hearing.quiet_ticks.saturating_add(1);
-            if hearing.quiet_ticks == SILENT_TICKS
-                && hearing.last.is_some()
+            let TrackedNode { liveness, view, .. } = &mut self.nodes[node];
+            liveness.quiet_ticks = liveness.quiet_ticks.saturating_add(1);
+            if liveness.quiet_ticks == SILENT_TICKS
+                && liveness.last.is_some()
                 && view.process.is_running()
                 && !view.frozen
                 && let (Some(status), Some(since_ms)) = (&view.status, view.status_at_ms)
                 // A new node can stall while it creates its files on a busy disk.
                 && status.term > 0
             {
-                hearing.silent_pid = Some(status.pid);
-                let led_term = hearing.led_term.take();
+                liveness.silent_pid = Some(status.pid);
+                let led_term = liveness.led_term.take();
                 self.nodes[node].set_live(false);
                 let text = self.event_context().describe_silence(node, led_term);
                 let step = led_term.map(|_| Step::LeaderLost);
                 self.add_step(Some(node), since_ms * 1_000, text, step);
-                self.update_moment();
+                self.update_cut();
             }
         }
     }
@@ -107,7 +107,7 @@ impl Fold {
         }
         for other in &mut self.nodes {
             let is_outdated = other
-                .hearing
+                .liveness
                 .last
                 .is_some_and(|last| now.duration_since(last) >= OUTDATED_LEADER);
             if is_outdated
@@ -132,9 +132,9 @@ impl Fold {
                 .status
                 .as_ref()
                 .is_some_and(|own| reports.any(|later| own.is_deposed_by(later)));
-            let fold = &mut self.nodes[node];
-            if std::mem::replace(&mut fold.view.deposed, is_deposed) != is_deposed {
-                fold.throttle.raise(Urgency::Immediate);
+            let tracked = &mut self.nodes[node];
+            if std::mem::replace(&mut tracked.view.deposed, is_deposed) != is_deposed {
+                tracked.throttle.raise(Urgency::Immediate);
             }
         }
     }

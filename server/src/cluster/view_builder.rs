@@ -2,11 +2,11 @@
 //! to the browsers. Does no I/O and reads no clock.
 
 mod causal_order;
+mod consistent_cut;
 mod events;
 mod frozen;
 mod liveness;
 mod members;
-mod moment;
 #[cfg(test)]
 mod story_tests;
 #[cfg(test)]
@@ -23,7 +23,7 @@ use wiber_protocol::{
     status::{NodeStatus, Role, Standing},
 };
 
-use self::{causal_order::CausalOrder, liveness::Hearing, moment::Reports};
+use self::{causal_order::CausalOrder, consistent_cut::Reports, liveness::Liveness};
 use super::{
     event_texts::EventText,
     pace::{self, FRAME_INTERVAL, HEARTBEAT_INTERVAL, STATUS_INTERVAL, Throttle, Urgency},
@@ -35,11 +35,11 @@ pub(crate) use self::members::Topology;
 
 /// The newest state of one node. The browsers may not have all of it yet.
 #[derive(Debug)]
-struct NodeFold {
+struct TrackedNode {
     /// The node with its newest status. The browsers get the status that `reports` has chosen.
     view: NodeView,
     reports: Reports,
-    hearing: Hearing,
+    liveness: Liveness,
     /// The status as far as cluster events have told it.
     listed: Option<NodeStatus>,
     throttle: Throttle,
@@ -57,7 +57,7 @@ struct NodeFold {
     explained: Option<(u32, bool, Standing)>,
 }
 
-impl NodeFold {
+impl TrackedNode {
     fn new(spec: &NodeSpec, is_configured: bool) -> Self {
         Self {
             view: NodeView {
@@ -68,7 +68,7 @@ impl NodeFold {
             },
             throttle: Throttle::new(STATUS_INTERVAL),
             reports: Reports::default(),
-            hearing: Hearing::default(),
+            liveness: Liveness::default(),
             listed: None,
             last_trace: (0, 0),
             rate: Rate::default(),
@@ -91,10 +91,10 @@ impl NodeFold {
 
 /// Collects the changes of the cluster until they are sent to the browsers.
 #[derive(Debug)]
-pub(super) struct Fold {
+pub(super) struct ViewBuilder {
     /// The cluster view that the browsers have.
     sent: ClusterView,
-    nodes: Vec<NodeFold>,
+    nodes: Vec<TrackedNode>,
     /// The names of removed nodes that the browsers still have.
     removed: Vec<String>,
     /// The names of the voters; empty before a cluster has formed.
@@ -110,9 +110,9 @@ pub(super) struct Fold {
     sent_at: Option<Instant>,
 }
 
-impl Fold {
+impl ViewBuilder {
     pub(super) fn new(specs: &[NodeSpec], at_ms: i64) -> Self {
-        let nodes: Vec<_> = specs.iter().map(|spec| NodeFold::new(spec, true)).collect();
+        let nodes: Vec<_> = specs.iter().map(|spec| TrackedNode::new(spec, true)).collect();
         let sent = ClusterView {
             at_ms,
             nodes: nodes.iter().map(|node| node.view.clone()).collect(),
@@ -158,14 +158,14 @@ impl Fold {
         }
         self.list_status(node, status.clone(), at_ms, now);
         self.suspect_earlier_leaders(node, &status, now);
-        let fold = &mut self.nodes[node];
-        fold.rate.note(now, status.record_count);
-        fold.reports.add(status.clone(), at_ms, now, fold.view.live);
-        fold.set_live(fold.view.process.is_running() && !fold.view.frozen);
-        fold.view.status = Some(status);
-        fold.view.status_at_ms = Some(at_ms);
+        let tracked = &mut self.nodes[node];
+        tracked.rate.note(now, status.record_count);
+        tracked.reports.add(status.clone(), at_ms, now, tracked.view.live);
+        tracked.set_live(tracked.view.process.is_running() && !tracked.view.frozen);
+        tracked.view.status = Some(status);
+        tracked.view.status_at_ms = Some(at_ms);
         self.update_standings(at_ms);
-        self.update_moment();
+        self.update_cut();
         self.nodes[node].note_leadership();
     }
 
@@ -181,10 +181,10 @@ impl Fold {
             }
             self.trace.push_back(event);
         }
-        let fold = &mut self.nodes[node];
-        if fold.view.rpcs_left_out != batch.rpcs_left_out {
-            fold.view.rpcs_left_out = batch.rpcs_left_out;
-            fold.throttle.raise(Urgency::Idle);
+        let tracked = &mut self.nodes[node];
+        if tracked.view.rpcs_left_out != batch.rpcs_left_out {
+            tracked.view.rpcs_left_out = batch.rpcs_left_out;
+            tracked.throttle.raise(Urgency::Idle);
         }
     }
 
@@ -210,32 +210,32 @@ impl Fold {
     }
 
     pub(super) fn set_denial(&mut self, node: usize, denial: Option<String>) {
-        let fold = &mut self.nodes[node];
-        if fold.view.denial != denial {
-            fold.view.denial = denial;
-            fold.throttle.raise(Urgency::Immediate);
+        let tracked = &mut self.nodes[node];
+        if tracked.view.denial != denial {
+            tracked.view.denial = denial;
+            tracked.throttle.raise(Urgency::Immediate);
         }
     }
 
     pub(super) fn disconnected(&mut self, node: usize) {
-        let fold = &mut self.nodes[node];
-        fold.hearing.disconnect();
-        fold.set_repair(None);
-        fold.set_live(false);
-        self.update_moment();
+        let tracked = &mut self.nodes[node];
+        tracked.liveness.disconnect();
+        tracked.set_repair(None);
+        tracked.set_live(false);
+        self.update_cut();
     }
 
     pub(super) fn process(&mut self, node: usize, state: ProcessState) {
-        let fold = &mut self.nodes[node];
-        if fold.view.process == state {
+        let tracked = &mut self.nodes[node];
+        if tracked.view.process == state {
             return;
         }
         // A node whose process has ended counts as disconnected, even if data from its event stream still arrives.
-        fold.view.live &= state.is_running();
-        fold.view.frozen &= state.is_running();
-        fold.view.process = state;
-        fold.throttle.raise(Urgency::Immediate);
-        self.update_moment();
+        tracked.view.live &= state.is_running();
+        tracked.view.frozen &= state.is_running();
+        tracked.view.process = state;
+        tracked.throttle.raise(Urgency::Immediate);
+        self.update_cut();
     }
 
     /// Returns when the next frame must be sent to the browsers: when a change is due, or at the next heartbeat.
@@ -269,7 +269,7 @@ impl Fold {
             ..Change::default()
         };
         // The nodes' reports belong together, so all changed nodes are sent when any of them is due.
-        let is_due = |node: &NodeFold| node.throttle.due(now).is_some_and(|due| due <= now);
+        let is_due = |node: &TrackedNode| node.throttle.due(now).is_some_and(|due| due <= now);
         if self.nodes.iter().any(is_due) {
             for node in self
                 .nodes

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use wiber_api::view::NodeView;
 use wiber_protocol::status::{NodeStatus, Role};
 
-use super::{Fold, NodeFold};
+use super::{TrackedNode, ViewBuilder};
 use crate::cluster::pace::{self, Urgency};
 
 /// If no reports fit together for this long, the newest ones are shown. So a real contradiction is not hidden, and nodes
@@ -89,8 +89,8 @@ fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
 
 /// Returns the place of the report to show for each node. A node that takes no part shows its newest report. If nothing
 /// fits, the others keep their shown reports.
-fn choose(nodes: &[NodeFold]) -> Vec<usize> {
-    let leads = |node: &NodeFold| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
+fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
+    let leads = |node: &TrackedNode| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
     let is_overdue = nodes.iter().any(|node| node.reports.is_overdue());
     let Some(leader) = nodes.iter().position(leads).filter(|_| !is_overdue) else {
         return nodes.iter().map(|node| node.reports.newest()).collect();
@@ -108,7 +108,7 @@ fn choose(nodes: &[NodeFold]) -> Vec<usize> {
         });
         places.collect::<Option<Vec<usize>>>()
     };
-    let kept = |node: &NodeFold| {
+    let kept = |node: &TrackedNode| {
         if node.view.takes_part() {
             0
         } else {
@@ -121,7 +121,7 @@ fn choose(nodes: &[NodeFold]) -> Vec<usize> {
         .unwrap_or_else(|| nodes.iter().map(kept).collect())
 }
 
-impl NodeFold {
+impl TrackedNode {
     /// Returns the node as the browsers get it.
     pub(super) fn shown(&self) -> NodeView {
         let mut view = self.view.clone();
@@ -133,9 +133,9 @@ impl NodeFold {
     }
 }
 
-impl Fold {
+impl ViewBuilder {
     /// Decides again which node leads, and which reports are shown.
-    pub(super) fn update_moment(&mut self) {
+    pub(super) fn update_cut(&mut self) {
         self.mark_deposed();
         let places = choose(&self.nodes);
         for (node, place) in self.nodes.iter_mut().zip(places) {

@@ -1,28 +1,28 @@
 //! Shows that the gateway has frozen or resumed a node.
 
-use super::{Fold, causal_order::Step};
+use super::{ViewBuilder, causal_order::Step};
 use crate::cluster::{event_texts::EventText, pace::Urgency};
 
-impl Fold {
+impl ViewBuilder {
     /// Marks the node, and lists the change. Returns the text of the cluster event.
     pub(crate) fn set_frozen(&mut self, node: usize, frozen: bool, at_ms: i64) -> String {
         let statuses = self.nodes.iter().filter_map(|node| node.view.status.as_ref());
         let term = statuses.map(|status| status.term).max().unwrap_or(0);
-        let fold = &mut self.nodes[node];
-        let led_term = fold.hearing.led_term.take();
-        let id = &fold.view.id;
+        let tracked = &mut self.nodes[node];
+        let led_term = tracked.liveness.led_term.take();
+        let id = &tracked.view.id;
         let text = if !frozen {
             format!("{id} was resumed (SIGCONT).")
         } else if let Some(term) = led_term {
             format!("{id} was frozen (SIGSTOP) while leading term {term}.")
-        } else if fold.view.status.is_none() {
+        } else if tracked.view.status.is_none() {
             format!("{id} was found frozen (SIGSTOP).")
         } else {
             format!("{id} was frozen (SIGSTOP).")
         };
-        fold.view.frozen = frozen;
-        fold.view.live &= !frozen;
-        fold.throttle.raise(Urgency::Immediate);
+        tracked.view.frozen = frozen;
+        tracked.view.live &= !frozen;
+        tracked.throttle.raise(Urgency::Immediate);
         let event = EventText {
             term,
             text: text.clone(),
@@ -34,7 +34,7 @@ impl Fold {
             event,
             led_term.map(|_| Step::LeaderLost),
         );
-        self.update_moment();
+        self.update_cut();
         text
     }
 }

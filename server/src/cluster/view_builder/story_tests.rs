@@ -8,7 +8,7 @@ use wiber_protocol::{ids::RaftId, status::PeerStatus};
 use super::{liveness::SILENT_TICKS, *};
 
 struct Story {
-    fold: Fold,
+    builder: ViewBuilder,
     now: Instant,
 }
 
@@ -44,11 +44,11 @@ impl Story {
             port: 9101,
         });
         let mut story = Self {
-            fold: Fold::new(&specs, 0),
+            builder: ViewBuilder::new(&specs, 0),
             now: Instant::now(),
         };
         for node in 0..3 {
-            story.fold.process(
+            story.builder.process(
                 node,
                 ProcessState::Running {
                     pid: 9,
@@ -61,9 +61,9 @@ impl Story {
     }
 
     fn report(&mut self, node: usize, role: Role, term: u64, index: u64) {
-        self.fold
+        self.builder
             .status(node, status(node, role, term, index), 0, self.now);
-        self.fold.take_due(self.now, 0);
+        self.builder.take_due(self.now, 0);
     }
 
     /// Lets every node report, and returns the shown commit indexes.
@@ -75,12 +75,18 @@ impl Story {
             self.report(node, role, 1, indexes[node]);
         }
         self.now += Duration::from_millis(500);
-        self.fold.take_due(self.now, 0);
-        [0, 1, 2].map(|node| self.fold.view().nodes[node].status.as_ref().unwrap().commit_index)
+        self.builder.take_due(self.now, 0);
+        [0, 1, 2].map(|node| {
+            self.builder.view().nodes[node]
+                .status
+                .as_ref()
+                .unwrap()
+                .commit_index
+        })
     }
 
     fn state(&self, node: usize) -> NodeState {
-        NodeState::of(&self.fold.view().nodes[node])
+        NodeState::of(&self.builder.view().nodes[node])
     }
 }
 
@@ -104,13 +110,13 @@ fn a_frozen_leader_is_silent_as_soon_as_a_later_term_begins() {
     story.report(1, Role::Candidate, 2, 10);
     assert_eq!(story.state(0), NodeState::Unresponsive);
     for _ in 0..2 * SILENT_TICKS {
-        story.fold.tick();
+        story.builder.tick();
         story.report(1, Role::Leader, 2, 11);
         story.report(2, Role::Follower, 2, 11);
     }
     story.report(0, Role::Leader, 1, 10);
     assert_eq!(story.state(0), NodeState::Deposed);
-    let events = &story.fold.view().cluster_events;
+    let events = &story.builder.view().cluster_events;
     assert_eq!(events.len(), 2, "{events:?}");
     assert!(events[0].text.starts_with("n0 fell silent while leading term 1."));
     assert!(events[1].text.starts_with("n0 answers again"));
@@ -122,17 +128,17 @@ fn a_leader_that_is_cut_off_is_deposed_by_a_winner_and_not_by_a_candidate() {
     story.report(0, Role::Leader, 1, 10);
     story.report(1, Role::Candidate, 2, 10);
     assert_eq!(story.state(0), NodeState::Leader);
-    assert_eq!(ClusterSummary::of(story.fold.view()).term, 1);
+    assert_eq!(ClusterSummary::of(story.builder.view()).term, 1);
     story.report(1, Role::Leader, 2, 10);
     assert_eq!(story.state(0), NodeState::Deposed);
-    assert_eq!(ClusterSummary::of(story.fold.view()).alive, ["n1", "n2"]);
+    assert_eq!(ClusterSummary::of(story.builder.view()).alive, ["n1", "n2"]);
 }
 
 #[test]
 fn a_restarted_node_is_starting_until_it_has_read_its_log() {
     let mut story = Story::new();
-    story.fold.disconnected(2);
-    story.fold.process(
+    story.builder.disconnected(2);
+    story.builder.process(
         2,
         ProcessState::Running {
             pid: 10,
@@ -141,28 +147,28 @@ fn a_restarted_node_is_starting_until_it_has_read_its_log() {
     );
     story.report(2, Role::Learner, 0, 0);
     assert_eq!(story.state(2), NodeState::Starting);
-    assert_eq!(story.fold.view().nodes[2].status.as_ref().unwrap().term, 1);
+    assert_eq!(story.builder.view().nodes[2].status.as_ref().unwrap().term, 1);
 
     let mut repairing = status(2, Role::Learner, 0, 0);
     repairing.storage.damage = Some("1.seg is damaged".into());
-    story.fold.status(2, repairing, 0, story.now);
+    story.builder.status(2, repairing, 0, story.now);
     story.report(0, Role::Leader, 1, 10);
     assert_eq!(story.state(2), NodeState::Repairing);
     story.report(2, Role::Follower, 1, 10);
-    assert_eq!(story.fold.view().nodes[2].repair, None);
+    assert_eq!(story.builder.view().nodes[2].repair, None);
 }
 
 #[test]
 fn a_warning_after_a_node_woke_up_is_listed_only_if_it_lasts() {
     let mut story = Story::new();
-    story.fold.disconnected(2);
+    story.builder.disconnected(2);
     story.report(2, Role::Follower, 1, 10);
     let mut warns = status(0, Role::Leader, 1, 10);
     warns.warnings.push("the answers of n2 are too slow".into());
     for (seconds, listed) in [(1, 0), (4, 1)] {
         story
-            .fold
+            .builder
             .status(0, warns.clone(), 0, story.now + Duration::from_secs(seconds));
-        assert_eq!(story.fold.cluster_events.len(), listed);
+        assert_eq!(story.builder.cluster_events.len(), listed);
     }
 }

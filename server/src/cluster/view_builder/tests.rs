@@ -6,15 +6,15 @@ use wiber_protocol::event::EventKind;
 use super::*;
 use crate::cluster::GatewayAction;
 
-fn fold() -> Fold {
+fn builder() -> ViewBuilder {
     let spec = |id: &str| NodeSpec {
         id: id.into(),
         host: "127.0.0.1".into(),
         port: 9101,
     };
-    let mut fold = Fold::new(&[spec("n1"), spec("n2")], 0);
+    let mut builder = ViewBuilder::new(&[spec("n1"), spec("n2")], 0);
     for node in 0..2 {
-        fold.process(
+        builder.process(
             node,
             ProcessState::Running {
                 pid: 9,
@@ -22,7 +22,7 @@ fn fold() -> Fold {
             },
         );
     }
-    fold
+    builder
 }
 
 fn status(role: Role, commit_index: u64) -> NodeStatus {
@@ -55,18 +55,18 @@ fn batch(events: Vec<TraceEvent>) -> TraceBatch {
 
 #[test]
 fn positions_are_throttled_and_a_role_is_not() {
-    let mut fold = fold();
+    let mut builder = builder();
     let start = Instant::now();
     let at = |ms: u64| start + Duration::from_millis(ms);
-    fold.status(0, status(Role::Follower, 1), 0, at(0));
-    assert!(fold.take_due(at(0), 0).is_some());
-    assert_eq!(fold.due(at(1)), at(1_000), "a heartbeat");
+    builder.status(0, status(Role::Follower, 1), 0, at(0));
+    assert!(builder.take_due(at(0), 0).is_some());
+    assert_eq!(builder.due(at(1)), at(1_000), "a heartbeat");
 
-    fold.status(0, status(Role::Follower, 2), 0, at(10));
-    assert_eq!(fold.due(at(10)), at(100));
-    assert!(fold.take_due(at(10), 0).is_none());
-    fold.status(0, status(Role::Follower, 3), 0, at(20));
-    let (_, _, change) = fold.take_due(at(100), 0).unwrap();
+    builder.status(0, status(Role::Follower, 2), 0, at(10));
+    assert_eq!(builder.due(at(10)), at(100));
+    assert!(builder.take_due(at(10), 0).is_none());
+    builder.status(0, status(Role::Follower, 3), 0, at(20));
+    let (_, _, change) = builder.take_due(at(100), 0).unwrap();
     assert_eq!(change.nodes.len(), 1, "the other node did not change");
     assert_eq!(
         change.nodes[0].status.as_ref().unwrap().commit_index,
@@ -74,46 +74,46 @@ fn positions_are_throttled_and_a_role_is_not() {
         "only the newest status is sent"
     );
 
-    fold.status(0, status(Role::Leader, 3), 0, at(110));
-    assert_eq!(fold.due(at(110)), at(110));
+    builder.status(0, status(Role::Leader, 3), 0, at(110));
+    assert_eq!(builder.due(at(110)), at(110));
     assert_eq!(
-        fold.take_due(at(110), 0).unwrap().2.nodes[0].live_role(),
+        builder.take_due(at(110), 0).unwrap().2.nodes[0].live_role(),
         Some(Role::Leader)
     );
-    fold.disconnected(0);
-    assert_eq!(fold.take_due(at(111), 0).unwrap().2.nodes[0].live_role(), None);
+    builder.disconnected(0);
+    assert_eq!(builder.take_due(at(111), 0).unwrap().2.nodes[0].live_role(), None);
 }
 
 #[test]
 fn the_sent_changes_reproduce_the_view() {
-    let mut fold = fold();
+    let mut builder = builder();
     let now = Instant::now();
-    let mut browser = fold.view().clone();
+    let mut browser = builder.view().clone();
     for step in 0..50 {
-        fold.status(step % 2, status(Role::Follower, step as u64), 7, now);
-        fold.trace(0, batch(vec![event(1, step as u64)]));
-        fold.record_action(1, &GatewayAction::Started { pid: 4 }, 7);
+        builder.status(step % 2, status(Role::Follower, step as u64), 7, now);
+        builder.trace(0, batch(vec![event(1, step as u64)]));
+        builder.record_action(1, &GatewayAction::Started { pid: 4 }, 7);
         let now = now + Duration::from_millis(step as u64 * 30);
-        if let Some((seq, at_ms, change)) = fold.take_due(now, 7) {
+        if let Some((seq, at_ms, change)) = builder.take_due(now, 7) {
             browser.apply(seq, at_ms, change).unwrap();
         }
-        assert_eq!(&browser, fold.view());
+        assert_eq!(&browser, builder.view());
     }
     assert!(
-        fold.take_due(now + Duration::from_mins(1), 9).is_some(),
+        builder.take_due(now + Duration::from_mins(1), 9).is_some(),
         "a heartbeat is sent without any change"
     );
 }
 
 #[test]
 fn repeated_trace_events_are_skipped_and_those_of_a_new_run_are_not() {
-    let mut fold = fold();
-    fold.trace(0, batch(vec![event(1, 1), event(1, 2)]));
-    fold.trace(0, batch(vec![event(1, 1), event(1, 2), event(1, 5)]));
-    fold.trace(0, batch(vec![event(3, 1)]));
+    let mut builder = builder();
+    builder.trace(0, batch(vec![event(1, 1), event(1, 2)]));
+    builder.trace(0, batch(vec![event(1, 1), event(1, 2), event(1, 5)]));
+    builder.trace(0, batch(vec![event(3, 1)]));
     // The node's wall clock was set back before the node restarted, so the new epoch is lower.
-    fold.trace(0, batch(vec![event(2, 1), event(2, 2)]));
-    let (_, _, change) = fold.take_due(Instant::now(), 0).unwrap();
+    builder.trace(0, batch(vec![event(2, 1), event(2, 2)]));
+    let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     let places: Vec<_> = change
         .trace
         .iter()
@@ -124,13 +124,13 @@ fn repeated_trace_events_are_skipped_and_those_of_a_new_run_are_not() {
 
 #[test]
 fn waiting_events_are_limited_and_the_newest_are_kept() {
-    let mut fold = fold();
+    let mut builder = builder();
     let many = TRACE_EVENTS as u64 + 10;
-    fold.trace(0, batch((1..=many).map(|seq| event(1, seq)).collect()));
+    builder.trace(0, batch((1..=many).map(|seq| event(1, seq)).collect()));
     for _ in 0..MAX_CLUSTER_EVENTS + 10 {
-        fold.record_action(0, &GatewayAction::Started { pid: 4 }, 0);
+        builder.record_action(0, &GatewayAction::Started { pid: 4 }, 0);
     }
-    let (_, _, change) = fold.take_due(Instant::now(), 0).unwrap();
+    let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     assert_eq!((change.trace.len(), change.trace[0].seq), (TRACE_EVENTS, 11));
     assert_eq!(
         (change.cluster_events.len(), change.cluster_events[0].seq),
@@ -140,7 +140,7 @@ fn waiting_events_are_limited_and_the_newest_are_kept() {
 
 #[test]
 fn an_event_has_its_cluster_time_and_not_the_time_of_the_nodes_clock() {
-    let mut fold = fold();
+    let mut builder = builder();
     let won = TraceEvent {
         kind: EventKind::Role,
         detail: Some("leads term 3".into()),
@@ -148,32 +148,32 @@ fn an_event_has_its_cluster_time_and_not_the_time_of_the_nodes_clock() {
         corrected_us: 4_000_000,
         ..event(1, 1)
     };
-    fold.trace(0, batch(vec![won]));
-    let (_, _, change) = fold.take_due(Instant::now(), 0).unwrap();
+    builder.trace(0, batch(vec![won]));
+    let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     assert_eq!(change.cluster_events[0].at_ms, 4_000);
 }
 
 #[test]
 fn an_outwon_clock_is_reported_at_once_for_its_own_node() {
-    let mut fold = fold();
+    let mut builder = builder();
     let now = Instant::now();
-    fold.status(0, status(Role::Leader, 1), 0, now);
-    fold.take_due(now, 0);
+    builder.status(0, status(Role::Leader, 1), 0, now);
+    builder.take_due(now, 0);
     let mut outwon = status(Role::Leader, 1);
     outwon.clock.falsetickers = vec![wiber_protocol::status::Falseticker {
         id: "n2".into(),
         ..Default::default()
     }];
-    fold.status(0, outwon, 0, now);
-    let (_, _, change) = fold.take_due(now, 0).unwrap();
+    builder.status(0, outwon, 0, now);
+    let (_, _, change) = builder.take_due(now, 0).unwrap();
     assert_eq!(change.cluster_events[0].node.as_deref(), Some("n2"));
     assert!(change.cluster_events[0].alarm);
 }
 
 #[test]
 fn a_node_whose_process_has_ended_is_not_live() {
-    let mut fold = fold();
-    fold.process(
+    let mut builder = builder();
+    builder.process(
         0,
         ProcessState::Exited {
             how: "exit status 1".into(),
@@ -181,7 +181,7 @@ fn a_node_whose_process_has_ended_is_not_live() {
             expected: false,
         },
     );
-    fold.status(0, status(Role::Leader, 1), 0, Instant::now());
-    fold.take_due(Instant::now(), 0);
-    assert!(!fold.view().nodes[0].live);
+    builder.status(0, status(Role::Leader, 1), 0, Instant::now());
+    builder.take_due(Instant::now(), 0);
+    assert!(!builder.view().nodes[0].live);
 }
