@@ -3,9 +3,9 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 
 use crate::{
-    home::Home,
+    home::{Home, real_node},
     http::connect,
-    topics::{call, real_node},
+    topics::call,
 };
 
 /// Returns what the stream has up to the record with the text `last`, and that record's id.

@@ -1,5 +1,5 @@
-//! A fake node for the tests of the gateway. Like a real node, it has a lock file, an admin port and the line protocol
-//! ([`line`]). Its log is in memory ([`log`]).
+//! A fake node, for what a real node cannot be made to do: fail on request, and start and end at once. It has a lock file,
+//! an admin port and a client port ([`line`]), but no messages.
 //!
 //! The gateway starts a script instead of `wiber-node`. The script starts this test program again, which then runs only
 //! the ignored test [`fake_node`].
@@ -11,28 +11,21 @@
 //! | `refuse` | the start fails |
 //! | `deaf` | SIGTERM is ignored |
 //! | `mute` | the admin port stays closed |
-//! | `no_strong` | strong reads fail |
-//! | `no_leader` | publishes fail, because there is no leader |
-//! | `unheard` | a publish times out and is not stored |
-//! | `stored_unheard` | a publish times out but is stored |
-//! | `full` | new topics are rejected |
-//! | `lag` | the node reports that a subscriber lags |
-//! | `kept_from` | contains the first readable offset of every topic |
-//! | `cluster` | contains the id of the node's cluster |
+//! | `unheard` | a publish times out; without this file, it fails because there is no leader |
+//! | `subscribed` | contains the lines that answer a subscription |
 //! | `members` | contains the cluster's members as JSON; without it, they are those of the configuration |
 //! | `asked` | is written: the last request to change the members |
 //! | `say` | contains server-sent events, which are added to the event stream |
 //! | `faults` | clock faults are allowed, as with the option `--allow-faults` |
 
 mod line;
-mod log;
 
 use std::{
     fs::File,
     io::Write as _,
     path::PathBuf,
     process::exit,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -40,16 +33,13 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     signal::unix::{SignalKind, signal},
-    sync::watch,
     time::sleep,
 };
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
-    ids::{ClusterId, RaftId},
+    ids::RaftId,
     status::{ClockFault, ClockStatus, InjectedFault, MemberStatus, NodeStatus, Role},
 };
-
-use self::log::Log;
 
 /// The environment variable that contains the node's command-line arguments.
 pub(crate) const ARGUMENTS: &str = "WIBER_FAKE_NODE_ARGUMENTS";
@@ -129,9 +119,6 @@ struct Node {
     role: Role,
     /// The members according to the configuration.
     members: Vec<MemberStatus>,
-    log: Arc<Mutex<Log>>,
-    /// Counts the changes of the log. Every connection watches this number and wakes when it changes.
-    changed: watch::Sender<u64>,
     injected: Arc<Mutex<Option<InjectedFault>>>,
 }
 
@@ -143,18 +130,12 @@ impl Node {
             folder,
             role,
             members,
-            log: Arc::default(),
-            changed: watch::channel(0).0,
             injected: Arc::default(),
         }
     }
 
     fn has(&self, file: &str) -> bool {
         self.folder.join(file).exists()
-    }
-
-    fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn run(self) {
@@ -267,13 +248,10 @@ impl Node {
             raft_id: member(&self.spec).raft_id,
             membership_index: u64::from(members.is_some()),
             members: members.unwrap_or_else(|| self.members.clone()),
-            cluster_id: std::fs::read_to_string(self.folder.join("cluster"))
-                .ok()
-                .map(|id| ClusterId(id.parse().unwrap())),
             pid: std::process::id(),
             role: self.role,
             term: 1,
-            record_count: self.log().records.len() as u64,
+
             clock: ClockStatus {
                 faults_allowed: self.has("faults"),
                 injected: *self.injected.lock().unwrap_or_else(PoisonError::into_inner),

@@ -6,6 +6,7 @@ use wiber_testkit::{TIMEOUT, wait_for};
 use crate::{
     home::Home,
     http::{Answer, ask},
+    reach::bearer,
 };
 
 fn inject_fault(home: &Home, body: &str) -> Answer {
@@ -99,4 +100,20 @@ fn a_rejected_fault_is_answered_with_the_reason() {
         refused(r#"{"node":"n1","skew_ms":13}"#, 422),
         "n1 rejected the clock fault: an unlucky number"
     );
+}
+
+/// Regression test: a server function did not tell its route that the request is local, so it was always refused.
+#[test]
+fn a_local_operator_may_switch_faults_on_by_the_server_function() {
+    let mut home = Home::without_gateway(1);
+    let mut command = home.command();
+    command.env(wiber_protocol::status::FAULTS_KEY_VARIABLE, "the key of wiber up");
+    home.launch(command);
+    let allowed = home.post("/api/fn/allow_faults", "");
+    assert_eq!(allowed.json()["can_allow"], true, "{}", allowed.text());
+    let proxied = [
+        ("x-real-ip", "192.0.2.1"),
+        ("authorization", &bearer(&home, "operate")),
+    ];
+    ask(home.port, "POST", "/api/fn/allow_faults", &proxied, "").refusal(403);
 }

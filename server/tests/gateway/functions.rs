@@ -5,10 +5,10 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::{
-    home::Home,
+    home::{Home, real_node},
     http::ask,
     tools,
-    topics::{call, real_node},
+    topics::call,
 };
 
 const MANUAL: &str = include_str!("../../../docs/http.md");

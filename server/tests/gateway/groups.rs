@@ -2,7 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::{home::Home, http::ask, socket::Socket};
+use crate::{
+    ellipsis::assert_fits,
+    home::{Home, real_node},
+    http::ask,
+    socket::Socket,
+};
 
 fn names(list: &Value, key: &str) -> Vec<String> {
     let list = list.as_array().unwrap();
@@ -15,7 +20,8 @@ fn names(list: &Value, key: &str) -> Vec<String> {
 fn topics_are_listed_by_name_in_pages() {
     let home = Home::new(1);
     home.get("/api/topics").refusal(503);
-    home.post("/cluster/start", "");
+    home.use_real_nodes();
+    home.start_cluster();
     assert_eq!(
         home.get("/api/topics").text(),
         r#"{"topics":[],"next_after":null}"#
@@ -28,9 +34,12 @@ fn topics_are_listed_by_name_in_pages() {
         names(&all["topics"], "topic"),
         ["lobby", "orders.eu", "orders.eu.new", "orders.us"]
     );
-    assert_eq!(
-        all["topics"][0],
-        json!({"topic": "lobby", "high_watermark": 1, "log_start_offset": 1, "bytes": 4, "records_per_s": 0.0, "bytes_per_s": 0.0, "records": 1})
+    assert_fits(
+        home.get("/api/topics?pattern=lobby").text(),
+        concat!(
+            r#"{"topics":[{"topic":"lobby","high_watermark":1,"log_start_offset":1,"bytes":4,"#,
+            r#""records_per_s":…,"bytes_per_s":…,"records":1}],"next_after":null}"#
+        ),
     );
     let first = home.get("/api/topics?pattern=orders.%3E&limit=2").json();
     assert_eq!(names(&first["topics"], "topic"), ["orders.eu", "orders.eu.new"]);
@@ -55,8 +64,7 @@ fn topics_are_listed_by_name_in_pages() {
 
 #[test]
 fn a_group_can_be_listed_acknowledged_moved_and_deleted() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for number in 1..=3 {
         home.post("/api/topics/a%2Fb/records", &number.to_string());
     }
@@ -118,8 +126,7 @@ fn a_group_can_be_listed_acknowledged_moved_and_deleted() {
 /// The gateway has no parameter `dry_run`. If it ignored the parameter, a caller's dry run would change the group.
 #[test]
 fn a_change_with_an_unknown_parameter_is_rejected_and_not_made() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     home.post("/api/topics/t/records", "1");
     let mut member = Socket::open(home.port, "/live/records/t?group=g&start=true");
     member.json_where(|frame| frame["payload"]["offset"] == 1);
@@ -143,8 +150,7 @@ fn a_change_with_an_unknown_parameter_is_rejected_and_not_made() {
 
 #[test]
 fn an_invalid_change_of_a_group_is_answered_with_422() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for (path, body) in [
         ("/api/groups/t/g/ack", "{}"),
         ("/api/groups/t/g/ack", r#"{"offset":"1"}"#),

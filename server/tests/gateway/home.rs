@@ -18,7 +18,29 @@ use crate::{
     http::{Answer, ask},
 };
 
-/// A gateway and its fake nodes.
+/// Starts a gateway and one real node, with this addition to `cluster.yaml`.
+pub(crate) fn real_node(config: &str) -> Home {
+    let mut home = Home::without_gateway(1);
+    home.cluster.configure(config);
+    home.start_real_nodes(&[]);
+    home
+}
+
+/// Returns a cluster that has lost its majority after it stored the message `hi` in the topic `t`.
+pub(crate) fn without_majority() -> Home {
+    let mut home = Home::without_gateway(2);
+    home.start_real_nodes(&[]);
+    wait_for("the message is stored", TIMEOUT, || {
+        (home.post("/dm/t", r#"{"message":"hi","message_id":"m"}"#).status == 200).then_some(())
+    });
+    wait_for("n1 has the message", TIMEOUT, || {
+        (home.cluster.status(0)?["record_count"] == 1).then_some(())
+    });
+    home.post("/api/nodes/n2/kill", "");
+    home
+}
+
+/// A gateway and its nodes, which are fakes unless the test asks for real ones.
 pub(crate) struct Home {
     gateway: Option<Process>,
     stdout: Option<BufReader<ChildStdout>>,
@@ -68,6 +90,21 @@ impl Home {
         write_script(&self.path("node.sh"), &script);
     }
 
+    /// Starts the gateway with these options, and real nodes. Waits until they serve clients.
+    pub(crate) fn start_real_nodes(&mut self, options: &[&str]) {
+        self.use_real_nodes();
+        self.start_gateway_with(options);
+        self.start_cluster();
+    }
+
+    /// Starts real nodes through the gateway, and waits until they serve clients.
+    pub(crate) fn start_cluster(&self) {
+        self.post("/cluster/start", "");
+        wait_for("a leader", TIMEOUT, || {
+            (self.get("/api/topics/t/records").status == 200).then_some(())
+        });
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.cluster.path(name)
     }
@@ -76,7 +113,7 @@ impl Home {
         self.cluster.data_root().join(id)
     }
 
-    /// Creates a file that makes a node misbehave (see [`crate::fake_node`]).
+    /// Creates a file that makes a fake node misbehave (see [`crate::fake_node`]).
     pub(crate) fn tell(&self, id: &str, what: &str) {
         fs::create_dir_all(self.node_folder(id)).unwrap();
         fs::write(self.node_folder(id).join(what), "").unwrap();
@@ -185,6 +222,19 @@ impl Home {
 
     pub(crate) fn post(&self, path: &str, body: &str) -> Answer {
         ask(self.port, "POST", path, &[], body)
+    }
+
+    /// Sends a message for the topic `t` to the only node, which stores it only after the gateway has given up.
+    pub(crate) fn post_to_frozen_node(&self, path: &str, body: &str) -> Answer {
+        // This opens the gateway's connection for publishes.
+        assert_eq!(self.post("/api/topics/other/records", "").status, 200);
+        self.post("/api/nodes/n1/freeze", "");
+        let answer = self.post(path, body);
+        self.post("/api/nodes/n1/resume", "");
+        wait_for("the message is stored", TIMEOUT, || {
+            (self.get("/api/topics/t").status == 200).then_some(())
+        });
+        answer
     }
 
     /// The state of a node in the answer of `/api/cluster`. `null` if there is no such node.

@@ -1,7 +1,13 @@
 //! Runs the `curl` commands in `docs/http.md`, and compares each answer with the line after the command. In this line,
 //! `…` stands for any text.
 
-use crate::{home::Home, http::ask};
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use crate::{
+    ellipsis::{assert_fits, fits},
+    home::{Home, real_node},
+    http::ask,
+};
 
 const DOCUMENT: &str = include_str!("../../../docs/http.md");
 
@@ -49,53 +55,26 @@ fn run(home: &Home, command: &str) -> String {
     answer.text().to_owned()
 }
 
-/// Returns whether `text` matches `pattern`, in which each `…` stands for any text.
-fn fits(pattern: &str, text: &str) -> bool {
-    let mut parts: Vec<&str> = pattern.split('…').collect();
-    let last = parts.pop().unwrap();
-    let Some(first) = parts.first() else {
-        return text == last;
-    };
-    let Some(mut rest) = text.strip_prefix(first) else {
-        return false;
-    };
-    for part in &parts[1..] {
-        let Some((_, behind)) = rest.split_once(part) else {
-            return false;
-        };
-        rest = behind;
-    }
-    rest.ends_with(last)
-}
-
 #[test]
 fn the_documented_examples_are_correct() {
-    let (real, fake) = (crate::topics::real_node(""), Home::new(1));
-    fake.post("/cluster/start", "");
+    let home = real_node("");
     let mut examples = 0;
     let mut lines = DOCUMENT.lines();
     while let Some(line) = lines.next() {
         if let Some(command) = line.strip_prefix("$ ") {
             let expected = lines.next().unwrap();
-            // On a busy machine, a real node may not store a request within the example's short timeout.
-            let home = if command.contains("timeout_ms") {
-                &fake
+            if command.contains("timeout_ms") {
+                // On a busy machine, a node may not store the request within the example's short timeout. Another cluster keeps the
+                // attempts out of the later examples.
+                let other = real_node("");
+                wait_for(expected, TIMEOUT, || {
+                    fits(expected, &run(&other, command)).then_some(())
+                });
             } else {
-                &real
-            };
-            let answer = run(home, command);
-            assert!(
-                fits(expected, &answer),
-                "{command}\nexpected {expected}\ngot      {answer}"
-            );
+                assert_fits(&run(&home, command), expected);
+            }
             examples += 1;
         }
     }
     assert!(examples > 10, "the document contains examples");
-}
-
-#[test]
-fn a_pattern_matches_any_text_for_an_ellipsis() {
-    assert!(fits("a…c", "abc") && fits("a…c…e", "abcde") && fits("same", "same"));
-    assert!(!fits("a…c", "abd") && !fits("same", "same too") && !fits("a…c…e", "abde"));
 }

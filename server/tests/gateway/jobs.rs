@@ -1,20 +1,26 @@
 //! Tests workers over HTTP and WebSockets with a real node, and runs those of `docs/work.md`.
 
-use std::{path::Path, process::Command, thread, time::Duration};
+use std::{path::Path, process::Command};
 
 use serde_json::{Value, json};
 use wiber_testkit::{Process, TIMEOUT, wait_for};
 
 use crate::{
     home::Home,
-    socket::Socket,
+    socket::{Frame, Socket},
     tools::has_python_module,
-    topics::{batch, call, real_node, start_real_node},
+    topics::{batch, call},
 };
 
 /// Starts a node with the jobs `1`, `2`, … in the topic `t`, and their group `g`.
 fn with_jobs(count: u64) -> Home {
-    let home = real_node("");
+    with_jobs_and_options(count, &[])
+}
+
+/// Like [`with_jobs`], with these options for the gateway.
+fn with_jobs_and_options(count: u64, options: &[&str]) -> Home {
+    let mut home = Home::without_gateway(1);
+    home.start_real_nodes(options);
     batch(
         &home,
         (1..=count).map(|job| json!({"topic": "t", "id": format!("j{job}"), "text": job.to_string()})),
@@ -161,11 +167,15 @@ fn a_wrong_request_names_its_cause_and_changes_nothing() {
 
 #[test]
 fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
-    let home = with_jobs(2);
+    let home = with_jobs_and_options(2, &["--ping-interval", "1"]);
     let mut socket = Socket::open(home.port, "/live/records/t?group=g");
     let receipt = socket.json_where(|frame| frame["payload"]["offset"] == 2)["payload"]["receipt"].take();
-    // The job's length is what is tested: an idle socket is closed at the first ping after 45 s.
-    thread::sleep(Duration::from_secs(63));
+    // Neither socket answers a ping. An idle one is closed after three intervals.
+    let mut idle = Socket::open(home.port, "/live/records/t?group=other");
+    for _ in 0..5 {
+        assert_eq!(socket.frame(), Frame::Ping);
+    }
+    idle.wait_for_end();
     for (command, event) in [
         (json!({"extend": receipt}), "extended"),
         (json!({"reject": 1, "error": "no"}), "rejected"),
@@ -193,7 +203,7 @@ fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
 fn check_worker(heading: &str, interpreter: &str) {
     let mut home = Home::without_gateway(1);
     home.cluster.open_nats_ports();
-    start_real_node(&mut home);
+    home.start_real_nodes(&[]);
     let (_, section) = include_str!("../../../docs/work.md")
         .split_once(&format!("### {heading}\n"))
         .unwrap();

@@ -31,14 +31,15 @@ fn open_all_sockets(home: &Home) -> Vec<Socket> {
 
 #[test]
 fn connections_beyond_the_limit_get_503_and_leave_the_gateway_working() {
-    let mut home = Home::without_gateway(2);
+    let mut home = Home::without_gateway(1);
+    home.use_real_nodes();
     home.start_gateway_with_open_files(OPEN_FILES);
-    home.post("/api/nodes/n1/start", "");
+    home.start_cluster();
     let mut sockets = open_all_sockets(&home);
     for socket in &mut sockets {
         socket.json_where(|frame| frame["event"] == "connected");
     }
-    assert_eq!(home.post("/api/nodes/n2/start", "").json()["status"], "ok");
+    assert_eq!(home.post("/api/nodes/n1/restart", "").json()["status"], "ok");
 
     // The gateway accepts as many HTTP connections as WebSockets.
     let mut idle: Vec<TcpStream> = sockets.iter().map(|_| connect(home.port)).collect();

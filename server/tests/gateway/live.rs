@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
+use wiber_protocol::line::Reply;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
+    home::{Home, real_node},
     http::ask,
     socket::{Socket, upgrade},
 };
 
 fn with_records(topic: &str, count: u64) -> Home {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for number in 1..=count {
         publish(&home, topic, &number.to_string());
     }
@@ -82,24 +82,42 @@ fn a_pattern_delivers_in_log_order_and_resumes_after_a_lamport_time() {
         all.text(),
         r#"{"event":"connected","node":"n1","logical_time":0}"#
     );
-    for (topic, logical_time) in [("orders.eu", 10), ("orders.us", 20), ("orders.eu", 40)] {
-        let payload = all.json()["payload"].clone();
-        assert_eq!(
-            (&payload["topic"], &payload["logical_time"]),
-            (&json!(topic), &json!(logical_time))
-        );
-    }
-    let mut rest = Socket::open(home.port, "/live/records/%3E?after=20");
+    let times = ["orders.eu", "orders.us", "orders.eu"].map(|topic| {
+        let payload = all.json()["payload"].take();
+        assert_eq!(payload["topic"], topic);
+        payload["logical_time"].as_u64().unwrap()
+    });
+    assert!(times.is_sorted(), "{times:?}");
+    let mut rest = Socket::open(home.port, &format!("/live/records/%3E?after={}", times[1]));
     rest.json_where(|frame| frame["event"] == "connected");
     assert_eq!(rest.json()["payload"]["topic"], "lobby");
-    assert_eq!(rest.json()["payload"]["logical_time"], 40);
+    assert_eq!(rest.json()["payload"]["logical_time"], times[2]);
+}
+
+/// Starts a fake node that answers a subscription with these lines.
+fn with_script(lines: &str) -> Home {
+    let home = Home::new(1);
+    home.post("/cluster/start", "");
+    std::fs::write(home.node_folder("n1").join("subscribed"), lines).unwrap();
+    home
 }
 
 #[test]
 fn records_are_sorted_by_timestamp_if_requested() {
-    let home = with_records("a.x", 2);
-    // The fake node gives the first record of each topic the same time, so `3` has the same time as `1`.
-    publish(&home, "a.y", "3");
+    let mut lines = Vec::new();
+    Reply::SubscribedAfter {
+        pattern: "a.*",
+        logical_time: 0,
+    }
+    .write(&mut lines);
+    let records = [(1, 1), (2, 3), (3, 2)].map(|(number, second)| {
+let record = json!({
+    "topic": "a.x", "id": number.to_string(), "offset": number, "ts": second, "corrected_ts": second,
+    "logical_time": number, "clock_type": "logical", "node": "n1", "log_index": number, "text": number.to_string(),
+});
+format!("RECORD {record}\n")
+});
+    let home = with_script(&(String::from_utf8(lines).unwrap() + &records.concat()));
     let mut socket = Socket::open(home.port, "/live/records/a.*?start=true&order=300");
     socket.json_where(|frame| frame["event"] == "connected");
     for text in ["1", "3", "2"] {
@@ -123,23 +141,38 @@ fn a_browser_that_reads_late_misses_no_record() {
     }
     socket.json_where(|frame| frame["event"] == "connected");
     for number in 1..=200 {
-        expect_record(&mut socket, number, &text(number));
+        let payload = socket.json_where(|frame| frame["event"] != "lagging")["payload"].take();
+        assert!(
+            payload["offset"] == number && payload["text"] == text(number),
+            "{number}"
+        );
     }
 }
 
 #[test]
-fn deleted_records_and_a_lag_are_reported() {
+fn deleted_records_are_reported() {
     let home = with_records("t", 5);
-    std::fs::write(home.node_folder("n1").join("kept_from"), "4").unwrap();
-    home.tell("n1", "lag");
+    home.post("/api/topics/t/purge", r#"{"before":4}"#);
     let mut socket = Socket::open(home.port, "/live/records/t?from=2");
     assert_eq!(socket.text(), r#"{"event":"skipped","from":2,"to":4}"#);
     assert_eq!(
         socket.text(),
         r#"{"event":"connected","node":"n1","next_offset":4}"#
     );
-    assert_eq!(socket.text(), r#"{"event":"lagging","records":5000}"#);
     expect_record(&mut socket, 4, "4");
+}
+
+#[test]
+fn a_lag_is_reported() {
+    let mut lines = Vec::new();
+    Reply::Lag {
+        pattern: "t",
+        records: 5_000,
+    }
+    .write(&mut lines);
+    let home = with_script(str::from_utf8(&lines).unwrap());
+    let mut socket = Socket::open(home.port, "/live/records/t");
+    assert_eq!(socket.text(), r#"{"event":"lagging","records":5000}"#);
 }
 
 #[test]
@@ -152,7 +185,7 @@ fn the_loss_and_the_return_of_a_node_are_reported() {
     assert_eq!(lost["event"], "disconnected");
     assert!(lost["detail"].as_str().unwrap().starts_with("n1: "), "{lost}");
     assert_eq!(home.post("/cluster/start", "").json()["status"], "ok");
-    // The WebSocket must subscribe again, although the restarted fake node has lost all its records.
+
     socket.json_where(|frame| frame["event"] == "connected");
 }
 

@@ -1,7 +1,7 @@
 //! Tests the built gateway binary with real processes and raw sockets.
 //!
-//! The nodes are fakes ([`fake_node`]), which can also fail on request. The tests write and parse HTTP and WebSocket
-//! messages themselves, so that they notice mistakes in the gateway's own code.
+//! Messages go through real nodes. Tests of processes and of scripted failures use fakes ([`fake_node`]). The tests write
+//! and parse HTTP and WebSocket messages themselves, so that they notice mistakes in the gateway's own code.
 
 #![expect(
     clippy::unwrap_used,
@@ -10,6 +10,7 @@
 )]
 
 mod access;
+mod ellipsis;
 mod events;
 mod fake_node;
 mod faults;

@@ -1,6 +1,7 @@
 //! Tests how the gateway is reached from elsewhere: tokens, roles, a path prefix, HTTPS and another machine.
 
 mod clients;
+mod contents;
 mod listening;
 mod login;
 mod other_machine;
@@ -28,7 +29,7 @@ fn token(home: &Home, role: &str) -> String {
         .to_owned()
 }
 
-fn bearer(home: &Home, role: &str) -> String {
+pub(crate) fn bearer(home: &Home, role: &str) -> String {
     format!("Bearer {}", token(home, role))
 }
 

@@ -4,15 +4,10 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
+    ellipsis::assert_fits,
+    home::{Home, real_node, without_majority},
     http::{Answer, ask},
 };
-
-fn started() -> Home {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
-    home
-}
 
 fn publish(home: &Home, path: &str, lines: &[(&str, &str)], body: impl AsRef<[u8]>) -> Answer {
     ask(home.port, "POST", path, lines, body)
@@ -20,7 +15,7 @@ fn publish(home: &Home, path: &str, lines: &[(&str, &str)], body: impl AsRef<[u8
 
 #[test]
 fn a_message_may_contain_any_bytes() {
-    let home = started();
+    let home = real_node("");
     let bodies: [&[u8]; 5] = [
         b"",
         b"two\nlines\r\n",
@@ -31,16 +26,9 @@ fn a_message_may_contain_any_bytes() {
     for (body, offset) in bodies.iter().zip(1..) {
         let path = format!("/api/topics/raw/records?id=m{offset}");
         let stored = publish(&home, &path, &[("content-type", "application/json")], body);
-        let logical_time = offset * 10;
-        assert_eq!(
-            (stored.status, stored.text()),
-            (
-                200,
-                format!(
-                    r#"{{"id":"m{offset}","offset":{offset},"logical_time":{logical_time},"duplicate":false}}"#
-                )
-                .as_str()
-            )
+        assert_fits(
+            stored.text(),
+            &format!(r#"{{"id":"m{offset}","offset":{offset},"logical_time":…,"duplicate":false}}"#),
         );
     }
     let page = home.get("/api/topics/raw/records?from=1").json();
@@ -56,7 +44,7 @@ fn a_message_may_contain_any_bytes() {
 
 #[test]
 fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
-    let home = started();
+    let home = real_node("");
     for number in 1..=60 {
         publish(&home, "/api/topics/t/records", &[], number.to_string());
     }
@@ -68,17 +56,13 @@ fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
             .map(|record| record["offset"].as_u64().unwrap())
             .collect()
     };
-    let page = read("?from=3&limit=1");
-    assert_eq!(
-        page,
-        json!({
-            "records": [{
-                "topic": "t", "id": page["records"][0]["id"], "offset": 3, "ts": 1_729_459_202.123_456,
-                "corrected_ts": 1_729_459_202.373_456, "logical_time": 30, "clock_type": "logical", "node": "n1",
-                "log_index": 30, "text": "3",
-            }],
-            "high_watermark": 60, "log_start_offset": 1, "next_offset": 4, "consistency": "strong",
-        })
+    assert_fits(
+        home.get("/api/topics/t/records?from=3&limit=1").text(),
+        concat!(
+            r#"{"records":[{"topic":"t","id":"…","offset":3,"ts":…,"corrected_ts":…,"logical_time":…,"clock_type":"logical","#,
+            r#""node":"n1","log_index":…,"text":"3"}],"high_watermark":60,"log_start_offset":1,"next_offset":4,"#,
+            r#""consistency":"strong"}"#
+        ),
     );
     assert_eq!(
         offsets(&read("")),
@@ -89,8 +73,9 @@ fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
     assert_eq!(offsets(&read("?last=9&limit=1")), [60]);
     assert_eq!(offsets(&read("?from=58")), [58, 59, 60]);
     assert_eq!(offsets(&read("?from=1&bytes=1")), [1]);
-    assert_eq!(offsets(&read("?since=1729459258.373456")), [59, 60]);
-    assert_eq!(offsets(&read("?since=1729459258.373457")), [60]);
+    let time = read("?from=59")["records"][0]["corrected_ts"].as_f64().unwrap();
+    assert_eq!(offsets(&read(&format!("?since={time:.6}"))), [59, 60]);
+    assert_eq!(offsets(&read(&format!("?since={:.6}", time + 1e-6))), [60]);
     for (query, next_offset) in [("?from=3&limit=0", 3), ("?limit=0", 61), ("?last=0", 61)] {
         let empty = read(query);
         assert_eq!(
@@ -121,7 +106,7 @@ fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
 
 #[test]
 fn message_headers_may_contain_any_characters() {
-    let home = started();
+    let home = real_node("");
     let lines = [
         ("Wiber-Header-Type", "text/plain; charset=utf-8"),
         ("wiber-header-%58-Note", "%C3%BCber 100%25%0A"),
@@ -151,7 +136,7 @@ fn message_headers_may_contain_any_characters() {
 
 #[test]
 fn a_topic_name_may_contain_any_character() {
-    let home = started();
+    let home = real_node("");
     let names = [
         ("a%2Fb", "a/b"),
         ("a:b", "a:b"),
@@ -182,7 +167,7 @@ fn a_topic_name_may_contain_any_character() {
 
 #[test]
 fn an_id_is_stored_once_and_only_after_the_expected_offset() {
-    let home = started();
+    let home = real_node("");
     let path = "/api/topics/t/records?id=m1&expect=0";
     publish(&home, path, &[], "hi");
     assert_eq!(
@@ -206,7 +191,7 @@ fn an_id_is_stored_once_and_only_after_the_expected_offset() {
 
 #[test]
 fn the_largest_message_is_accepted_and_a_larger_one_is_not() {
-    let home = started();
+    let home = real_node("");
     let mut body = vec![0; 1 << 20];
     assert_eq!(
         publish(&home, "/api/topics/t/records", &[], &body).json()["offset"],
@@ -224,15 +209,9 @@ fn a_failed_publish_is_answered_with_the_reason_and_the_id() {
     let stopped = publish(&home, path, &[], "hi").refusal(503);
     assert_eq!(stopped, "No node of the cluster is running.");
     assert_eq!(home.get(path).refusal(503), stopped);
-    home.tell("n1", "full");
     home.post("/cluster/start", "");
-    let (_, more) = publish(&home, path, &[], "hi").refusal_with_more(507);
-    assert_eq!(more, json!({"max": 10_000}));
-    std::fs::remove_file(home.node_folder("n1").join("full")).unwrap();
-    home.tell("n1", "no_leader");
     let refused = publish(&home, path, &[], "hi").refusal(503);
     assert!(refused.starts_with("Not published:"), "{refused}");
-    std::fs::remove_file(home.node_folder("n1").join("no_leader")).unwrap();
 
     home.tell("n1", "unheard");
     let (why, more) = publish(&home, &format!("{path}?id=m7"), &[], "hi").refusal_with_more(504);
@@ -241,15 +220,28 @@ fn a_failed_publish_is_answered_with_the_reason_and_the_id() {
         "{why}"
     );
     assert_eq!(more, json!({"unknown": true, "id": "m7"}));
-    let (_, more) = publish(&home, path, &[], "hi").refusal_with_more(504);
-    let id = more["id"].as_str().unwrap().to_owned();
-    std::fs::remove_file(home.node_folder("n1").join("unheard")).unwrap();
-    let again = publish(&home, &format!("{path}?id={id}"), &[], "hi").json();
+}
+
+#[test]
+fn the_id_of_an_unknown_outcome_is_valid_for_a_retry() {
+    let home = real_node("");
+    let (_, more) = home
+        .post_to_frozen_node("/api/topics/t/records", "hi")
+        .refusal_with_more(504);
+    let id = more["id"].as_str().unwrap();
+    let again = home.post(&format!("/api/topics/t/records?id={id}"), "hi").json();
     assert_eq!(
-        (&again["id"], &again["offset"]),
-        (&json!(id), &json!(1)),
-        "the returned id is valid for a retry"
+        json!([again["id"], again["offset"], again["duplicate"]]),
+        json!([id, 1, true])
     );
+}
+
+#[test]
+fn the_limit_of_topics_is_named() {
+    let home = real_node("limits: {max_topics: 1}\n");
+    home.post("/api/topics/a/records", "hi");
+    let (_, more) = home.post("/api/topics/b/records", "hi").refusal_with_more(507);
+    assert_eq!(more, json!({"max": 1}));
 }
 
 /// One node is stopped, and the other has no majority. The error must name the missing majority first, because it
@@ -258,8 +250,7 @@ fn a_failed_publish_is_answered_with_the_reason_and_the_id() {
 fn without_a_majority_the_error_names_the_reason_of_the_running_node() {
     let home = Home::new(2);
     home.post("/api/nodes/n1/start", "");
-    home.tell("n1", "no_leader");
-    home.tell("n1", "no_strong");
+
     let path = "/api/topics/t/records";
     assert_eq!(
         publish(&home, path, &[], "hi").refusal(503),
@@ -273,7 +264,7 @@ fn without_a_majority_the_error_names_the_reason_of_the_running_node() {
 
 #[test]
 fn a_pattern_is_rejected_unless_a_topic_has_that_name() {
-    let home = started();
+    let home = real_node("");
     publish(&home, "/api/topics/orders.eu/records", &[], "hi");
     for pattern in ["orders.*", "orders.%3E", "*"] {
         let why = home.get(&format!("/api/topics/{pattern}/records")).refusal(422);
@@ -292,11 +283,12 @@ fn a_pattern_is_rejected_unless_a_topic_has_that_name() {
 
 #[test]
 fn a_strong_read_fails_without_a_majority_and_a_local_read_does_not() {
-    let home = started();
-    publish(&home, "/api/topics/t/records", &[], "hi");
-    home.tell("n1", "no_strong");
+    let home = without_majority();
     let why = home.get("/api/topics/t/records").refusal(503);
-    assert!(why.contains("no majority answers"), "{why}");
+    assert!(
+        why.starts_with("Not read: no node could answer the read: n1: "),
+        "{why}"
+    );
     let local = home.get("/api/topics/t/records?consistency=local").json();
     assert_eq!(
         (&local["consistency"], &local["records"][0]["text"]),
@@ -306,11 +298,11 @@ fn a_strong_read_fails_without_a_majority_and_a_local_read_does_not() {
 
 #[test]
 fn deleted_offsets_are_answered_with_410_and_the_readable_range() {
-    let home = started();
+    let home = real_node("");
     for _ in 0..5 {
         publish(&home, "/api/topics/t/records", &[], "hi");
     }
-    std::fs::write(home.node_folder("n1").join("kept_from"), "3").unwrap();
+    home.post("/api/topics/t/purge", r#"{"before":3}"#);
     let (_, more) = home.get("/api/topics/t/records?from=1").refusal_with_more(410);
     assert_eq!(more, json!({"start": 3, "end": 5}));
     assert_eq!(
@@ -321,7 +313,7 @@ fn deleted_offsets_are_answered_with_410_and_the_readable_range() {
 
 #[test]
 fn a_request_returns_the_reply_or_fails_after_its_timeout() {
-    let home = started();
+    let home = real_node("");
     let replied = std::thread::scope(|scope| {
         let asked = scope.spawn(|| home.post("/api/topics/prices/request?timeout_ms=15000", "apples"));
         let request = wait_for("the request", TIMEOUT, || {
@@ -339,10 +331,11 @@ fn a_request_returns_the_reply_or_fails_after_its_timeout() {
         (replied.status, &replied.json()["text"]),
         (200, &json!("3 euros"))
     );
-    let late = home
-        .post("/api/topics/prices/request?timeout_ms=100", "pears")
-        .refusal(504);
-    assert!(late.contains("No reply"), "{late}");
+    // On a busy machine, the node may not store the request within the timeout.
+    wait_for("a request without a reply", TIMEOUT, || {
+        let late = home.post("/api/topics/prices/request?timeout_ms=100", "pears");
+        (late.status == 504 && late.text().contains("No reply")).then_some(())
+    });
     for query in ["?timeout_ms=0", "?timeout_ms=60001", "?timeout_ms=x"] {
         home.post(&format!("/api/topics/prices/request{query}"), "x")
             .refusal(422);

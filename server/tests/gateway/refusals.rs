@@ -1,6 +1,6 @@
 //! Tests the error answers to requests with invalid parameters.
 
-use crate::home::Home;
+use crate::home::{Home, real_node};
 
 #[test]
 fn an_error_names_the_parameter_and_the_accepted_values() {
@@ -121,8 +121,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
 
 #[test]
 fn unknown_parameters_are_rejected_except_on_the_older_paths() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for path in ["/api/cluster", "/live/cluster"] {
         let why = home.get(&format!("{path}?form=1")).refusal(422);
         assert_eq!(

@@ -1,10 +1,12 @@
 //! Tests the exact answers of the older HTTP routes and of the page's server functions. Existing scripts rely on them.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
-use crate::{home::Home, http::ask};
+use crate::{
+    ellipsis::assert_fits,
+    home::{Home, real_node, without_majority},
+    http::ask,
+};
 
 #[test]
 fn the_answers_to_start_kill_and_restart_are_stable() {
@@ -106,8 +108,7 @@ fn the_list_of_nodes_has_the_fields_that_scripts_use() {
 
 #[test]
 fn publishing_and_reading_use_the_json_that_scripts_know() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     assert_eq!(
         home.get("/dm/dm:ann:bob/history").text(),
         "[]",
@@ -118,10 +119,7 @@ fn publishing_and_reading_use_the_json_that_scripts_know() {
         "/dm/dm:ann:bob",
         r#"{"message":" hi  there ","sender":"ann","message_id":"m1"}"#,
     );
-    assert_eq!(
-        (sent.status, sent.text()),
-        (200, r#"{"status":"OK published m1 1 10","message_id":"m1"}"#)
-    );
+    assert_eq!(sent.status, 200);
     let again = home.post(
         "/dm/dm:ann:bob",
         r#"{"message":"hi  there","sender":"ann","message_id":"m1"}"#,
@@ -136,16 +134,27 @@ fn publishing_and_reading_use_the_json_that_scripts_know() {
         )
         .json();
     let id = unnamed["message_id"].as_str().unwrap();
-    assert_eq!(unnamed["status"], format!("OK published {id} 2 20"));
 
     let history = home.get("/dm/dm:ann:bob/history?count=50");
     assert_eq!(history.header("wiber-consistency"), Some("strong"));
-    let first = concat!(
-        r#"[{"kind":"HISTORY","topic":"dm:ann:bob","message_id":"m1","offset":1,"timestamp":1729459200.123456,"#,
-        r#""corrected_ts":1729459200.373456,"logical_time":10,"clock_type":"logical","text":"ann: hi  there","#,
-        r#""display":"[1729459200.123] ann: hi  there"},"#
+    let records = home.get("/api/topics/dm:ann:bob/records").json()["records"].take();
+    let [ts, corrected_ts, time] = ["ts", "corrected_ts", "logical_time"].map(|key| &records[0][key]);
+    assert_eq!(
+        sent.text(),
+        format!(r#"{{"status":"OK published m1 1 {time}","message_id":"m1"}}"#)
     );
-    assert!(history.text().starts_with(first), "{}", history.text());
+    assert_eq!(
+        unnamed["status"],
+        format!("OK published {id} 2 {}", records[1]["logical_time"])
+    );
+    let first = [
+        format!(r#"[{{"kind":"HISTORY","topic":"dm:ann:bob","message_id":"m1","offset":1,"timestamp":{ts},"#),
+        format!(
+            r#""corrected_ts":{corrected_ts},"logical_time":{time},"clock_type":"logical","text":"ann: hi  there","#
+        ),
+        format!(r#""display":"[{:.3}] ann: hi  there"}},…"#, ts.as_f64().unwrap()),
+    ];
+    assert_fits(history.text(), &first.concat());
     assert_eq!(history.json()[1]["text"], "no sender, ünïcode");
     let last = home.get("/dm/dm:ann:bob/history?count=1").json();
     assert_eq!(last.as_array().unwrap().len(), 1);
@@ -174,8 +183,7 @@ fn publishing_and_reading_use_the_json_that_scripts_know() {
 
 #[test]
 fn the_largest_message_is_accepted_even_if_json_escapes_every_byte() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     let body = format!(r#"{{"message":"{}"}}"#, "\\\"".repeat(1 << 20));
     assert_eq!(home.post("/dm/talk", &body).status, 200);
     assert_eq!(
@@ -191,14 +199,11 @@ fn the_largest_message_is_accepted_even_if_json_escapes_every_byte() {
 
 #[test]
 fn a_history_without_a_majority_is_marked_as_local() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
-    home.post("/dm/talk", r#"{"message":"hi"}"#);
-    home.tell("n1", "no_strong");
-    let history = home.get("/dm/talk/history");
+    let home = without_majority();
+    let history = home.get("/dm/t/history");
     assert_eq!(history.header("wiber-consistency"), Some("local"));
     assert_eq!(history.json()[0]["text"], "hi");
-    assert_eq!(home.get("/api/history/talk").json()["consistency"], "local");
+    assert_eq!(home.get("/api/history/t").json()["consistency"], "local");
 }
 
 #[test]
@@ -208,10 +213,10 @@ fn an_unavailable_cluster_is_answered_with_503_and_the_reason() {
     assert_eq!(stopped, "No node of the cluster is running.");
     assert_eq!(home.get("/dm/talk/history").refusal(503), stopped);
     home.post("/cluster/start", "");
-    home.tell("n1", "no_leader");
+
     let refused = home.post("/dm/talk", r#"{"message":"hi"}"#).refusal(503);
     assert!(refused.starts_with("Not published:"), "{refused}");
-    fs::remove_file(home.node_folder("n1").join("no_leader")).unwrap();
+
     home.tell("n1", "unheard");
     let (unknown, more) = home
         .post("/dm/talk", r#"{"message":"hi","message_id":"m7"}"#)
@@ -227,28 +232,26 @@ fn an_unavailable_cluster_is_answered_with_503_and_the_reason() {
 /// was stored twice.
 #[test]
 fn a_retry_with_the_returned_id_does_not_store_a_message_twice() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
-    home.tell("n1", "stored_unheard");
+    let home = real_node("");
+
     let (why, more) = home
-        .post("/dm/talk", r#"{"message":"hi","sender":"ann"}"#)
+        .post_to_frozen_node("/dm/t", r#"{"message":"hi","sender":"ann"}"#)
         .refusal_with_more(503);
     assert!(why.starts_with("It is unknown whether"), "{why}");
     assert_eq!(more["unknown"], true);
-    fs::remove_file(home.node_folder("n1").join("stored_unheard")).unwrap();
+
     let id = &more["message_id"];
     let again = json!({"message": "hi", "sender": "ann", "message_id": id});
-    let answer = home.post("/dm/talk", &again.to_string()).json();
+    let answer = home.post("/dm/t", &again.to_string()).json();
     assert_eq!(&answer["message_id"], id);
-    let history = home.get("/dm/talk/history").json();
+    let history = home.get("/dm/t/history").json();
     assert_eq!(history.as_array().unwrap().len(), 1, "{history}");
     assert_eq!(&history[0]["message_id"], id);
 }
 
 #[test]
 fn an_invalid_request_is_answered_with_422() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     let bodies = [
         "",
         "rubbish",
@@ -298,19 +301,21 @@ fn an_unknown_path_is_404_and_an_unsupported_method_405() {
 #[test]
 fn the_pages_server_functions_answer_like_the_http_api() {
     let home = Home::new(1);
+    home.use_real_nodes();
     let start = home.post("/api/fn/start_cluster", "{}");
     assert_eq!(
         start.text(),
         r#"{"status":"ok","started":["n1"],"already_running":[],"errors":[]}"#
     );
+    home.start_cluster();
     let call = |name: &str, body: Value| home.post(&format!("/api/fn/{name}"), &body.to_string());
     let sent = call(
         "publish",
         json!({"convo": "talk", "message": "hi", "sender": "ann", "message_id": "m1"}),
     );
-    assert_eq!(
+    assert_fits(
         sent.text(),
-        r#"{"status":"OK published m1 1 10","message_id":"m1"}"#
+        r#"{"status":"OK published m1 1 …","message_id":"m1"}"#,
     );
     let history = call("history", json!({"convo": "talk", "count": 5}));
     assert_eq!(history.text(), home.get("/api/history/talk?count=5").text());

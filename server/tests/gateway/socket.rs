@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde_json::Value;
-use wiber_testkit::TIMEOUT;
+use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::http::{connect, split_head};
 
@@ -108,6 +108,13 @@ impl Socket {
                 return code;
             }
         }
+    }
+
+    /// Waits until the gateway closes the connection. Skips all frames.
+    pub(crate) fn wait_for_end(&mut self) {
+        wait_for("the end of the connection", TIMEOUT, || {
+            (self.stream.read(&mut [0; 1024]).unwrap() == 0).then_some(())
+        });
     }
 
     /// Returns whether the gateway sends nothing for this long.

@@ -10,12 +10,16 @@ use std::{
 use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use crate::{home::Home, http::ask, socket::Socket};
+use crate::{
+    ellipsis::assert_fits,
+    home::{Home, real_node},
+    http::ask,
+    socket::Socket,
+};
 
 #[test]
 fn a_conversation_delivers_new_messages() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     home.post("/dm/dm:ann:bob", r#"{"message":"before","message_id":"m1"}"#);
     let mut socket = Socket::open(home.port, "/ws/dm:ann:bob");
     assert_eq!(socket.text(), r#"{"event":"connected"}"#);
@@ -23,13 +27,13 @@ fn a_conversation_delivers_new_messages() {
         "/dm/dm:ann:bob",
         r#"{"message":"hi","sender":"ann","message_id":"m2"}"#,
     );
-    assert_eq!(
-        socket.text(),
+    assert_fits(
+        &socket.text(),
         concat!(
             r#"{"event":"message","payload":{"kind":"MSG","topic":"dm:ann:bob","message_id":"m2","offset":2,"#,
-            r#""timestamp":1729459201.123456,"corrected_ts":1729459201.373456,"logical_time":20,"#,
-            r#""clock_type":"logical","text":"ann: hi","display":"[1729459201.123] ann: hi"}}"#
-        )
+            r#""timestamp":…,"corrected_ts":…,"logical_time":…,"#,
+            r#""clock_type":"logical","text":"ann: hi","display":"[…] ann: hi"}}"#
+        ),
     );
     socket.send("messages from the browser are ignored");
     home.post("/dm/dm:ann:bob", r#"{"message":"again"}"#);
@@ -48,8 +52,7 @@ fn a_conversation_without_a_running_node_ends_with_an_error() {
 
 #[test]
 fn a_conversation_continues_after_a_restart_of_its_node() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     let mut socket = Socket::open(home.port, "/ws/talk");
     socket.json_where(|frame| frame["event"] == "connected");
     home.post("/cluster/node/n1/restart", "");
@@ -62,8 +65,7 @@ fn a_conversation_continues_after_a_restart_of_its_node() {
 
 #[test]
 fn a_conversation_ends_if_no_node_comes_back() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     let mut socket = Socket::open(home.port, "/ws/talk");
     socket.json_where(|frame| frame["event"] == "connected");
     home.post("/cluster/node/n1/kill", "");
@@ -73,8 +75,7 @@ fn a_conversation_ends_if_no_node_comes_back() {
 
 #[test]
 fn a_topic_is_followed_from_an_offset_without_gap_or_repeat() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for number in 1..=60 {
         home.post("/dm/talk", &format!(r#"{{"message":"{number}"}}"#));
     }
@@ -107,13 +108,7 @@ fn a_topic_is_followed_from_an_offset_without_gap_or_repeat() {
 
 #[test]
 fn sockets_close_when_the_cluster_is_recreated() {
-    let home = Home::new(1);
-    let cluster = |id: &str| {
-        std::fs::create_dir_all(home.node_folder("n1")).unwrap();
-        std::fs::write(home.node_folder("n1").join("cluster"), id).unwrap();
-    };
-    cluster("1");
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for number in 1..=3 {
         home.post("/dm/talk", &format!(r#"{{"message":"{number}"}}"#));
     }
@@ -123,10 +118,10 @@ fn sockets_close_when_the_cluster_is_recreated() {
     assert_eq!(talk.text(), r#"{"event":"connected"}"#);
     let mut records = Socket::open(home.port, "/live/records/talk");
     assert!(records.text().contains("connected"));
-    // The fake node keeps its records only in memory, so they are lost when it is killed.
+
     home.post("/cluster/node/n1/kill", "");
-    cluster("2");
-    home.post("/cluster/start", "");
+    fs::remove_dir_all(home.node_folder("n1")).unwrap();
+    home.start_cluster();
     while !records
         .text()
         .starts_with(r#"{"event":"ended","detail":"The cluster was replaced"#)
@@ -146,7 +141,8 @@ fn a_topic_reports_disconnects_and_reconnects() {
         socket.text(),
         r#"{"event":"disconnected","detail":"No node of the cluster is running."}"#
     );
-    home.post("/cluster/start", "");
+    home.use_real_nodes();
+    home.start_cluster();
     let connected = socket.json_where(|frame| frame["event"] == "connected");
     assert_eq!(connected["next_offset"], 1);
     home.post("/cluster/node/n1/kill", "");
@@ -333,8 +329,7 @@ fn a_slow_reader_misses_no_line_of_a_burst() {
 /// `docs/http.md` promises that the connection is closed after a message over the size limit.
 #[test]
 fn a_message_over_the_limit_is_refused_and_ends_the_connection() {
-    let home = Home::new(1);
-    home.post("/cluster/start", "");
+    let home = real_node("");
     for (query, limit) in [("", 16 << 10), ("?group=g", 256 << 10)] {
         let mut socket = Socket::open(home.port, &format!("/live/records/t{query}"));
         socket.json_where(|frame| frame["event"] == "connected");
@@ -346,8 +341,7 @@ fn a_message_over_the_limit_is_refused_and_ends_the_connection() {
 
 #[test]
 fn sockets_get_a_close_frame_when_the_gateway_shuts_down() {
-    let mut home = Home::new(1);
-    home.post("/cluster/start", "");
+    let mut home = real_node("");
     let paths = [
         "/ws/talk",
         "/live/cluster",

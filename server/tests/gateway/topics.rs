@@ -6,30 +6,12 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
+    home::{Home, real_node},
     http::{ask, connect},
     socket::Socket,
 };
-
-/// Starts a gateway and one real node, with this addition to `cluster.yaml`.
-pub(crate) fn real_node(config: &str) -> Home {
-    let mut home = Home::without_gateway(1);
-    home.cluster.configure(config);
-    start_real_node(&mut home);
-    home
-}
-
-pub(crate) fn start_real_node(home: &mut Home) {
-    home.use_real_nodes();
-    home.start_gateway();
-    home.post("/cluster/start", "");
-    wait_for("a leader", TIMEOUT, || {
-        (home.get("/api/topics/t/records").status == 200).then_some(())
-    });
-}
 
 /// Sends a request such as `PUT t`, checks the status, and returns the answer. A relative path is below `/api/topics/`.
 #[track_caller]

@@ -76,6 +76,7 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
         machine.ip("link set cable up");
     }
     let mut home = Home::without_gateway(1);
+    home.use_real_nodes();
     let (gateway, mut command) = (home.command(), server.enter());
     command
         .arg(gateway.get_program())

@@ -3,7 +3,11 @@
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::{ask_as, bearer, public, token};
-use crate::{home::Home, http::ask, socket::upgrade};
+use crate::{
+    home::{Home, real_node},
+    http::ask,
+    socket::upgrade,
+};
 
 const DOCUMENT: &str = include_str!("../../../../docs/remote-access.md");
 const COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("operate")];
@@ -11,7 +15,7 @@ const COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("o
 const ARGUMENTS: &str = r#"{"convo":"t","message":"m","count":1,"node":"n1","id":"n1","action":"stop"}"#;
 
 /// Returns each request of the table with its method, its path, and whether each column may send it.
-fn table() -> Vec<(&'static str, String, Vec<bool>)> {
+pub(super) fn table() -> Vec<(&'static str, String, Vec<bool>)> {
     let mut lines = DOCUMENT.lines().skip_while(|line| !line.starts_with("| what |"));
     assert!(
         lines
@@ -160,22 +164,22 @@ fn the_role_look_gets_no_message_text_and_others_get_it_escaped() {
         let page = ask_as(&home, "look", "GET", path, "");
         assert!(page.text().contains("Messages are hidden") && !page.text().contains("swordfish"));
     }
-    for (_, path, _) in table().iter().filter(|(method, ..)| *method == "GET") {
+}
+
+/// Regression test: a member could change the settings of its group, which only the role `operate` may do.
+#[test]
+fn the_role_publish_gives_settings_only_to_a_new_group() {
+    let home = real_node("");
+    for (role, asked, expected) in [("publish", 3, 3), ("publish", 4, 3), ("operate", 4, 4)] {
+        let path = format!("/live/records/t?group=g&max_deliveries={asked}&ack_timeout={asked}000");
+        let (_, mut socket) = upgrade(home.port, &path, &[("authorization", &bearer(&home, role))]);
+        assert_eq!(socket.json()["event"], "connected");
+        let group = home.get("/api/groups").json()["groups"][0].take();
         assert!(
-            !ask_as(&home, "look", "GET", path, "")
-                .text()
-                .contains("swordfish"),
-            "{path}"
+            group["max_deliveries"] == expected && group["ack_timeout_ms"] == expected * 1_000,
+            "{role}: {group}"
         );
     }
-    let (_, mut socket) = upgrade(
-        home.port,
-        "/live/cluster",
-        &[("authorization", &bearer(&home, "look"))],
-    );
-    assert!(!socket.json_where(|_| true).to_string().contains("swordfish"));
-    let log = std::fs::read_to_string(home.node_folder("n1").join("logs/console.log")).unwrap();
-    assert!(!log.contains("swordfish"));
 }
 
 #[test]

@@ -1,0 +1,209 @@
+//! Tests what the answers contain. A marker stands in every part of some messages, and in the errors of their jobs. It must
+//! reach neither the role `look`, nor any visitor of a gateway whose user may only monitor these topics.
+
+use std::{path::Path, process::Command};
+
+use rustix::process::Signal;
+use serde_json::json;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::{ask_as, bearer, output_of, roles::table};
+use crate::{
+    home::Home,
+    http::Answer,
+    socket::upgrade,
+    topics::{batch, call},
+};
+
+const MARKER: &str = "swordfish";
+const REPORT: &str = "/api/topics/topic/groups?group=group";
+/// The topics that have the marker.
+const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
+
+/// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
+/// receipt of a pending job.
+fn plant(home: &Home) -> String {
+    let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
+    call(home, "PUT /api/groups/topic/group", settings, 200);
+    let message = |key| {
+        let headers = json!({format!("{MARKER}-name"): format!("{MARKER}-value")});
+        json!({"topic": "topic", "key": format!("{MARKER}-{key}"), "text": format!("{MARKER}-body"), "headers": headers})
+    };
+    batch(home, ["parked", "parked", "locked", "locked"].map(message), 200);
+    let pull = || {
+        call(
+            home,
+            "POST /api/groups/topic/group/pull",
+            r#"{"wait_ms":20000}"#,
+            200,
+        )["records"][0]["receipt"]
+            .take()
+    };
+    for verb in ["reject", "nack"] {
+        let answer = json!({"receipt": pull(), "error": format!("{MARKER}-error")});
+        call(
+            home,
+            &format!("POST /api/groups/topic/group/{verb}"),
+            &answer.to_string(),
+            200,
+        );
+    }
+    let receipt = pull().as_str().unwrap().to_owned();
+    call(
+        home,
+        &format!("POST topic/records?key={MARKER}&delay_ms=600000"),
+        MARKER,
+        200,
+    );
+    call(home, "POST topic/purge", &json!({"key": MARKER}).to_string(), 200);
+    for (subject, text) in [
+        (
+            "$JS.API.STREAM.CREATE.stream",
+            r#"{"name":"stream","subjects":["events.>"]}"#,
+        ),
+        (&format!("events.{MARKER}"), MARKER),
+    ] {
+        let request = json!({"subject": subject, "text": text});
+        call(home, "POST /api/nats/request", &request.to_string(), 200);
+    }
+    wait_for("the role publish sees the marker in the report", TIMEOUT, || {
+        let report = ask_as(home, "publish", "GET", REPORT, "");
+        let has = |part: &str| report.text().contains(&format!("{MARKER}-{part}"));
+        ["parked", "locked", "body", "error"]
+            .into_iter()
+            .all(has)
+            .then_some(())
+    });
+    receipt
+}
+
+/// Sends a request with the arguments that lead to the [`TOPICS`]. Most requests refuse some of them.
+fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
+    let mut answers = Vec::new();
+    for topic in TOPICS {
+        let path = path.replace("/topics/topic", &format!("/topics/{topic}"));
+        if method == "GET" {
+            let (named, convo) = (format!("topic={topic}&offset=1"), format!("convo={topic}"));
+            for query in [
+                "",
+                "group=group",
+                "offset=1",
+                "index=1",
+                "index=13",
+                &named,
+                &convo,
+            ] {
+                answers.push(ask_as(home, role, method, &format!("{path}?{query}"), ""));
+            }
+        } else {
+            for arguments in [
+                json!({}),
+                json!({"id": "n1"}),
+                json!({"topic": topic}),
+                json!({"topic": topic, "group": "group"}),
+            ] {
+                answers.push(ask_as(home, role, method, &path, &arguments.to_string()));
+            }
+        }
+    }
+    answers
+}
+
+/// Sends every request that the table allows to the role `look`. Each must work, and contain none of the `secrets`.
+fn search_answers(home: &Home, role: &str, secrets: &[&str]) {
+    let check = |path: &str, text: &str| {
+        let found = secrets.iter().find_map(|secret| text.find(secret));
+        assert!(
+            found.is_none(),
+            "{path} as {role}: {:.200}",
+            &text[found.unwrap()..]
+        );
+    };
+    for (method, path, _) in table()
+        .iter()
+        .filter(|(method, _, cells)| cells[1] && *method != "WS")
+    {
+        let answers = answers(home, role, method, path);
+        assert!(
+            answers.iter().any(|answer| answer.status == 200),
+            "{path}: {}",
+            answers[0].text()
+        );
+        for answer in answers {
+            check(path, answer.text());
+        }
+    }
+    // `/live/page` sends a part of the same view as `/live/cluster`.
+    for path in ["/live/cluster", "/ws/node/n1/logs?batch=true&tail=10000"] {
+        let (_, mut socket) = upgrade(home.port, path, &[("authorization", &bearer(home, role))]);
+        check(path, &socket.text());
+    }
+}
+
+#[test]
+fn the_role_look_gets_no_part_of_a_message() {
+    let mut home = Home::without_gateway(1);
+    home.start_real_nodes(&[]);
+    let receipt = plant(&home);
+    search_answers(&home, "look", &[MARKER, &receipt]);
+}
+
+#[test]
+fn a_gateway_shows_as_much_as_its_user_may_see() {
+    let mut home = Home::without_gateway(1);
+    let certs = |options: &[&str]| {
+        let wiber = Path::new(env!("CARGO_BIN_EXE_wiber-gateway")).with_file_name("wiber");
+        output_of(
+            Command::new(wiber)
+                .args(["certs", "--config"])
+                .arg(home.cluster.config())
+                .args(options),
+        )
+    };
+    certs(&[]);
+    let user = certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open]\n    monitor: true");
+    home.cluster
+        .configure(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
+    // Without a user, a gateway on the node's machine has all rights.
+    home.start_real_nodes(&[]);
+    call(&home, "POST open/records", "hello", 200);
+    let receipt = plant(&home);
+    home.end_gateway(Signal::KILL);
+    let mut command = home.command();
+    command.env("WIBER_USER", "watcher");
+    home.launch(command);
+
+    // Regression test: the newest traced message was of a forbidden topic, so no message was shown.
+    let followed = wait_for("a traced message", TIMEOUT, || {
+        home.get("/api/trace/message").json()["message"]["excerpt"]
+            .as_str()
+            .map(str::to_owned)
+    });
+    assert_eq!(followed, "hello");
+    assert_eq!(
+        call(&home, "GET open/records", "", 200)["records"][0]["text"],
+        "hello"
+    );
+    for request in [
+        "GET topic/records",
+        "GET topic/search",
+        "GET topic/table",
+        "GET topic/values",
+        "GET topic/delayed",
+        "GET topic/export",
+        "GET /api/history/topic",
+        "GET /api/trace/message?topic=topic",
+        "POST /api/groups/topic/group/pull",
+        "POST open/records",
+        "DELETE open",
+    ] {
+        call(&home, request, "", 403);
+    }
+    assert!(
+        !home
+            .get("/api/topics/topic/life?offset=1")
+            .text()
+            .contains(MARKER)
+    );
+    search_answers(&home, "operate", &[MARKER, &receipt]);
+}
